@@ -3,10 +3,12 @@
 
 mod cold;
 mod count;
+mod foresee;
 mod known;
 mod unknown;
 
 pub(in crate::commands) use cold::{first_cold, named};
+pub use foresee::{Foreseen, foresee};
 pub(in crate::commands) use unknown::{printed, unknown_subcommand, wrong_subcommand};
 
 use std::sync::atomic::Ordering;
@@ -22,7 +24,7 @@ use super::spec::{Flag, KeySpec};
 use super::transaction;
 use super::{scripting, sort};
 use crate::node::stats::WorkerStats;
-use crate::node::{AHEAD_BYTES, Locked, Node, Stage, Waiter};
+use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage, Waiter};
 use crate::resp::{Argv, OwnedArgv, REPLY_TOO_LONG, Reply};
 use crate::session::{Queue, Session};
 use crate::types::{Database, WallMs};
@@ -71,8 +73,18 @@ pub enum Ended {
 impl<E: Elsewhere> Dispatch<'_, E> {
     /// Runs one command and leaves its reply in `out`.
     pub fn execute(&mut self, session: &mut Session, argv: Argv<'_>, out: &mut Vec<u8>) -> Ended {
+        self.execute_placed(session, (argv, None), out)
+    }
+
+    /// The same of one whose first argument's place may have been [foreseen](foresee()).
+    pub fn execute_placed(
+        &mut self,
+        session: &mut Session,
+        placed: (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
         let start = out.len();
-        let ended = self.checked(session, argv, out);
+        let ended = self.checked(session, placed, out);
         self.stage.ahead.clear();
         self.stage.published.clear();
         // What waits is answered, or run again, by the connection; what was sent leaves nothing here.
@@ -117,7 +129,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         Ok(command)
     }
 
-    fn checked(&mut self, session: &mut Session, argv: Argv<'_>, out: &mut Vec<u8>) -> Ended {
+    fn checked(
+        &mut self,
+        session: &mut Session,
+        (argv, place): (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
         let command = match self.admitted(session, argv, out) {
             Ok(command) => command,
             Err(ended) => return ended,
@@ -167,13 +184,34 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         if command.write {
             copy_ahead(self.stage, argv);
         }
-        let writes = self.stage.writes;
-        let mut keys = Locked::new(&self.node.keyspace, session.database, self.now, self.stage);
+        self.run_here(session, command, (argv, place), out)
+    }
+
+    /// Locks the keys of a command, and runs it if it has all that it needs.
+    fn run_here(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        (argv, place): (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
+        let (writes, database) = (self.stage.writes, session.database);
+        let mut context = Context {
+            keys: Locked::new(&self.node.keyspace, database, self.now, self.stage),
+            reply: Reply::new(out, session.protocol),
+            session,
+            node: self.node,
+            stats: self.stats,
+        };
+        let keys = &mut context.keys;
         match (
             command.only_key.and_then(|at| argv.get(at)),
             command.spec.keys,
         ) {
-            (Some(key), _) => keys.lock_one(key),
+            (Some(key), _) => match place.filter(|_| command.only_key == Some(1)) {
+                Some(place) => keys.lock_placed(key, place),
+                None => keys.lock_one(key),
+            },
             (None, KeySpec::Sorted { .. }) if sort::names_others(command, argv) => keys.lock_all(),
             (None, KeySpec::Counted { .. }) if scripting::sees_all(self.node, command) => {
                 keys.lock_all();
@@ -183,27 +221,19 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         if self.node.may_be_cold()
             && !keys.is_unlocked()
-            && let Some((database, key)) = first_cold(self.node, &mut keys, command, argv, true)
+            && let Some((database, key)) = first_cold(self.node, keys, command, argv, true)
         {
             return Ended::Load(database, key.into());
         }
-        if self.node.may_be_cold() && sort::first_cold(&mut keys, command, argv).is_some() {
+        if self.node.may_be_cold() && sort::first_cold(keys, command, argv).is_some() {
             return Ended::Split;
         }
         if let Some(elsewhere) = self.elsewhere.as_mut().filter(|_| command.write) {
-            let mut named = named(self.node, command, argv, session.database);
-            if elsewhere.before(&mut keys, &mut named) == Before::Again {
+            let mut named = named(self.node, command, argv, database);
+            if elsewhere.before(keys, &mut named) == Before::Again {
                 return Ended::Again;
             }
         }
-        let reply = Reply::new(out, session.protocol);
-        let mut context = Context {
-            keys,
-            session,
-            reply,
-            node: self.node,
-            stats: self.stats,
-        };
         let ended = run(command, &mut context, argv, &mut self.instant);
         // A script that wants another key first has not run.
         if let Some(elsewhere) = &mut self.elsewhere

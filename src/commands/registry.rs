@@ -1,11 +1,15 @@
 //! The table of all commands, numbered, with a look-up by name that neither allocates nor compares
 //! more than once.
 
+mod keys;
+mod name;
+
 use std::sync::LazyLock;
 
+pub use self::keys::Keys;
+use self::name::Head;
+use super::FAMILIES;
 use super::spec::{CommandSpec, Flag, KeySpec};
-use super::{FAMILIES, sort};
-use crate::resp::Argv;
 
 /// A command in the table: its spec, with what dispatch asks on every call worked out beforehand.
 pub struct Command {
@@ -50,14 +54,13 @@ pub struct Command {
 /// All commands.
 pub struct Registry {
     commands: Vec<Command>,
-    /// Open addressing over the hash of the lower-case name; `u16::MAX` is empty.
-    slots: Vec<u16>,
+    /// Open addressing over how names begin, each with its command's number.
+    slots: Vec<Option<(Head, u16)>>,
 }
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::build);
 
-const EMPTY: u16 = u16::MAX;
-const SLOTS: usize = 2_048;
+const SLOTS: usize = 1_024;
 
 impl Registry {
     /// The one table of this process.
@@ -68,7 +71,7 @@ impl Registry {
     fn build() -> Self {
         let mut registry = Self {
             commands: Vec::new(),
-            slots: vec![EMPTY; SLOTS],
+            slots: vec![None; SLOTS],
         };
         for spec in FAMILIES.iter().copied().flatten() {
             let number = registry.add(spec, None);
@@ -118,12 +121,13 @@ impl Registry {
             subcommands: Vec::new(),
         });
         if container.is_none() {
-            let mut slot = hash(spec.name.as_bytes());
-            while self.slots.get(slot).is_some_and(|taken| *taken != EMPTY) {
+            let head = Head::of(spec.name.as_bytes());
+            let mut slot = head.hash() % SLOTS;
+            while self.slots.get(slot).is_some_and(Option::is_some) {
                 slot = (slot + 1) % SLOTS;
             }
             if let Some(free) = self.slots.get_mut(slot) {
-                *free = number;
+                *free = Some((head, number));
             }
         }
         number
@@ -132,15 +136,15 @@ impl Registry {
     /// A command by name, in any case.
     #[inline]
     pub fn find(&self, name: &[u8]) -> Option<&Command> {
-        let mut slot = hash(name);
+        let head = Head::of(name);
+        let mut slot = head.hash() % SLOTS;
         loop {
-            let number = *self.slots.get(slot)?;
-            if number == EMPTY {
-                return None;
-            }
-            let command = self.commands.get(usize::from(number))?;
-            if command.spec.name.as_bytes().eq_ignore_ascii_case(name) {
-                return Some(command);
+            let (found, number) = (*self.slots.get(slot)?)?;
+            if found == head {
+                let command = self.commands.get(usize::from(number))?;
+                if head.is_whole() || command.spec.name.as_bytes().eq_ignore_ascii_case(name) {
+                    return Some(command);
+                }
             }
             slot = (slot + 1) % SLOTS;
         }
@@ -198,136 +202,27 @@ fn looked_up(name: &str) -> (usize, usize) {
     }
 }
 
-#[inline]
-fn hash(name: &[u8]) -> usize {
-    let mut hash = 0xCBF2_9CE4u32;
-    for byte in name {
-        hash = (hash ^ u32::from(byte | 0x20)).wrapping_mul(0x0100_0193);
-    }
-    (hash ^ (hash >> 15)) as usize % SLOTS
-}
-
-impl Command {
-    /// The keys of a call, by the key spec. One that counts a word as a key that must stand behind them has
-    /// none: it ends in an error, wherever it runs.
-    pub fn keys<'a>(&self, argv: Argv<'a>) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
-        let behind = match self.spec.keys {
-            // The name, what is before the number, the number, one key.
-            KeySpec::Counted { count, .. } => {
-                let least = usize::from(self.spec.arity.unsigned_abs());
-                least.saturating_sub(usize::from(count) + 2)
-            }
-            _ => 0,
-        };
-        self.keys_before(argv, behind)
-    }
-
-    /// The same as COMMAND GETKEYS tells it: Redis does not look at what such a word is.
-    pub fn said_keys<'a>(
-        &self,
-        argv: Argv<'a>,
-    ) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
-        self.keys_before(argv, 0)
-    }
-
-    fn keys_before<'a>(
-        &self,
-        argv: Argv<'a>,
-        behind: usize,
-    ) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
-        let (mut destination, mut stored) = (0, 0);
-        let mut storing: (&[&str], usize) = (&[], 0);
-        let (first, last, step) = match self.spec.keys {
-            KeySpec::Range {
-                first, last, step, ..
-            } => {
-                let last = if last < 0 {
-                    argv.len().saturating_sub(usize::from(last.unsigned_abs()))
-                } else {
-                    usize::from(last.unsigned_abs())
-                };
-                (usize::from(first), last, usize::from(step.max(1)))
-            }
-            KeySpec::Counted {
-                destination: written,
-                count,
-                ..
-            } => {
-                destination = usize::from(written);
-                let count = usize::from(count);
-                (count + 1, count + counted(argv, count, behind), 1)
-            }
-            KeySpec::Sorted { stores } => {
-                stored = if stores { sort::destination(argv) } else { 0 };
-                (1, 1, 1)
-            }
-            KeySpec::Storing { words, from } => {
-                storing = (words, usize::from(from));
-                (1, 1, 1)
-            }
-            KeySpec::None | KeySpec::All => (1, 0, 1),
-        };
-        let end = (last + 1).min(argv.len());
-        (destination.max(1)..=destination)
-            .chain((first..end.max(first)).step_by(step))
-            .chain(stored.max(1)..=stored)
-            .chain(behind_words(argv, storing))
-            .filter_map(move |index| argv.get(index))
-    }
-}
-
-/// What stands behind each of these words, from an argument on.
-fn behind_words<'a>(
-    argv: Argv<'a>,
-    (words, from): (&'static [&'static str], usize),
-) -> impl Iterator<Item = usize> + Clone + use<'a> {
-    words.iter().flat_map(move |word| {
-        let is_it = move |at: &usize| {
-            let said = argv.get(*at);
-            said.is_some_and(|said| said.eq_ignore_ascii_case(word.as_bytes()))
-        };
-        let places = (from..argv.len().saturating_sub(1)).filter(is_it);
-        places.map(|at| at + 1)
-    })
-}
-
-/// How many keys a call says it has; 0 when there are not so many before what stands `behind` them.
-fn counted(argv: Argv<'_>, at: usize, behind: usize) -> usize {
-    let said = argv.get(at).and_then(crate::resp::number::parse_i64);
-    said.and_then(|said| usize::try_from(said).ok())
-        .filter(|said| said.saturating_add(behind) < argv.len() - at)
-        .unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::OwnedArgv;
 
-    /// On a cluster `LMPOP 2 b LEFT` was taken apart into calls that nobody had made if LEFT had another
-    /// seat than b.
     #[test]
-    fn a_word_that_stands_behind_the_keys_is_none_of_them() {
-        let keys = |line: &str| {
-            let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
-            let command = Registry::get().find(words.argv().get(0).unwrap());
-            command.unwrap().keys(words.argv()).count()
-        };
-        for (line, count) in [
-            ("LMPOP 2 a b LEFT", 2),
-            ("LMPOP 2 b LEFT", 0),
-            ("ZMPOP 2 a MIN", 0),
-            ("BLMPOP 0.01 1 b LEFT", 1),
-            ("BLMPOP 0.01 2 b LEFT", 0),
-            ("BZMPOP 0.01 2 z MAX", 0),
-            ("SINTERCARD 2 a b", 2),
-            ("ZUNIONSTORE to 2 a b", 3),
-            ("ZUNION 2 a b", 2),
-            ("EVAL script 2 a b", 2),
-            ("EVAL script 0", 0),
-        ] {
-            assert_eq!(keys(line), count, "{line}");
+    fn a_command_is_found_by_its_name_in_any_case_and_by_no_other() {
+        let registry = Registry::get();
+        for command in registry.top_level() {
+            let number = |name: &[u8]| registry.find(name).map(|found| found.number);
+            let name = command.spec.name.as_bytes();
+            assert_eq!(number(name), Some(command.number));
+            assert_eq!(number(&name.to_ascii_uppercase()), Some(command.number));
+            assert_eq!(number(&[name, b"\0"].concat()), None);
+            for (at, byte) in (0..name.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+                let mut other = name.to_vec();
+                other[at] = byte;
+                let is_found = number(&other) == Some(command.number);
+                assert_eq!(is_found, other.eq_ignore_ascii_case(name), "{other:?}");
+            }
         }
+        assert!(registry.find(b"").is_none());
     }
 
     /// RING RESTORE answered before any other owner had what it had written.

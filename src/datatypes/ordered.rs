@@ -8,14 +8,15 @@
 //! Always: leaves are at the same depth; no node but the root is empty; a node that shrank is joined
 //! with its neighbour when both fit into one, so that two neighbours are never both less than half full.
 
+mod leaf;
 mod node;
 mod range;
 mod search;
 
 use super::brief::Brief;
-use node::{Grown, Node};
+use node::Node;
 pub use range::Range;
-use search::Sought;
+use search::{Sought, Spot};
 
 /// What an ordered set holds.
 pub trait Item {
@@ -36,7 +37,7 @@ pub struct Ordered<T> {
 impl<T> Default for Ordered<T> {
     fn default() -> Self {
         Self {
-            root: Node::Leaf(Vec::new()),
+            root: Node::default(),
         }
     }
 }
@@ -66,26 +67,34 @@ impl<T: Item> Ordered<T> {
     }
 
     /// Puts an item in its place; gives back the one of the same name that stood there.
+    #[inline]
     pub fn insert(&mut self, item: T) -> Option<T> {
-        let name = item.shared_name();
-        self.insert_sought(Sought::new(item.prefix(), &name), item)
+        let spot = Sought::new(item.prefix(), item.name()).spot(&self.root);
+        self.put(&spot, item)
     }
 
     /// The same of an item that is most likely the last one, or the first.
+    #[inline]
     pub fn push(&mut self, item: T) -> Option<T> {
-        let name = item.shared_name();
-        self.insert_sought(Sought::at_end(item.prefix(), &name), item)
+        let spot = Sought::at_end(item.prefix(), item.name()).spot(&self.root);
+        self.put(&spot, item)
     }
 
-    fn insert_sought(&mut self, sought: Sought<'_>, item: T) -> Option<T> {
-        match self.root.insert(sought, item) {
-            Grown::Replaced(old) => Some(old),
-            Grown::Fits => None,
-            Grown::Split(separator, right) => {
+    /// An item is moved once, to where it stays; only a full leaf has anything to tell those above it.
+    #[inline]
+    fn put(&mut self, spot: &Spot, item: T) -> Option<T> {
+        match spot.at {
+            Ok(at) => {
+                let old = self.root.leaf_mut(&spot.path, 0)?.get_mut(at)?;
+                return Some(std::mem::replace(old, item));
+            }
+            Err(at) if spot.has_room => leaf::put(self.root.leaf_mut(&spot.path, 1)?, at, item),
+            Err(at) => {
+                let (separator, right) = self.root.split(&spot.path, at, item)?;
                 self.root.grow(separator, right);
-                None
             }
         }
+        None
     }
 
     /// Takes an item out.
@@ -149,12 +158,23 @@ impl<T: Item> Ordered<T> {
         }
     }
 
+    /// The first item.
+    pub fn first(&self) -> Option<&T> {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Leaf(items) => return items.front(),
+                Node::Inner(inner) => node = inner.children.first()?,
+            }
+        }
+    }
+
     /// The last item.
     pub fn last(&self) -> Option<&T> {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(items) => return items.last(),
+                Node::Leaf(items) => return items.back(),
                 Node::Inner(inner) => node = inner.children.last()?,
             }
         }

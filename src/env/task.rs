@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
+use std::str::FromStr;
 use std::thread::JoinHandle;
 
 /// Starts a named thread. A panic in any thread aborts the process in release builds: a node with
@@ -51,9 +52,32 @@ impl ProcessorTime {
 
     /// Since the thread began.
     pub fn nanoseconds(&self) -> Option<u64> {
-        let mut text = [0; 64];
-        let length = self.0.read_at(&mut text, 0).ok()?;
-        let text = std::str::from_utf8(text.get(..length)?).ok()?;
-        text.split(' ').next()?.parse().ok()
+        field(&self.0, 0)
     }
+}
+
+/// How long the processors of this machine have had nothing to do, all together.
+#[derive(Debug)]
+pub struct IdleTime(File);
+
+impl IdleTime {
+    /// `None`: this system does not tell. Some sandboxes have the file, and always say zero.
+    pub fn of_this_machine() -> Option<Self> {
+        let time = Self(File::open("/proc/uptime").ok()?);
+        time.nanoseconds().filter(|idle| *idle > 0).map(|_| time)
+    }
+
+    /// Since the machine began, in steps of ten milliseconds.
+    pub fn nanoseconds(&self) -> Option<u64> {
+        let seconds: f64 = field(&self.0, 1)?;
+        Some((seconds * 1e9) as u64)
+    }
+}
+
+/// One of the numbers in a short file of the system, as it is now.
+fn field<T: FromStr>(file: &File, place: usize) -> Option<T> {
+    let mut text = [0; 64];
+    let length = file.read_at(&mut text, 0).ok()?;
+    let text = std::str::from_utf8(text.get(..length)?).ok()?;
+    text.split_ascii_whitespace().nth(place)?.parse().ok()
 }

@@ -6,22 +6,21 @@
 //! table, log and replicas never differ; a collection without elements is no more.
 
 mod deadline;
+mod taking;
 mod told;
 
 use smallvec::SmallVec;
 
-use super::eviction::first_use;
 use super::keyspace::Place;
-use super::locked::{Locked, Refusal};
+use super::locked::Locked;
 use super::partition::Space;
 use super::settle::Settled;
 use super::stage::Shape;
 use crate::datatypes::position::Position;
 use crate::record::collection::{Brief, Value};
-use crate::record::{self, Collection, Kind, Peek};
-use crate::store::table::entry;
+use crate::record::{Collection, Kind};
+use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, Floor, History, mint};
 
 const IN_HAND: &str = "taken in hand by `change`, and held until the end";
@@ -35,6 +34,8 @@ pub struct Change<'c, 'a> {
     collection: Option<Box<Collection>>,
     /// Its number in the space, once it has one.
     number: Option<u32>,
+    /// Its entry says all that it will say after the change.
+    is_noted: bool,
     /// The next mint may reach down to the actor's last one.
     extend: bool,
     /// What the delta adds to the key's clock.
@@ -58,127 +59,12 @@ pub struct Change<'c, 'a> {
     first: Option<Hlc>,
 }
 
-impl<'a> Locked<'a> {
-    /// Takes a key in hand to change its collection; a missing key begins one. Errors: WRONGTYPE.
-    pub fn change<'c>(&'c mut self, key: &'c [u8], kind: Kind) -> Result<Change<'c, 'a>, Refusal> {
-        let (mut change, expired) = self.take_in_hand(key, kind)?;
-        if change.collection.is_none() {
-            change.begin(expired)?;
-        }
-        Ok(change)
-    }
-
-    /// With the collection of a key, if it has a live one; whether it has one that has expired.
-    fn take_in_hand<'c>(
-        &'c mut self,
-        key: &'c [u8],
-        kind: Kind,
-    ) -> Result<(Change<'c, 'a>, bool), Refusal> {
-        let place = self.place(key);
-        let (database, now, keyspace) = (self.database, self.now, self.keyspace);
-        let space = self.partition_mut(place.partition).space_mut(database);
-        let found = space.table.get(place.token, key);
-        let found = found.filter(|found| !found.is(entry::ABSENT | entry::LOADING));
-        let mine = found.is_some_and(|found| found.is(entry::MINE));
-        let peeked = found
-            .map(|found| record::peek(found.record()))
-            .transpose()?;
-        let number = match peeked {
-            Some(Peek::Collection(number)) => Some(number),
-            _ => None,
-        };
-        let there = number.and_then(|number| space.collections.get(number));
-        let shown =
-            there.and_then(|there| there.shown_kind(now, || keyspace.actors.lock().clone()));
-        if shown.is_some_and(|shown| shown != kind) {
-            return Err(Refusal::WrongType);
-        }
-        let live = number.filter(|_| shown.is_some());
-        let collection = live.and_then(|number| space.collections.lend(number));
-        let expired = number.is_some() && collection.is_none();
-        let change = Change {
-            place,
-            key,
-            kind,
-            collection,
-            number: live,
-            extend: self.may_extend(place.partition, mine),
-            history: History::default(),
-            is_heard: self.stage.is_heard(),
-            changed: SmallVec::new(),
-            adds_only: true,
-            single: SmallVec::new(),
-            touched: false,
-            begun: false,
-            owes_mint: false,
-            last: Hlc(0),
-            first: None,
-            locked: self,
-        };
-        Ok((change, expired))
-    }
-
-    /// The same of a key that must be there: a missing one is left alone.
-    pub fn change_there<'c>(
-        &'c mut self,
-        key: &'c [u8],
-        kind: Kind,
-    ) -> Result<Option<Change<'c, 'a>>, Refusal> {
-        let (change, _) = self.take_in_hand(key, kind)?;
-        if change.collection.is_none() {
-            // Is it another type?
-            change.locked.collection(key, kind)?;
-            return Ok(None);
-        }
-        Ok(Some(change))
-    }
-
-    /// The type that a collection shows.
-    pub(super) fn shown_of(&self, place: Place, number: u32, now: WallMs) -> Option<Kind> {
-        let space = self.partition(place.partition).space(self.database)?;
-        let collection = space.collections.get(number)?;
-        collection.shown_kind(now, || self.keyspace.actors.lock().clone())
-    }
-}
-
 impl Change<'_, '_> {
     fn space(&mut self) -> &mut Space {
         let database = self.locked.database;
         self.locked
             .partition_mut(self.place.partition)
             .space_mut(database)
-    }
-
-    /// A new life of the key over what is left of the last one, which this write has seen. `expired`: a
-    /// collection is. Its end goes before, and may leave some of it.
-    fn begin(&mut self, expired: bool) -> Result<(), Refusal> {
-        let keyspace = self.locked.keyspace;
-        if expired {
-            self.locked.end_at(self.place, self.key);
-            self.extend = true;
-            if self.take_left()? {
-                return Ok(());
-            }
-        }
-        let before = self.locked.record(self.key)?;
-        let shown = before.shown_kind(self.locked.now, &keyspace.actors.lock());
-        if shown.is_some() {
-            return Err(Refusal::WrongType);
-        }
-        let generation = self.locked.stage.sampler.bits();
-        let actors = keyspace.actors.lock();
-        let key = *keyspace.element_key();
-        let mut collection = Collection::from_record(before, generation, key, &actors);
-        let (history, single) = (&mut self.history, &mut self.single);
-        collection.take_single(|kind, dot| {
-            history.insert_dot(dot);
-            if single.last() != Some(&kind) {
-                single.push(kind);
-            }
-        });
-        self.collection = Some(Box::new(collection));
-        self.begun = true;
-        Ok(())
     }
 
     /// The collection as it is, changes included.
@@ -206,6 +92,7 @@ impl Change<'_, '_> {
         self.len() == 0
     }
 
+    #[inline]
     fn mint(&mut self) -> crate::version::Mint {
         let keyspace = self.locked.keyspace;
         let hlc = if is_planted(Wrong::CellsShareADot) && self.last > Hlc(0) {
@@ -230,6 +117,7 @@ impl Change<'_, '_> {
         mint
     }
 
+    #[inline]
     fn note(&mut self, element: &[u8]) {
         if self.is_heard {
             self.changed.push(Brief::from(element));
@@ -349,10 +237,11 @@ impl Change<'_, '_> {
             key: self.key,
             number: self.number,
             last: self.last,
-            used: first_use(self.locked.use_now, self.locked.frequency),
+            used: self.locked.used,
             now: self.locked.now,
             mine: true,
             deadline: collection.deadline(|| keyspace.actors.lock().clone()),
+            is_noted: self.is_noted,
         };
         let (partition, stage) = self.locked.partition_and_stage(self.place.partition);
         settled.settle(partition, stage, collection, Shape::Delta(&bytes));

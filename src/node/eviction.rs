@@ -1,10 +1,11 @@
 //! Which records leave the table when it is full. Two callers: the cache engine, which loses keys by
 //! Redis's `maxmemory-policy`, and the table over the tree, which only forgets clean copies.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::env::rng::Sampler;
-use crate::store::table::Entry;
+use crate::store::table::{Entry, entry};
 
 /// Redis's eviction policies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,28 +115,74 @@ const LFU_START: u32 = 5;
 const LFU_DECAY_MINUTES: u32 = 1;
 const LFU_FACTOR: u32 = 10;
 
-/// Notes a use of an entry at `now` seconds; frequency is Redis's logarithmic counter: 16 bits of
-/// minutes, 8 bits of count.
-#[inline]
-pub fn touch(entry: &mut Entry, now: u32, frequency: bool, chance: impl FnOnce() -> u32) {
-    if frequency {
-        let count = decayed(entry.used(), now);
+/// A use of a key, as entries note it: when, in seconds; or how often, in Redis's logarithmic counter, 16 bits of
+/// minutes and 8 bits of count.
+#[derive(Clone, Copy, Debug)]
+pub struct Use {
+    /// Seconds since the node started.
+    pub now: u32,
+    /// The policy goes by how often.
+    pub frequency: bool,
+}
+
+impl Use {
+    /// How a new entry begins.
+    #[inline]
+    pub fn first(self) -> u32 {
+        if self.frequency {
+            used_often(self.now, LFU_START as u8)
+        } else {
+            self.now
+        }
+    }
+
+    /// Notes one more.
+    #[inline]
+    pub fn touch(self, entry: &mut Entry) {
+        if self.frequency {
+            self.count(entry, chance());
+        } else if entry.used() != self.now {
+            entry.set_used(self.now);
+        }
+    }
+
+    /// The same of a write that is about to change an entry. A key that begins anew has no past uses.
+    #[inline]
+    pub fn write(self, entry: &mut Entry) {
+        if entry.is(entry::COUNTED) {
+            self.touch(entry);
+        } else {
+            entry.set_used(self.first());
+        }
+    }
+
+    /// Would one more change nothing?
+    #[inline]
+    pub fn is_noted(self, entry: &Entry) -> bool {
+        !self.frequency && entry.used() == self.now
+    }
+
+    fn count(self, entry: &mut Entry, chance: u32) {
+        let count = decayed(entry.used(), self.now);
         let base = count.saturating_sub(LFU_START);
-        let grow = count < 255 && chance().is_multiple_of(base * LFU_FACTOR + 1);
-        entry.set_used(((now / 60) & 0xFFFF) << 8 | (count + u32::from(grow)));
-    } else if entry.used() != now {
-        entry.set_used(now);
+        let grow = count < 255 && chance.is_multiple_of(base * LFU_FACTOR + 1);
+        entry.set_used(used_often(self.now, count as u8 + u8::from(grow)));
     }
 }
 
-/// How a new entry begins.
-#[inline]
-pub fn first_use(now: u32, frequency: bool) -> u32 {
-    if frequency {
-        ((now / 60) & 0xFFFF) << 8 | LFU_START
-    } else {
-        now
+/// A cheap source of chance for frequency counters: the low bits of a per-thread counter, mixed.
+fn chance() -> u32 {
+    thread_local! {
+        static STATE: Cell<u32> = const { Cell::new(0x9E37_79B9) };
     }
+    STATE.with(|state| {
+        let mut x = state.get();
+        x ^= x << 13;
+        x ^= x >> 17;
+        x ^= x << 5;
+        state.set(x);
+        x
+    })
 }
 
 /// An entry used now, with this frequency.
@@ -183,9 +230,11 @@ mod tests {
     #[test]
     fn frequency_grows_ever_slower_and_decays() {
         let mut entry = Entry::marker(b"k", 0);
-        entry.set_used(first_use(0, true));
+        let (now, frequency) = (0, true);
+        let used = Use { now, frequency };
+        entry.set_used(used.first());
         for _ in 0..1_000 {
-            touch(&mut entry, 0, true, || 0);
+            used.count(&mut entry, 0);
         }
         assert_eq!(decayed(entry.used(), 0), 255);
         assert_eq!(decayed(entry.used(), 100 * 60), 155);

@@ -78,8 +78,6 @@ mod tests {
             for key in keys.iter().chain(&keys).chain(keys.iter().rev()) {
                 assert_eq!(l.place(key), l.keyspace().place(key));
             }
-            let one = l.keyspace().place(b"one");
-            l.stage.expect(b"one", one);
             for key in [&b"one"[..], b"other"] {
                 l.lock_one(key);
                 assert_eq!(l.place(key), l.keyspace().place(key));

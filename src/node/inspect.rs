@@ -165,7 +165,7 @@ impl Locked<'_> {
     /// Seconds since the key was used, or its frequency: OBJECT IDLETIME and FREQ.
     pub fn usage(&mut self, key: &[u8]) -> Option<(u32, u32)> {
         let place = self.place(key);
-        let (now, database) = (self.use_now, self.database);
+        let (now, database) = (self.used.now, self.database);
         let space = self.partition(place.partition).space(database)?;
         let found = space.table.get(place.token, key)?;
         Some((
@@ -177,7 +177,7 @@ impl Locked<'_> {
     /// RESTORE's IDLETIME and FREQ: the one that the eviction policy counts takes effect.
     pub fn set_usage(&mut self, key: &[u8], idle: Option<u32>, frequency: Option<u8>) {
         let place = self.place(key);
-        let (now, counts_frequency) = (self.use_now, self.frequency);
+        let (now, counts_frequency) = (self.used.now, self.used.frequency);
         let database = self.database;
         let used = if counts_frequency {
             frequency.map(|count| super::eviction::used_often(now, count))

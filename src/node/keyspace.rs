@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use siphasher::sip::SipHasher13;
 
 use super::clock::HybridClock;
-use super::eviction::Eviction;
+use super::eviction::{Eviction, Use};
 use super::floors::Floors;
 use super::handoff::Handoff;
 use super::partition::Partition;
@@ -209,8 +209,14 @@ impl Keyspace {
     pub fn place(&self, key: &[u8]) -> Place {
         Place {
             partition: self.partition_of(key),
-            token: Token(SipHasher13::new_with_key(&self.token_key).hash(key)),
+            token: self.token_of(key),
         }
+    }
+
+    /// Where a key stands in its partition.
+    #[inline]
+    pub fn token_of(&self, key: &[u8]) -> Token {
+        Token(SipHasher13::new_with_key(&self.token_key).hash(key))
     }
 
     /// The partition of a key, which costs less than its whole place.
@@ -242,6 +248,15 @@ impl Keyspace {
     /// All partitions, in the order of the disk.
     pub fn partition_ids(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
         (0..self.partition_count()).map(PartitionId)
+    }
+
+    /// A use of a key in this moment.
+    #[inline]
+    pub fn use_now(&self) -> Use {
+        Use {
+            now: self.use_clock.load(Ordering::Relaxed),
+            frequency: self.eviction.policy().counts_frequency(),
+        }
     }
 
     /// A new hybrid time.

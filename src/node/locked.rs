@@ -7,9 +7,9 @@ mod shown;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use std::cell::Cell;
-use std::sync::atomic::Ordering;
 
 use super::collections::Collections;
+use super::eviction::Use;
 use super::keyspace::{Keyspace, Place};
 use super::partition::{Partition, Space};
 use super::stage::Stage;
@@ -44,9 +44,8 @@ pub struct Locked<'a> {
     pub now: WallMs,
     /// Where writes are noted.
     pub stage: &'a mut Stage,
-    /// Seconds, as entries note their use.
-    pub(super) use_now: u32,
-    pub(super) frequency: bool,
+    /// What entries note of it.
+    pub(super) used: Use,
     last_place: Option<(*const u8, usize, Place)>,
     /// Which guard was asked for last: a key's is asked for several times.
     last_guard: Cell<usize>,
@@ -67,6 +66,7 @@ pub struct Shown<'a> {
 
 impl<'a> Locked<'a> {
     /// Nothing locked yet.
+    #[inline]
     pub fn new(
         keyspace: &'a Keyspace,
         database: Database,
@@ -79,8 +79,7 @@ impl<'a> Locked<'a> {
             database,
             now,
             stage,
-            use_now: keyspace.use_clock.load(Ordering::Relaxed),
-            frequency: keyspace.eviction.policy().counts_frequency(),
+            used: keyspace.use_now(),
             last_place: None,
             last_guard: Cell::new(0),
             places: Vec::new(),
@@ -97,7 +96,13 @@ impl<'a> Locked<'a> {
     /// Locks the partition of the only key.
     #[inline]
     pub fn lock_one(&mut self, key: &[u8]) {
-        let place = self.stage.place(key, self.keyspace);
+        self.lock_placed(key, self.keyspace.place(key));
+    }
+
+    /// The same where it is known where the key lives.
+    #[inline]
+    pub fn lock_placed(&mut self, key: &[u8], place: Place) {
+        debug_assert_eq!(place, self.keyspace.place(key), "the place of another key");
         self.last_place = Some((key.as_ptr(), key.len(), place));
         self.guards.clear();
         self.guards
@@ -168,7 +173,7 @@ impl<'a> Locked<'a> {
 
     /// Where a key lives; remembered for the argument slice that was asked last.
     #[inline]
-    pub(super) fn place(&mut self, key: &[u8]) -> Place {
+    pub fn place(&mut self, key: &[u8]) -> Place {
         if let Some((pointer, len, place)) = self.last_place
             && pointer == key.as_ptr()
             && len == key.len()
@@ -271,10 +276,9 @@ impl<'a> Locked<'a> {
     #[inline]
     pub(super) fn record_bytes(&mut self, key: &[u8], touch: bool) -> Option<&[u8]> {
         let place = self.place(key);
-        let (now, frequency) = (self.use_now, self.frequency);
         let (found, _) = find(&mut self.guards, self.database, place, key)?;
         if touch {
-            super::eviction::touch(found, now, frequency, chance);
+            self.used.touch(found);
         }
         Some(found.record())
     }
@@ -301,19 +305,4 @@ fn find<'g>(
     } = guard.space_mut(database);
     let found = table.get_mut(place.token, key, false)?;
     (!found.is(entry::ABSENT | entry::LOADING)).then_some((found, collections))
-}
-
-/// A cheap source of chance for frequency counters: the low bits of a per-thread counter, mixed.
-fn chance() -> u32 {
-    thread_local! {
-        static STATE: Cell<u32> = const { Cell::new(0x9E37_79B9) };
-    }
-    STATE.with(|state| {
-        let mut x = state.get();
-        x ^= x << 13;
-        x ^= x >> 17;
-        x ^= x << 5;
-        state.set(x);
-        x
-    })
 }

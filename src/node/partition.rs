@@ -60,7 +60,8 @@ impl Space {
 /// What a partition's lock guards.
 #[derive(Debug)]
 pub struct Partition {
-    spaces: Vec<Space>,
+    /// The first stands right here, where the lock is: most keys are its.
+    spaces: SmallVec<[Space; 1]>,
     /// What this node knows of it without a record that says so (`coordinator::floor`).
     pub floor: Arc<Floor>,
     /// The hybrid time of the last record that was dropped without being forgotten or flushed: a
@@ -84,7 +85,7 @@ impl Partition {
     /// An empty partition; `complete` when there is no tree, or nothing in it.
     pub fn new(complete: bool, floor: Arc<Floor>) -> Self {
         Self {
-            spaces: Vec::new(),
+            spaces: SmallVec::new(),
             floor,
             last_dropped: None,
             complete,
@@ -105,10 +106,15 @@ impl Partition {
     pub fn space_mut(&mut self, database: Database) -> &mut Space {
         let index = usize::from(database.0);
         if index >= self.spaces.len() {
-            self.spaces.resize_with(index + 1, Space::default);
+            self.reach(index);
         }
-        #[allow(clippy::indexing_slicing, reason = "resized above")]
+        #[allow(clippy::indexing_slicing, reason = "reached above")]
         &mut self.spaces[index]
+    }
+
+    #[cold]
+    fn reach(&mut self, index: usize) {
+        self.spaces.resize_with(index + 1, Space::default);
     }
 
     /// Every database that ever had keys.

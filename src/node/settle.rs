@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use super::eviction::first_use;
+use super::eviction::Use;
 use super::keyspace::Place;
 use super::locked::Locked;
 use super::partition::{Partition, Space};
@@ -23,11 +23,26 @@ pub(super) struct Settled<'k> {
     pub(super) number: Option<u32>,
     /// The greatest hybrid time in the change.
     pub(super) last: Hlc,
-    pub(super) used: u32,
+    pub(super) used: Use,
     pub(super) now: WallMs,
     pub(super) mine: bool,
     /// When all of it expires.
     pub(super) deadline: Option<WallMs>,
+    /// Its entry [is as the change would leave it](is_noted), and need not be looked for.
+    pub(super) is_noted: bool,
+}
+
+/// The state of the entry of a collection that has changed.
+fn changed_state(mine: bool, logged: bool) -> u8 {
+    let mine = if mine { entry::MINE } else { 0 };
+    let dirty = if logged { entry::DIRTY } else { 0 };
+    mine | dirty | entry::COUNTED | entry::COLLECTION
+}
+
+/// Would one more change of its collection by this node leave an entry as it is? So it is with all but the first of many.
+#[inline]
+pub(super) fn is_noted(found: &Entry, used: Use, logged: bool) -> bool {
+    found.state() == changed_state(true, logged) && used.is_noted(found)
 }
 
 impl Locked<'_> {
@@ -73,10 +88,11 @@ impl Locked<'_> {
             key,
             number,
             last,
-            used: first_use(self.use_now, self.frequency),
+            used: self.used,
             now: self.now,
             mine,
             deadline: collection.deadline(|| keyspace.actors.lock().clone()),
+            is_noted: false,
         };
         let (partition, stage) = self.partition_and_stage(place.partition);
         settled.settle(partition, stage, collection, shape);
@@ -156,17 +172,17 @@ impl Settled<'_> {
                 space.hashes.toggle(token, found.record());
             }
             let (before, was_dirty) = (found.bytes() as isize, found.is(entry::DIRTY));
+            self.used.write(found);
             found.set_record(mark.len(), fill);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
-            found.set_used(self.used);
             stage.table_bytes += found.bytes() as isize - before;
             if logged {
                 stage.dirty_bytes += found.bytes() as isize - if was_dirty { before } else { 0 };
             }
         } else {
             let mut entry = Entry::new(self.key, set, mark.len(), fill);
-            entry.set_used(self.used);
+            entry.set_used(self.used.first());
             stage.table_bytes += entry.bytes() as isize;
             if logged {
                 stage.dirty_bytes += entry.bytes() as isize;
@@ -237,18 +253,19 @@ impl Settled<'_> {
             stage.dirty_bytes += bytes.len() as isize;
         }
         space.collections.give_back(number, collection);
+        if self.is_noted {
+            return 0;
+        }
         let Some(found) = space.table.get_mut(token, self.key, logged) else {
             return 0;
         };
         let change = i8::from(!found.is(entry::COUNTED));
-        let mine = if self.mine { entry::MINE } else { 0 };
         if logged && !found.is(entry::DIRTY) {
             stage.dirty_bytes += found.bytes() as isize;
         }
-        let dirty = if logged { entry::DIRTY } else { 0 };
-        let set = mine | dirty | entry::COUNTED | entry::COLLECTION;
+        let set = changed_state(self.mine, logged);
+        self.used.write(found);
         found.change_state(set, (entry::ABSENT | entry::MINE) & !set);
-        found.set_used(self.used);
         change
     }
 }

@@ -5,7 +5,6 @@
 use bytes::Bytes;
 
 use super::fanout::{Fanout, Named};
-use super::keyspace::{Keyspace, Place};
 use super::parts::{LONG_BYTES, Parts, Patched};
 use super::shared::{Ahead, LeftOut};
 use super::staged::Groups;
@@ -77,7 +76,6 @@ pub struct Stage {
     /// PUBLISH as the command at hand has run it on this node: EXEC and scripts run on one, and the others are
     /// to be told.
     pub published: Vec<OwnedArgv>,
-    expected: Option<(Box<[u8]>, Place)>,
     /// Who minted last, by its own name.
     pub(super) minted_by: Option<(ActorIndex, u64)>,
     /// What goes to other nodes; `None` in a cluster of one.
@@ -104,7 +102,6 @@ impl Stage {
             is_full: false,
             invited: Vec::new(),
             published: Vec::new(),
-            expected: None,
             minted_by: None,
             fanout: None,
         }
@@ -311,20 +308,6 @@ impl Stage {
     #[inline]
     pub(super) fn is_heard(&self) -> bool {
         self.logged || self.fanout.as_ref().is_some_and(|fanout| fanout.on)
-    }
-
-    /// Several of the next commands are about this key: where it lives is worked out once.
-    pub fn expect(&mut self, key: &[u8], place: Place) {
-        self.expected = Some((key.into(), place));
-    }
-
-    /// Where a key lives.
-    #[inline]
-    pub(super) fn place(&self, key: &[u8], keyspace: &Keyspace) -> Place {
-        match &self.expected {
-            Some((expected, place)) if **expected == *key => *place,
-            _ => keyspace.place(key),
-        }
     }
 
     /// Has the command at hand, before which there were so many writes, done what others may have seen?

@@ -10,7 +10,6 @@ pub(super) use entering::{Write, drop_collection, unindex};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::eviction::first_use;
 use super::keyspace::Place;
 use super::locked::{Locked, Refusal};
 use super::shared::AHEAD_BYTES;
@@ -225,7 +224,7 @@ impl Locked<'_> {
             live: simple.value.is_some(),
             expiry: simple.expiry,
             hlc: simple.dot.hlc,
-            used: first_use(self.use_now, self.frequency),
+            used: self.used,
             mine,
         }
     }
@@ -346,7 +345,7 @@ impl Locked<'_> {
         hlc: Hlc,
         mine: bool,
     ) {
-        let used = first_use(self.use_now, self.frequency);
+        let used = self.used;
         let database = self.database;
         let (partition, stage) = self.partition_and_stage(place.partition);
         let write = Write {

@@ -5,7 +5,6 @@
 //! checked against a limit first, and memory grows only with bytes that have arrived.
 
 mod argv;
-mod coming;
 mod decimal;
 mod extent;
 mod inline;
@@ -15,7 +14,6 @@ mod reply;
 mod request;
 
 pub use argv::{Argv, OwnedArgv, looks_like_http};
-pub use coming::Coming;
 pub use decimal::{Decimal, format_human, parse_long_double};
 pub use extent::{line_number, reply_length, split_line};
 pub use limits::{

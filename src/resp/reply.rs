@@ -215,34 +215,25 @@ impl<'a> Reply<'a> {
     }
 
     /// A mark, a number and CR LF.
+    #[inline]
     fn head(&mut self, mark: u8, value: i64) {
-        // Lengths of one digit are most of all, and one copy.
-        if let digit @ 0..=9 = value {
-            let head = [mark, b'0' + digit as u8, b'\r', b'\n'];
-            self.put(&head);
-            return;
+        // Lengths of one digit or two are most of all, and one copy.
+        let digit = |value: i64| b'0' + value as u8;
+        match value {
+            0..=9 => self.put(&[mark, digit(value), b'\r', b'\n']),
+            10..=99 => self.put(&[mark, digit(value / 10), digit(value % 10), b'\r', b'\n']),
+            _ => self.long_head(mark, value),
         }
-        // Written from behind, and copied once. The longest number has 19 digits and a sign.
-        let mut line = [b'\n'; 24];
-        let (mut left, mut len) = (value.unsigned_abs(), 1);
-        let mut places = line.iter_mut().rev().skip(1);
-        let mut put = |byte| {
-            if let Some(place) = places.next() {
-                *place = byte;
-                len += 1;
-            }
-        };
-        put(b'\r');
-        while left > 0 {
-            put(b'0' + (left % 10) as u8);
-            left /= 10;
+    }
+
+    fn long_head(&mut self, mark: u8, value: i64) {
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(value).as_bytes();
+        if self.has_room(digits.len() + 3) {
+            self.out.push(mark);
+            self.out.extend_from_slice(digits);
+            self.out.extend_from_slice(b"\r\n");
         }
-        if value < 0 {
-            put(b'-');
-        }
-        put(mark);
-        let from = line.len() - len;
-        self.put(line.get(from..).unwrap_or_default());
     }
 
     /// A mark, a text made one line, and CR LF.
@@ -265,6 +256,7 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         if self.has_room(bytes.len()) {
             self.out.extend_from_slice(bytes);

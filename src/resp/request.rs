@@ -139,6 +139,9 @@ impl RequestReader {
         request: &mut Request,
     ) -> Result<Progress, ProtocolError> {
         while self.remaining > 0 {
+            if self.bulk.is_none() && self.short_arguments(buffer, limits, request) {
+                break;
+            }
             let length = match self.bulk.take() {
                 Some(length) => length,
                 None => match self.bulk_head(buffer, limits)? {
@@ -165,6 +168,26 @@ impl RequestReader {
             self.remaining -= 1;
         }
         Ok(self.complete(self.position))
+    }
+
+    /// Takes arguments as long as they are short and here whole, as nearly all are. True: there are no others.
+    #[inline]
+    fn short_arguments(&mut self, buffer: &[u8], limits: &Limits, request: &mut Request) -> bool {
+        let buffer = buffer.get(..MAX_REQUEST_BYTES).unwrap_or(buffer);
+        let (mut position, mut remaining) = (self.position, self.remaining);
+        while remaining > 0
+            && let Some([b'$', line @ ..]) = buffer.get(position..)
+            && let Some((length, line_bytes)) = short_line(line)
+            && let Ok(length) = limits.bulk_length(length)
+            && let Some([b'\r', b'\n', ..]) = line.get(line_bytes + length..)
+        {
+            let start = position + 1 + line_bytes;
+            request.ranges.push((start as u32, (start + length) as u32));
+            (position, remaining) = (start + length + 2, remaining - 1);
+            self.scanned = 0;
+        }
+        (self.position, self.remaining) = (position, remaining);
+        remaining == 0
     }
 
     /// Reads `$length` at the position and steps behind it. None: not whole yet.
@@ -276,20 +299,28 @@ impl RequestReader {
 /// The number that begins `line` and the length of both it and its CR LF, when it has at most four
 /// digits and is here whole, as nearly every length is; `any_line` reads the others.
 #[inline]
-pub(super) fn short_line(line: &[u8]) -> Option<(i64, usize)> {
-    let value = |digits: &[u8]| {
-        digits.iter().try_fold(0, |value, byte| {
-            let digit = byte.wrapping_sub(b'0');
-            (digit <= 9).then(|| value * 10 + i64::from(digit))
-        })
-    };
+fn short_line(line: &[u8]) -> Option<(i64, usize)> {
+    let digit = |byte: &u8| i64::from(byte - b'0');
     match line {
-        [a, b'\r', b'\n', ..] => Some((value(&[*a])?, 3)),
-        [a @ b'1'..=b'9', b, b'\r', b'\n', ..] => Some((value(&[*a, *b])?, 4)),
-        [a @ b'1'..=b'9', b, c, b'\r', b'\n', ..] => Some((value(&[*a, *b, *c])?, 5)),
-        [a @ b'1'..=b'9', b, c, d, b'\r', b'\n', ..] => Some((value(&[*a, *b, *c, *d])?, 6)),
-        _ => None,
+        [a @ b'0'..=b'9', b'\r', b'\n', ..] => Some((digit(a), 3)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => Some((digit(a) * 10 + digit(b), 4)),
+        _ => longer_line(line),
     }
+}
+
+/// The same of three digits or four.
+#[inline(never)]
+fn longer_line(line: &[u8]) -> Option<(i64, usize)> {
+    let digits = match line {
+        [b'1'..=b'9', _, _, b'\r', b'\n', ..] => line.get(..3)?,
+        [b'1'..=b'9', _, _, _, b'\r', b'\n', ..] => line.get(..4)?,
+        _ => return None,
+    };
+    let value = digits.iter().try_fold(0, |value, byte| {
+        let digit = byte.wrapping_sub(b'0');
+        (digit <= 9).then(|| value * 10 + i64::from(digit))
+    })?;
+    Some((value, digits.len() + 2))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod io;
 mod luggage;
 mod moves;
 mod parting;
+mod reading;
 mod replies;
 mod settle;
 mod several;
@@ -27,6 +28,8 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 use self::ahead::Ahead;
+pub(super) use self::coming::Coming;
+use self::coming::Due;
 use self::io::OUTPUT_KEPT_BYTES;
 pub(crate) use self::luggage::Luggage;
 pub(super) use self::settle::work_ms;
@@ -35,18 +38,15 @@ use crate::cluster::{Consulted, Hook, Pass, Plane, Span};
 use crate::commands::Wait;
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::env::net::Stream;
+use crate::node::Stage;
 use crate::node::durable::CacheHold;
-use crate::node::{Stage, TOGETHER};
-use crate::resp::{Limits, Progress, Request, RequestReader, looks_like_http};
+use crate::resp::{Request, RequestReader, looks_like_http};
 use crate::session::{Session, Turn};
 use crate::types::{Database, WallMs};
 
 /// Replies beyond this are written before more commands run: a pipeline of large GETs must not
 /// gather in memory.
 const WRITE_EARLY_BYTES: usize = 1 << 20;
-
-/// Before AUTH a connection may make us hold no more than this.
-const UNAUTHENTICATED_BUFFER_BYTES: usize = 64 * 1024;
 
 pub(super) struct Connection {
     worker: Rc<Worker>,
@@ -243,18 +243,22 @@ impl Connection {
         let now = worker.node.clock.wall();
         let instant = worker.node.clock.now();
         (self.batch_at, self.asked) = (now, self.asked.or(Some(instant)));
-        let alone = plane.view.alone || self.here;
-        let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Hook::new(plane, &mut pass);
-        hook.set_consulted(std::mem::take(&mut self.consulted));
-        let dispatch = Dispatch {
+        let mut dispatch = Dispatch {
             node: &worker.node,
             stage,
             stats: &worker.stats,
-            elsewhere: (!alone).then_some(&mut hook),
+            elsewhere: None,
             now,
             instant,
         };
+        let consulted = std::mem::take(&mut self.consulted);
+        if plane.view.alone || self.here {
+            return self.run_all(worker, dispatch);
+        }
+        let mut pass = std::mem::take(&mut self.pass);
+        let mut hook = Hook::new(plane, &mut pass);
+        hook.set_consulted(consulted);
+        dispatch.elsewhere = Some(&mut hook);
         let step = self.run_all(worker, dispatch);
         if matches!(step, Step::Wait(Ended::Again)) {
             self.consulted = hook.take_consulted();
@@ -266,28 +270,35 @@ impl Connection {
     fn run_all(&mut self, worker: &Worker, mut dispatch: Dispatch<'_, Hook<'_>>) -> Step {
         let mut limits = self.limits();
         let mut trusted = self.session.authenticated;
-        let mut looked_at = 0;
+        let coming = &mut *worker.coming.borrow_mut();
+        coming.forget();
         loop {
             let pending = self.input.get(self.executed..).unwrap_or_default();
-            let consumed = match self.reader.next(pending, &limits, &mut self.request) {
-                Ok(Progress::Complete { consumed }) => consumed,
-                Ok(Progress::Incomplete { .. }) if pending.len() > self.buffer_limit() => {
-                    return Step::Close;
+            let Due {
+                argv,
+                consumed,
+                place,
+            } = if let Some(due) = coming.next(pending) {
+                due
+            } else {
+                let consumed = match self.read_request(&limits) {
+                    Ok(consumed) => consumed,
+                    Err(step) => return step,
+                };
+                let pending = self.input.get(self.executed..).unwrap_or_default();
+                let argv = self.request.argv(pending);
+                let behind = pending.get(consumed..).filter(|behind| !behind.is_empty());
+                let place = behind.and_then(|behind| {
+                    let (hook, database) = (dispatch.elsewhere.as_deref(), self.session.database);
+                    coming.read(behind, &limits);
+                    coming.look(&worker.node.keyspace, (argv, behind), database, hook)
+                });
+                Due {
+                    argv,
+                    consumed,
+                    place,
                 }
-                Ok(Progress::Incomplete { missing }) => {
-                    self.next_bytes = pending.len() + missing;
-                    return Step::Read;
-                }
-                Err(error) => return self.protocol_error(error),
             };
-            if looked_at > 0 {
-                looked_at -= 1;
-            } else if let Some(behind @ [_, ..]) = pending.get(consumed..) {
-                let (hook, database) = (dispatch.elsewhere.as_deref(), self.session.database);
-                coming::glance(&worker.node, dispatch.stage, behind, database, hook);
-                looked_at = TOGETHER - 1;
-            }
-            let argv = self.request.argv(pending);
             if argv.is_empty() {
                 self.executed += consumed;
                 continue;
@@ -301,7 +312,7 @@ impl Connection {
             }
             let (start, writes) = (self.output.len(), dispatch.stage.writes);
             let (once, database) = (self.session.quorum_once, self.session.database);
-            let ended = dispatch.execute(&mut self.session, argv, &mut self.output);
+            let ended = dispatch.execute_placed(&mut self.session, (argv, place), &mut self.output);
             self.end_once(once, &ended);
             let span = Span {
                 from: start,
@@ -345,23 +356,8 @@ impl Connection {
             if trusted != self.session.authenticated {
                 trusted = self.session.authenticated;
                 limits = self.limits();
+                coming.forget();
             }
-        }
-    }
-
-    fn limits(&self) -> Limits {
-        if self.session.authenticated {
-            Limits::trusted(self.worker.node.config.load().client.max_bulk_bytes as usize)
-        } else {
-            Limits::unauthenticated()
-        }
-    }
-
-    fn buffer_limit(&self) -> usize {
-        if self.session.authenticated {
-            usize::MAX
-        } else {
-            UNAUTHENTICATED_BUFFER_BYTES
         }
     }
 

@@ -25,10 +25,10 @@ use crate::cluster::{
     travel_ms,
 };
 use crate::commands::Wait;
-use crate::commands::dispatch::{Dispatch, Ended};
+use crate::commands::dispatch::{Dispatch, Ended, Foreseen, foresee};
 use crate::env::clock::sleep;
 use crate::env::task;
-use crate::node::{Stage, TOGETHER};
+use crate::node::{Place, Stage, TOGETHER};
 use crate::resp::{OwnedArgv, Reply};
 use crate::session::{ClientHandle, Session, Turn};
 use crate::types::{NodeId, WallMs};
@@ -132,16 +132,16 @@ impl Forwarded {
         batch: &mut Batch,
         tools: &mut Tools<'_>,
     ) {
-        let mut looked_at = 0;
+        let (mut foreseen, mut looked_at) = (Foreseen::default(), 0);
         while !batch.is_long(tools.stage)
             && let Some(ask) = left.pop_front()
         {
             if looked_at == 0 && !left.is_empty() {
-                // The present one's key comes last, and is seldom waited for.
-                self.glance(left);
+                foreseen = self.foresee(std::iter::once(&ask).chain(&*left));
                 looked_at = TOGETHER;
             }
             looked_at = looked_at.saturating_sub(1);
+            let place = foreseen.take();
             match ask.words.argv().get(0).filter(|_| ask.inner) {
                 Some(inner::EXCHANGE) => {
                     task::local("exchange", Rc::clone(self).exchange(ask));
@@ -155,7 +155,7 @@ impl Forwarded {
             }
             let from = batch.output.len();
             let ran = self.one(
-                &ask,
+                (&ask, place),
                 false,
                 tools,
                 (&mut batch.pass, &mut batch.consulted),
@@ -185,13 +185,9 @@ impl Forwarded {
     }
 
     /// Looks at the keys of the next commands together.
-    fn glance(&self, next: &VecDeque<Ask>) {
-        let keyspace = &self.worker.node.keyspace;
-        let keys = next.iter().take(TOGETHER).filter_map(|ask| {
-            let key = ask.words.argv().get(1)?;
-            Some((ask.database, keyspace.place(key)))
-        });
-        keyspace.glance(keys);
+    fn foresee<'a>(&self, next: impl Iterator<Item = &'a Ask>) -> Foreseen {
+        let commands = next.map(|ask| (ask.database, ask.words.argv()));
+        foresee(&self.worker.node.keyspace, commands, |_, _| true)
     }
 
     fn with_tools<T>(&self, run: impl FnOnce(&mut Tools<'_>) -> T) -> T {
@@ -215,7 +211,7 @@ impl Forwarded {
 
     fn one(
         &self,
-        ask: &Ask,
+        (ask, foreseen): (&Ask, Option<Place>),
         compared: bool,
         tools: &mut Tools<'_>,
         (pass, consulted): (&mut Pass, &mut Consulted),
@@ -258,7 +254,7 @@ impl Forwarded {
         } else {
             ask.words.argv()
         };
-        let ended = dispatch.execute(tools.session, argv, output);
+        let ended = dispatch.execute_placed(tools.session, (argv, foreseen), output);
         tools.instant = dispatch.instant;
         let wrote = stage.writes != writes;
         stage.fan_out(false);
@@ -362,7 +358,7 @@ impl Forwarded {
         let mut consulted = how.consulted;
         let ran = self.with_tools(|tools| {
             self.one(
-                ask,
+                (ask, None),
                 how.compared,
                 tools,
                 (&mut batch.pass, &mut consulted),

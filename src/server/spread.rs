@@ -1,6 +1,6 @@
 //! As many workers as there is work. A thread that is woken for each single request pays more for the
 //! waking than for the request, and commits groups of one: so the first worker serves all clients until
-//! it is busy, then two do, and so on.
+//! it is busy, then two do, and so on, as long as the machine has processors for them.
 //!
 //! Which worker a connection belongs to follows from its id and from how many serve. One that finds itself
 //! at another moves between two batches. Where they are in each other's way, since most of what clients ask for is in
@@ -22,7 +22,7 @@ use tokio::sync::mpsc::{Sender, WeakSender};
 use self::balance::{Balance, Done};
 use super::listener::Arrival;
 use crate::env::clock::sleep;
-use crate::env::task::ProcessorTime;
+use crate::env::task::{IdleTime, ProcessorTime};
 use crate::node::Node;
 use crate::peer::Class;
 
@@ -144,7 +144,9 @@ impl Spread {
     /// Looks at the load for as long as the worker lives that does it for all.
     pub(super) async fn watch(&self, node: &Node) {
         let mut balance = Balance::new(self.workers.len());
-        let mut at = node.clock.now();
+        let machine = IdleTime::of_this_machine();
+        let idle = || machine.as_ref()?.nanoseconds();
+        let (mut at, mut idle_before) = (node.clock.now(), idle());
         let (mut before, mut spent_before) = (done(node), self.spent(balance.serving()));
         loop {
             sleep(STEP).await;
@@ -154,17 +156,20 @@ impl Spread {
                 return self.serve_with(self.workers.len(), node);
             };
             let passed = (now - at).as_nanos().max(1) as u64;
-            let busy = spent.iter().zip(then).map(|(spent, then)| {
-                let share = spent.saturating_sub(*then).saturating_mul(1_000) / passed;
-                share.min(1_000) as usize
-            });
+            let share = |(now, then): (u64, u64)| {
+                (now.saturating_sub(then).saturating_mul(1_000) / passed) as usize
+            };
+            let busy = spent.into_iter().zip(then.iter().copied()).map(share);
+            let idle_now = idle();
             let serving = balance.step(&Done {
-                busy: busy.sum(),
+                busy: busy.map(|share| share.min(1_000)).sum(),
+                spare: idle_now.zip(idle_before).map(share),
                 commands: total.commands.saturating_sub(before.commands),
                 collisions: total.collisions.saturating_sub(before.collisions),
             });
             self.serve_with(serving, node);
-            (at, before, spent_before) = (now, total, self.spent(serving));
+            (at, before, idle_before) = (now, total, idle_now);
+            spent_before = self.spent(serving);
         }
     }
 
@@ -194,9 +199,9 @@ impl Spread {
 /// What all workers have done since the node began.
 fn done(node: &Node) -> Done {
     Done {
-        busy: 0,
         commands: node.stats.sum(|worker| &worker.total_commands),
         collisions: node.keyspace.sums.collisions.load(Ordering::Relaxed),
+        ..Done::default()
     }
 }
 

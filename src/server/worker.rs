@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use super::connection::Coming;
 use super::disks;
 use super::exchange::{Exchanger, Told};
 use super::spread::Spread;
@@ -37,6 +38,8 @@ pub(super) struct Worker {
     pub(super) stats: Arc<WorkerStats>,
     /// Writes since the last group.
     pub(super) stage: RefCell<Stage>,
+    /// What stands behind the request that is running.
+    pub(super) coming: RefCell<Coming>,
     /// The group now being filled; committed groups have smaller numbers.
     group: Cell<u64>,
     /// Groups up to here are committed.
@@ -97,6 +100,7 @@ impl Worker {
             spread,
             stats,
             stage,
+            coming: RefCell::default(),
             group: Cell::new(1),
             committed: Cell::new(0),
             failed_from: Cell::new(None),

@@ -102,14 +102,18 @@ impl History {
     }
 
     /// Adds an interval. Costs a search when it lengthens the actor's last one, as a mint does.
+    #[inline]
     pub fn insert(&mut self, actor: ActorIndex, interval: Interval) {
         let Interval { mut from, to } = interval;
         if is_planted(Wrong::HistoryIsFlat) {
             from = Hlc(0);
         }
-        if from > to || self.lengthen(actor, from, to) {
-            return;
+        if from <= to && !self.lengthen(actor, from, to) {
+            self.insert_among(actor, from, to);
         }
+    }
+
+    fn insert_among(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) {
         // The spans from `start` to `end` overlap the new one or touch it: they become one.
         let start = self
             .spans

@@ -12,7 +12,7 @@ use crate::cluster::wire::ReadItem;
 use crate::commands::CommandError;
 use crate::node::Locked;
 use crate::node::fanout::{Fanout, Touched};
-use crate::node::view::{Known, NodeIndex, View};
+use crate::node::view::{Known, NodeIndex};
 use crate::resp::OwnedArgv;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -24,7 +24,8 @@ const OVERLOAD: CommandError = CommandError::text(
 );
 
 /// The copies of all that a command has written.
-fn copies_of(fanout: &Fanout, view: &View, touched: &[Touched]) -> SmallVec<[Copies; 1]> {
+fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
+    let Fanout { view, touched, .. } = fanout;
     let mut copies = SmallVec::new();
     // What each node was sent after the operations at hand.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
@@ -82,9 +83,9 @@ impl Hook<'_> {
         let Some(fanout) = &mut keys.stage.fanout else {
             return;
         };
-        let view = std::sync::Arc::clone(&fanout.view);
-        let touched = std::mem::take(&mut fanout.touched);
-        let copies = copies_of(fanout, &view, &touched);
+        let copies = copies_of(fanout);
+        fanout.touched.clear();
+        let view = &fanout.view;
         let (w, dw) = (
             w.unwrap_or(view.w).min(view.widest),
             dw.unwrap_or(view.dw).min(view.widest),
@@ -100,7 +101,7 @@ impl Hook<'_> {
     /// Shows other owners what we hold of the keys that were read, each with its R.
     pub(super) fn compare(
         &mut self,
-        keys: &Locked<'_>,
+        keys: &mut Locked<'_>,
         read: &mut dyn Iterator<Item = (&[u8], u8)>,
     ) {
         if is_planted(Wrong::ReadsAskNobody) {
@@ -114,10 +115,10 @@ impl Hook<'_> {
         let is_whole = !self.plane.node.wholeness.is_partial();
         let owns = |partition| view.route(partition).mine;
         for (key, r) in read {
-            if r < 2 && is_whole && owns(self.plane.node.keyspace.partition_of(key)) {
+            let place = keys.place(key);
+            if r < 2 && is_whole && owns(place.partition) {
                 continue;
             }
-            let place = self.plane.node.keyspace.place(key);
             let before = asked.len();
             let digest = keys.digest_at(place, key, &self.plane.actors);
             // A record that does not decode compares as nothing: the others' copies mend it.

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::Hook;
 use crate::commands::elsewhere::Routed;
-use crate::commands::{Command, CommandError, Registry};
+use crate::commands::{Command, CommandError};
 use crate::node::view::NodeIndex;
 use crate::resp::Argv;
 use crate::types::PartitionId;
@@ -98,12 +98,10 @@ impl Hook<'_> {
         Ok(places)
     }
 
-    /// Will a command of this name run here, if this is its key?
-    pub fn runs_here(&self, name: &[u8], key: &[u8]) -> bool {
-        let partition = self.plane.node.keyspace.partition_of(key);
+    /// Will a command run here, if its key is in this partition?
+    pub fn runs_here(&self, command: &Command, partition: PartitionId) -> bool {
         let route = self.plane.view.route(partition);
-        let writes = Registry::get().find(name).is_some_and(|found| found.write);
-        if writes {
+        if command.write {
             route.seat == Some(NodeIndex::ME)
         } else {
             route.mine

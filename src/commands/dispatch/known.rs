@@ -10,6 +10,7 @@ use crate::resp::Argv;
 use crate::session::Session;
 
 /// The command that these arguments name.
+#[inline]
 pub(super) fn look_up(argv: Argv<'_>) -> Result<&'static Command, CommandError> {
     let registry = Registry::get();
     let name = argv.get(0).unwrap_or_default();
@@ -24,6 +25,7 @@ pub(super) fn look_up(argv: Argv<'_>) -> Result<&'static Command, CommandError> 
 }
 
 /// May this connection run it, with so many arguments?
+#[inline]
 pub(super) fn check(
     session: &Session,
     command: &'static Command,

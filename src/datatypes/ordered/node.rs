@@ -1,11 +1,9 @@
 //! The nodes of an ordered set: how they are searched, split and joined.
 
 use super::Item;
+use super::leaf::{self, LEAF_MAX, Leaf};
 use super::search::Sought;
 use crate::datatypes::brief::Brief;
-
-/// Items of a leaf: an insertion moves at most some 2 KiB, which are seldom near.
-pub(super) const LEAF_MAX: usize = 32;
 
 /// Children of an inner node: a million items are four levels deep.
 pub(super) const CHILDREN_MAX: usize = 64;
@@ -25,8 +23,14 @@ pub(super) struct Separator {
 /// A leaf with items, or an inner node.
 #[derive(Clone, Debug)]
 pub(super) enum Node<T> {
-    Leaf(Vec<T>),
+    Leaf(Leaf<T>),
     Inner(Box<Inner<T>>),
+}
+
+impl<T> Default for Node<T> {
+    fn default() -> Self {
+        Self::Leaf(Leaf::new())
+    }
 }
 
 /// Children, and between two of them a separator.
@@ -35,14 +39,6 @@ pub(super) struct Inner<T> {
     pub(super) len: usize,
     pub(super) separators: Vec<Separator>,
     pub(super) children: Vec<Node<T>>,
-}
-
-/// What became of a node by an insertion.
-pub(super) enum Grown<T> {
-    Fits,
-    Replaced(T),
-    /// The new right neighbour, and what separates it.
-    Split(Separator, Node<T>),
 }
 
 fn separator<T: Item>(item: &T) -> Separator {
@@ -93,17 +89,42 @@ impl<T> Node<T> {
 }
 
 impl<T: Item> Node<T> {
-    /// Puts an item where it is sought.
-    pub(super) fn insert(&mut self, sought: Sought<'_>, item: T) -> Grown<T> {
+    /// The leaf at the end of a path, which is about to have so many items more.
+    #[inline]
+    pub(super) fn leaf_mut(&mut self, path: &[u8], more: usize) -> Option<&mut Leaf<T>> {
+        let (mut node, mut path) = (self, path.iter());
+        loop {
+            match node {
+                Self::Leaf(items) => return Some(items),
+                Self::Inner(inner) => {
+                    inner.len += more;
+                    node = inner.children.get_mut(usize::from(*path.next()?))?;
+                }
+            }
+        }
+    }
+
+    /// Puts an item into the full leaf at the end of a path. If this node is split by that: what separates it from its new
+    /// right neighbour, and that one.
+    pub(super) fn split(&mut self, path: &[u8], at: usize, item: T) -> Option<(Separator, Self)> {
         match self {
-            Self::Leaf(items) => insert_into_leaf(items, sought, item),
-            Self::Inner(inner) => inner.insert(sought, item),
+            Self::Leaf(items) => {
+                let right = leaf::split(items, at, item);
+                Some((separator(right.front()?), Self::Leaf(right)))
+            }
+            Self::Inner(inner) => {
+                let (child, path) = path.split_first()?;
+                let child = usize::from(*child);
+                inner.len += 1;
+                let (between, right) = inner.children.get_mut(child)?.split(path, at, item)?;
+                inner.adopt(child, between, right)
+            }
         }
     }
 
     /// A root that was split gets a new one above it.
     pub(super) fn grow(&mut self, separator: Separator, right: Self) {
-        let left = std::mem::replace(self, Self::Leaf(Vec::new()));
+        let left = std::mem::take(self);
         *self = Self::Inner(Box::new(Inner {
             len: left.len() + right.len(),
             separators: vec![separator],
@@ -115,7 +136,7 @@ impl<T: Item> Node<T> {
         match self {
             Self::Leaf(items) => {
                 let at = sought.among(items).ok()?;
-                Some(remove_from_leaf(items, at))
+                leaf::take(items, at)
             }
             Self::Inner(inner) => {
                 let at = sought.enter(&inner.separators);
@@ -129,7 +150,7 @@ impl<T: Item> Node<T> {
     /// The same of the item before which `rank` others stand.
     pub(super) fn remove_at(&mut self, rank: usize) -> Option<T> {
         match self {
-            Self::Leaf(items) => (rank < items.len()).then(|| remove_from_leaf(items, rank)),
+            Self::Leaf(items) => leaf::take(items, rank),
             Self::Inner(inner) => {
                 let (place, rank) = inner.child_at(rank)?;
                 let removed = inner.children.get_mut(place)?.remove_at(rank)?;
@@ -150,83 +171,18 @@ impl<T: Item> Node<T> {
     }
 }
 
-/// Of a leaf that has one of this place.
-fn remove_from_leaf<T>(items: &mut Vec<T>, at: usize) -> T {
-    let removed = items.remove(at);
-    if items.len() * 4 < items.capacity() {
-        items.shrink_to(items.len() * 2);
-    }
-    removed
-}
-
-/// Splits a full leaf first, so that no leaf ever outgrows its room. At the ends the leaf is left full:
-/// pushes and loads in order fill leaves to the brim.
-fn insert_into_leaf<T: Item>(items: &mut Vec<T>, sought: Sought<'_>, item: T) -> Grown<T> {
-    let at = match sought.among(items) {
-        Ok(at) => {
-            return match items.get_mut(at) {
-                Some(place) => Grown::Replaced(std::mem::replace(place, item)),
-                None => Grown::Fits,
-            };
-        }
-        Err(at) => at,
-    };
-    if items.len() < LEAF_MAX {
-        if items.capacity() == items.len() {
-            // Small collections are most of all: they grow by half, not twofold.
-            items.reserve_exact((items.len() / 2).clamp(1, LEAF_MAX - items.len()));
-        }
-        items.insert(at, item);
-        return Grown::Fits;
-    }
-    if at == items.len() {
-        let between = separator(&item);
-        return Grown::Split(between, Node::Leaf(begun(item)));
-    }
-    let middle = if at == 0 { 1 } else { LEAF_MAX / 2 };
-    let mut right;
-    if at == 0 {
-        right = std::mem::replace(items, begun(item));
-    } else {
-        right = items.split_off(middle);
-        match at.checked_sub(middle) {
-            Some(place) if place > 0 => right.insert(place, item),
-            _ => items.insert(at, item),
-        }
-    }
-    right.shrink_to(right.len());
-    match right.first() {
-        Some(first) => Grown::Split(separator(first), Node::Leaf(right)),
-        None => Grown::Fits,
-    }
-}
-
-/// A leaf at an end of many: it will be full soon.
-fn begun<T>(item: T) -> Vec<T> {
-    let mut items = Vec::with_capacity(LEAF_MAX);
-    items.push(item);
-    items
-}
-
 impl<T: Item> Inner<T> {
-    fn insert(&mut self, mut sought: Sought<'_>, item: T) -> Grown<T> {
-        let at = sought.enter(&self.separators);
-        let Some(child) = self.children.get_mut(at) else {
-            return Grown::Fits;
-        };
-        let (between, right) = match child.insert(sought, item) {
-            Grown::Fits => {
-                self.len += 1;
-                return Grown::Fits;
-            }
-            Grown::Replaced(old) => return Grown::Replaced(old),
-            Grown::Split(between, right) => (between, right),
-        };
-        self.len += 1;
+    /// A child has been split. The same as [`Node::split`].
+    fn adopt(
+        &mut self,
+        at: usize,
+        between: Separator,
+        right: Node<T>,
+    ) -> Option<(Separator, Node<T>)> {
         self.separators.insert(at, between);
         self.children.insert(at + 1, right);
         if self.children.len() <= CHILDREN_MAX {
-            return Grown::Fits;
+            return None;
         }
         let middle = match at {
             0 => 1,
@@ -235,16 +191,14 @@ impl<T: Item> Inner<T> {
         };
         let children = self.children.split_off(middle);
         let separators = self.separators.split_off(middle);
-        let Some(between) = self.separators.pop() else {
-            return Grown::Fits;
-        };
+        let between = self.separators.pop()?;
         let right = Self {
             len: children.iter().map(Node::len).sum(),
             separators,
             children,
         };
         self.len -= right.len;
-        Grown::Split(between, Node::Inner(Box::new(right)))
+        Some((between, Node::Inner(Box::new(right))))
     }
 
     /// A child has lost an item.
@@ -288,6 +242,7 @@ impl<T: Item> Inner<T> {
         let between = self.separators.remove(left);
         match (self.children.get_mut(left), right) {
             (Some(Node::Leaf(items)), Node::Leaf(mut more)) => {
+                items.reserve_exact(more.len());
                 items.append(&mut more);
             }
             (Some(Node::Inner(inner)), Node::Inner(mut more)) => {

@@ -2,39 +2,36 @@
 
 use smallvec::SmallVec;
 
+use super::leaf::Leaf;
 use super::node::{Inner, Node};
 
 /// A place between two items: the way down to a leaf.
 #[derive(Clone, Debug)]
 struct Cursor<'a, T> {
     path: SmallVec<[(&'a Inner<T>, usize); 4]>,
-    leaf: &'a [T],
+    leaf: &'a Leaf<T>,
     at: usize,
 }
 
 impl<'a, T> Cursor<'a, T> {
     /// Before the item of this rank.
-    fn seek(root: &'a Node<T>, mut rank: usize) -> Self {
+    fn seek(root: &'a Node<T>, mut rank: usize) -> Option<Self> {
         let mut path = SmallVec::new();
         let mut node = root;
         loop {
             match node {
                 Node::Leaf(items) => {
-                    return Self {
+                    return Some(Self {
                         path,
                         leaf: items,
                         at: rank.min(items.len()),
-                    };
+                    });
                 }
                 Node::Inner(inner) => {
                     let (at, left) = inner.child_at(rank).unwrap_or_default();
                     rank = left;
                     path.push((&**inner, at));
-                    let Some(child) = inner.children.get(at) else {
-                        let leaf = &[];
-                        return Self { path, leaf, at: 0 };
-                    };
-                    node = child;
+                    node = inner.children.get(at)?;
                 }
             }
         }
@@ -121,11 +118,11 @@ impl<'a, T> Iterator for Range<'a, T> {
         if self.from == self.to {
             return None;
         }
-        let (root, from) = (self.root, self.from);
+        if self.front.is_none() {
+            self.front = Cursor::seek(self.root, self.from);
+        }
         self.from += 1;
-        self.front
-            .get_or_insert_with(|| Cursor::seek(root, from))
-            .next()
+        self.front.as_mut()?.next()
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -138,11 +135,11 @@ impl<T> DoubleEndedIterator for Range<'_, T> {
         if self.from == self.to {
             return None;
         }
-        let (root, to) = (self.root, self.to);
+        if self.back.is_none() {
+            self.back = Cursor::seek(self.root, self.to);
+        }
         self.to -= 1;
-        self.back
-            .get_or_insert_with(|| Cursor::seek(root, to))
-            .previous()
+        self.back.as_mut()?.previous()
     }
 }
 

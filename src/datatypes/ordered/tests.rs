@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::node::LEAF_MAX;
+use super::leaf::LEAF_MAX;
 use super::{Item, Ordered};
 use crate::datatypes::brief::Brief;
 
@@ -46,7 +46,7 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
         assert_eq!(set.get(word.prefix, &word.name), Some(word));
     }
     assert_eq!(set.at(model.len()), None);
-    assert_eq!(set.last(), model.last());
+    assert_eq!((set.first(), set.last()), (model.first(), model.last()));
 }
 
 fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, (add, number, value): (bool, u32, u32)) {

@@ -196,14 +196,8 @@ fn cold_collection(
     let mark = record::collection_mark(space.collections.add(collection));
     let state = entry::COUNTED | entry::COLLECTION;
     let mut entry = Entry::new(key, state, mark.len(), |to| to.copy_from_slice(&mark));
-    entry.set_used(used_now(keyspace));
+    entry.set_used(keyspace.use_now().first());
     entry
-}
-
-fn used_now(keyspace: &Keyspace) -> u32 {
-    let frequency = keyspace.eviction.policy().counts_frequency();
-    let now = keyspace.use_clock.load(Relaxed);
-    crate::node::eviction::first_use(now, frequency)
 }
 
 /// A clean entry over a record of the tree.
@@ -214,6 +208,6 @@ pub(super) fn cold_entry(keyspace: &Keyspace, key: &[u8], bytes: &[u8]) -> Entry
     };
     let state = if counted { entry::COUNTED } else { 0 };
     let mut entry = Entry::new(key, state, bytes.len(), |to| to.copy_from_slice(bytes));
-    entry.set_used(used_now(keyspace));
+    entry.set_used(keyspace.use_now().first());
     entry
 }

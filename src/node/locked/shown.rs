@@ -2,8 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Locked, Refusal, Shown, chance, find};
-use crate::node::eviction;
+use super::{Locked, Refusal, Shown, find};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::policy::Conflict;
 use crate::record::{self, Collection, Kind, Peek, Record, Simple};
@@ -35,8 +34,7 @@ impl Locked<'_> {
             general,
             keyspace,
             now,
-            use_now,
-            frequency,
+            used,
             database,
             ..
         } = self;
@@ -45,7 +43,7 @@ impl Locked<'_> {
             return Ok(None);
         };
         if touch {
-            eviction::touch(found, *use_now, *frequency, chance);
+            used.touch(found);
         }
         match record::peek(found.record())? {
             Peek::Simple(simple) => Ok(show_simple(simple, now)),
@@ -82,11 +80,10 @@ impl Locked<'_> {
     /// The decoded record of a key, for commands that speak of versions. Missing: an empty record.
     pub fn record(&mut self, key: &[u8]) -> Result<Record, Refusal> {
         let place = self.place(key);
-        let (now, frequency) = (self.use_now, self.frequency);
         let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
             return Ok(Record::default());
         };
-        eviction::touch(found, now, frequency, chance);
+        self.used.touch(found);
         if let Peek::Collection(number) = record::peek(found.record())? {
             let found = collections.get(number);
             return Ok(found.map(Collection::record).unwrap_or_default());
@@ -101,11 +98,10 @@ impl Locked<'_> {
         kind: Kind,
     ) -> Result<Option<&Collection>, Refusal> {
         let place = self.place(key);
-        let (now, frequency) = (self.use_now, self.frequency);
         let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
             return Ok(None);
         };
-        eviction::touch(found, now, frequency, chance);
+        self.used.touch(found);
         let (now, keyspace) = (self.now, self.keyspace);
         let peeked = record::peek(found.record())?;
         let (shown, collection) = if let Peek::Collection(number) = peeked {

@@ -72,7 +72,7 @@ impl Change<'_, '_> {
     /// LPUSH: puts an element before the first.
     pub fn push_front(&mut self, value: &[u8]) {
         self.put_at(value, |list, dot| {
-            let first = list.element_at(Kind::List, 0);
+            let first = list.first_element(Kind::List);
             let first = first.filter(|_| !is_planted(Wrong::PlacesGoByTime));
             position::before(first.map(Element::element), dot)
         });

@@ -2,6 +2,7 @@
 
 use crate::node::collections::Collections;
 use crate::node::deadlines::Deadlines;
+use crate::node::eviction::Use;
 use crate::node::free::free_collection;
 use crate::node::hashes::Hashes;
 use crate::node::keyspace::Place;
@@ -21,7 +22,7 @@ pub(in crate::node) struct Write<'k> {
     /// When the whole key is past its deadline: the last of its versions'.
     pub(in crate::node) expiry: Option<WallMs>,
     pub(in crate::node) hlc: Hlc,
-    pub(in crate::node) used: u32,
+    pub(in crate::node) used: Use,
     /// Minted here, or held without a break since it was.
     pub(in crate::node) mine: bool,
 }
@@ -56,11 +57,11 @@ impl Write<'_> {
             } else {
                 space.hashes.toggle(token, found.record());
             }
+            self.used.write(found);
             found.hold(content);
             space.hashes.toggle(token, found.record());
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
-            found.set_used(self.used);
             stage.table_bytes += found.bytes() as isize - before as isize;
             if stage.logged {
                 let dirty_before = if was_dirty { before } else { 0 };
@@ -69,7 +70,7 @@ impl Write<'_> {
             self.note(stage, found, change);
         } else {
             let mut entry = Entry::holding(self.key, set, content);
-            entry.set_used(self.used);
+            entry.set_used(self.used.first());
             space.hashes.toggle(token, entry.record());
             stage.table_bytes += entry.bytes() as isize;
             if stage.logged {

@@ -28,6 +28,7 @@ struct Sum {
 
 impl Digest {
     /// A dot comes, or goes.
+    #[inline]
     pub(super) fn toggle(&mut self, dot: Dot) {
         let mixed = mixed(dot.hlc);
         if let Some(sum) = self.sums.iter_mut().find(|sum| sum.actor == dot.actor) {
@@ -35,13 +36,19 @@ impl Digest {
             sum.first = sum.first.min(dot.hlc);
             sum.last = sum.last.max(dot.hlc);
         } else {
-            self.sums.push(Sum {
-                actor: dot.actor,
-                times: mixed,
-                first: dot.hlc,
-                last: dot.hlc,
-            });
+            self.begin(dot);
         }
+    }
+
+    /// The first dot of an actor comes.
+    #[cold]
+    fn begin(&mut self, dot: Dot) {
+        self.sums.push(Sum {
+            actor: dot.actor,
+            times: mixed(dot.hlc),
+            first: dot.hlc,
+            last: dot.hlc,
+        });
     }
 
     /// Does a history cover every live dot? Told without a look at any of them: of a history with gaps

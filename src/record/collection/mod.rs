@@ -182,15 +182,19 @@ impl Collection {
         Some(found)
     }
 
+    #[inline]
     fn part_mut(&mut self, kind: Kind) -> &mut Part {
         let place = self.parts.iter().position(|part| part.kind == kind);
-        let place = place.unwrap_or_else(|| {
-            let place = self.parts.partition_point(|part| part.kind < kind);
-            self.parts.insert(place, Box::new(Part::new(kind)));
-            place
-        });
-        #[allow(clippy::indexing_slicing, reason = "found or inserted above")]
+        let place = place.unwrap_or_else(|| self.begin_part(kind));
+        #[allow(clippy::indexing_slicing, reason = "found or begun above")]
         &mut self.parts[place]
+    }
+
+    #[cold]
+    fn begin_part(&mut self, kind: Kind) -> usize {
+        let place = self.parts.partition_point(|part| part.kind < kind);
+        self.parts.insert(place, Box::new(Part::new(kind)));
+        place
     }
 
     fn drop_empty(&mut self, kind: Kind) {

@@ -71,21 +71,30 @@ impl Part {
     }
 
     /// Puts an element in its place; `is_last`: most likely behind all others.
+    #[inline]
     pub(super) fn insert(&mut self, element: Element, is_last: bool) -> Option<Element> {
-        let put = if is_last || self.kind == Kind::List {
-            Ordered::push
-        } else {
-            Ordered::insert
-        };
-        if self.kind != Kind::SortedSet {
-            return put(&mut self.elements, element);
+        match self.kind {
+            Kind::SortedSet => self.insert_scored(element, is_last),
+            kind => self.put(element, is_last || kind == Kind::List),
         }
+    }
+
+    #[inline]
+    fn put(&mut self, element: Element, at_end: bool) -> Option<Element> {
+        if at_end {
+            self.elements.push(element)
+        } else {
+            self.elements.insert(element)
+        }
+    }
+
+    fn insert_scored(&mut self, element: Element, is_last: bool) -> Option<Element> {
         let scored = Scored {
             prefix: score_prefix(element.value().score()),
             member: element.shared_name(),
             score: element.value().score(),
         };
-        let old = put(&mut self.elements, element);
+        let old = self.put(element, is_last);
         let before = old.as_ref().map(|old| old.value().score());
         // Where the score is the very same, the index has it.
         if before.map(f64::to_bits) != Some(scored.score.to_bits()) {

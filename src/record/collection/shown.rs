@@ -57,6 +57,11 @@ impl Collection {
         self.part(kind)?.elements.at(rank)
     }
 
+    /// The first element of a kind.
+    pub fn first_element(&self, kind: Kind) -> Option<&Element> {
+        self.part(kind)?.elements.first()
+    }
+
     /// The last element of a kind.
     pub fn last_element(&self, kind: Kind) -> Option<&Element> {
         self.part(kind)?.elements.last()

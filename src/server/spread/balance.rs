@@ -5,6 +5,8 @@
 pub(super) struct Done {
     /// By those who serve: thousandths of a processor, all together.
     pub(super) busy: usize,
+    /// What nobody on the machine has used, in the same measure; `None`: it does not tell.
+    pub(super) spare: Option<usize>,
     /// Commands.
     pub(super) commands: u64,
     /// Times that one found the partition locked by another.
@@ -34,7 +36,7 @@ impl Rate {
     }
 }
 
-/// Half as many serve, to see whether they do as much; or twice as many, to see whether they do more.
+/// Half as many serve, to see whether they do as much; or up to twice as many, to see whether they do more.
 #[derive(Debug)]
 struct Trial {
     /// So many did before,
@@ -120,7 +122,9 @@ impl Balance {
     /// As many as there is work for.
     fn follow(&mut self, done: &Done) {
         let wanted = done.busy.div_ceil(Self::ENOUGH).max(1);
-        let may_grow = self.enough == 0 && self.serving < self.most;
+        // Who has no processor of its own waits for one, for milliseconds, and its clients with it.
+        let free = done.spare.map_or(self.most, |spare| spare / Self::ENOUGH);
+        let may_grow = self.enough == 0 && self.serving < self.most && free > 0;
         if may_grow && done.busy >= self.serving * Self::BUSY {
             self.full.add(done.commands);
         } else {
@@ -133,7 +137,7 @@ impl Balance {
         };
         if self.full.steps >= Self::FULL_STEPS {
             // How much more there is to do cannot be seen while everybody is busy.
-            self.try_with(self.serving * 2, self.full);
+            self.try_with(self.serving + free.min(self.serving), self.full);
         } else if self.idle >= Self::IDLE_STEPS {
             self.serve(wanted);
         }
@@ -218,7 +222,7 @@ mod tests {
             balance.step(&Done {
                 busy,
                 commands: 100 * busy as u64,
-                collisions: 0,
+                ..Done::default()
             });
         }
         balance.serving
@@ -259,11 +263,30 @@ mod tests {
             let serving = balance.step(&Done {
                 busy: if is_alone { 950 } else { 1_300 },
                 commands: if is_alone { 4_000 } else { 3_000 },
-                collisions: 0,
+                ..Done::default()
             });
             steps_of_two += usize::from(serving == 2);
         }
         assert!((1..30).contains(&steps_of_two), "{steps_of_two}");
+    }
+
+    /// With the client on the other of two processors each trial took some requests five times as long.
+    #[test]
+    fn no_more_are_tried_than_the_machine_has_processors_for() {
+        let most = |others: usize| {
+            let mut balance = Balance::new(8);
+            let steps = (0..600).map(|_| {
+                let busy = balance.serving * 1_000;
+                balance.step(&Done {
+                    busy,
+                    spare: Some(8_000_usize.saturating_sub(others + busy)),
+                    commands: 100 * busy as u64,
+                    collisions: 0,
+                })
+            });
+            steps.max()
+        };
+        assert_eq!([0, 3_000, 6_400].map(most), [8, 5, 1].map(Some));
     }
 
     /// A trial in which the load ended kept more from serving for ten seconds.
@@ -285,6 +308,7 @@ mod tests {
                 busy: balance.serving * 1_000,
                 commands,
                 collisions: if balance.serving > 1 { commands / 2 } else { 0 },
+                ..Done::default()
             });
         }
         sum as f64 / 600.0

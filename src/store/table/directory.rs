@@ -4,6 +4,7 @@
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as HashEntry;
+use smallvec::{SmallVec, smallvec};
 
 use super::entry::{DIRTY, Entry};
 use super::marks::Marks;
@@ -37,7 +38,8 @@ struct Page {
 #[derive(Debug)]
 pub struct Directory {
     bits: u32,
-    index: Vec<u32>,
+    /// For some thousand keys it takes no line of memory of its own.
+    index: SmallVec<[u32; 16]>,
     pages: Vec<Page>,
     len: usize,
 }
@@ -46,7 +48,7 @@ impl Default for Directory {
     fn default() -> Self {
         Self {
             bits: 0,
-            index: vec![0],
+            index: smallvec![0],
             pages: vec![Page::default()],
             len: 0,
         }

@@ -138,6 +138,21 @@ fn object_knows_its_subcommands() {
     assert!(help.starts_with("[+OBJECT <subcommand> ") && help.ends_with("Print this help.]"));
 }
 
+/// Each write made a key count as new: of those that were read and written most, none outlived one that was read twice.
+#[test]
+fn a_write_counts_as_one_more_use() {
+    let mut bench = Bench::new();
+    let eviction = &bench.node.keyspace.eviction;
+    eviction.set_policy(EvictionPolicy::AllKeysLfu);
+    for (write, key, first, again) in [("SET", "k", "+OK", "+OK"), ("SADD", "s", ":1", ":0")] {
+        let (write, frequency) = (format!("{write} {key} v"), format!("OBJECT FREQ {key}"));
+        bench.check(&[(&write, first), (&frequency, ":5")]);
+        bench.check(&[(&write, again), (&frequency, ":6")]);
+        bench.check(&[(&format!("DEL {key}"), ":1")]);
+        bench.check(&[(&write, first), (&frequency, ":5")]);
+    }
+}
+
 #[test]
 fn idle_time_and_frequency_each_go_with_their_policies() {
     let mut bench = Bench::new();
@@ -161,7 +176,7 @@ fn idle_time_and_frequency_each_go_with_their_policies() {
     bench.check(&[("TOUCH k", ":1"), ("OBJECT IDLETIME k", ":0")]);
     let eviction = &bench.node.keyspace.eviction;
     eviction.set_policy(EvictionPolicy::AllKeysLfu);
-    bench.check(&[("SET k v", "+OK"), ("OBJECT FREQ k", ":5")]);
+    bench.check(&[("DEL k", ":1"), ("SET k v", "+OK"), ("OBJECT FREQ k", ":5")]);
     assert!(
         bench
             .run("OBJECT IDLETIME k")

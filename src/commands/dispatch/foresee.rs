@@ -1,0 +1,65 @@
+//! Where the keys of several commands live, worked out before their turn comes: once, and with a look at
+//! what the table has of them ([`Keyspace::glance`]).
+
+use smallvec::SmallVec;
+
+use crate::commands::registry::{Command, Registry};
+use crate::commands::spec::KeySpec;
+use crate::node::{Keyspace, Place, TOGETHER};
+use crate::resp::Argv;
+use crate::types::{Database, PartitionId};
+
+/// The places of the first keys of some commands, in their order.
+#[derive(Debug, Default)]
+pub struct Foreseen {
+    places: [Option<Place>; TOGETHER],
+    next: usize,
+}
+
+impl Foreseen {
+    /// Of the next command; `None`: it has no key there, runs elsewhere, or was not foreseen.
+    #[inline]
+    pub fn take(&mut self) -> Option<Place> {
+        let place = *self.places.get(self.next)?;
+        self.next += 1;
+        place
+    }
+}
+
+/// Of the first [`TOGETHER`] of these commands, those that run here. A key that several have one after the other is
+/// looked at once.
+pub fn foresee<'a>(
+    keyspace: &Keyspace,
+    commands: impl Iterator<Item = (Database, Argv<'a>)>,
+    runs_here: impl Fn(&Command, PartitionId) -> bool,
+) -> Foreseen {
+    let mut foreseen = Foreseen::default();
+    let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
+    let mut last: Option<(&[u8], Place)> = None;
+    for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
+        let Some(key) = argv.get(1) else { continue };
+        if let Some((_, place)) = last.filter(|(last, _)| *last == key) {
+            *slot = Some(place);
+            continue;
+        }
+        let command = argv.get(0).and_then(|name| Registry::get().find(name));
+        let Some(command) = command.filter(|it| begins_with_key(it)) else {
+            continue;
+        };
+        let partition = keyspace.partition_of(key);
+        if runs_here(command, partition) {
+            let token = keyspace.token_of(key);
+            let place = Place { partition, token };
+            keys.push((database, place));
+            (*slot, last) = (Some(place), Some((key, place)));
+        }
+    }
+    if keys.len() > 1 {
+        keyspace.glance(keys.into_iter());
+    }
+    foreseen
+}
+
+fn begins_with_key(command: &Command) -> bool {
+    matches!(command.spec.keys, KeySpec::Range { first: 1, .. })
+}
