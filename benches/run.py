@@ -5,7 +5,7 @@
     benches/run.py --quick --rows memory-get-p16,rss
 
 Throughput on one machine swings by a quarter from run to run, so no figure here stands alone: each
-round measures ours and the peer one right after the other, and what is reported is the median of
+round measures ours and the peers one right after the other, and what is reported is the median of
 the rounds' ratios. CPU is user + system time of the server process per operation; for an engine
 that puts its log into the tree later, once when the load ends and once when all of it is in the
 tree, so that the deferral hides nothing.
@@ -97,19 +97,25 @@ class Bench:
             if name not in names:
                 self.running.pop(name).close()
 
-    def ratio_row(self, row):
-        ours_name, peers, test, depth = RATIO_ROWS[row]
-        for peer_name in peers:
-            if peer_name == "valkey" and not self.options.valkey:
-                self.skip("%s/%s" % (row, peer_name), "no valkey-server given")
-                continue
-            self.keep_only((ours_name,) + peers)
-            ours, peer = self.server(ours_name), self.server(peer_name)
-            first, second = [], []
-            for _ in range(self.options.rounds):
-                first.append(self.generator.sample(ours, test, depth))
-                second.append(self.generator.sample(peer, test, depth))
-            self.add_ratio("%s/%s" % (row, peer_name), first, second)
+    def ratio_rows(self, rows):
+        """Rows of one kind of load. All their servers take turns in each round, so that one that several
+        rows compare is measured once for all of them."""
+        pairs = []
+        for row in rows:
+            ours, peers, test, depth = RATIO_ROWS[row]
+            for peer in peers:
+                if peer == "valkey" and not self.options.valkey:
+                    self.skip("%s/%s" % (row, peer), "no valkey-server given")
+                else:
+                    pairs.append((row, ours, peer))
+        samples = {name: [] for _, ours, peer in pairs for name in (ours, peer)}
+        self.keep_only(samples)
+        servers = {name: self.server(name) for name in samples}
+        for _ in range(self.options.rounds):
+            for name, server in servers.items():
+                samples[name].append(self.generator.sample(server, test, depth))
+        for row, ours, peer in pairs:
+            self.add_ratio("%s/%s" % (row, peer), samples[ours], samples[peer])
 
     def add_ratio(self, name, first, second):
         ratios = [a.rate / b.rate for a, b in zip(first, second)]
@@ -237,10 +243,14 @@ class Bench:
 
     def run(self):
         print_head()
+        loads = {}
         for row in self.options.rows:
             if row in RATIO_ROWS:
-                self.ratio_row(row)
-            else:
+                loads.setdefault(RATIO_ROWS[row][2:], []).append(row)
+        for rows in loads.values():
+            self.ratio_rows(rows)
+        for row in self.options.rows:
+            if row in SINGLE_ROWS:
                 {"rss": self.rss_row, "start": self.start_row, "ping": self.ping_row,
                  "disk": self.disk_row}[row]()
 

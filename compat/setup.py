@@ -279,6 +279,8 @@ def parts(root):
     def text(path):
         return (HERE / path).read_text()
 
+    # Where valkey-glide can be had, a failure to install it is one.
+    has_wheels = platform.libc_ver()[0] == "glibc" and platform.machine() in ("x86_64", "aarch64")
     python = [sys.version, str(root)]
     clients = [*python, text("python/clients.txt")]
     debian = [REDIS_VERSION, str(root), *DEBIAN_PACKAGES]
@@ -286,7 +288,7 @@ def parts(root):
     return [
         Part(root, "debian", debian, make_debian),
         Part(root, "python", clients, make_clients),
-        Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=True),
+        Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
         Part(root, "valkey", [*clients, text("python/valkey.txt")], make_valkey, optional=True),
         Part(root, "node", node, make_node),
     ]

@@ -29,7 +29,7 @@ const SEED: &str = "148921384";
 const FRESH_COMMANDS: &str = "10000";
 
 /// Not among those: commands that are known to differ for some arguments (`compat/differential/README.md`).
-const KNOWN_TO_DIFFER: &str = "BITFIELD,GEOHASH,GEORADIUS,GEORADIUS_RO,GEORADIUSBYMEMBER,\
+const KNOWN_TO_DIFFER: &str = "GEOHASH,GEORADIUS,GEORADIUS_RO,GEORADIUSBYMEMBER,\
                                GEORADIUSBYMEMBER_RO,GEOSEARCH,GEOSEARCHSTORE";
 
 #[test]

@@ -19,6 +19,8 @@ mod scenarios;
 mod deadlines;
 #[path = "simulation/oracle.rs"]
 mod oracle;
+#[path = "simulation/sessions.rs"]
+mod sessions;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

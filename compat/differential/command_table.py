@@ -23,7 +23,8 @@ ALLOWED = {
     "config|resetstat": (SEVEN_TWO, "tips"), "config|rewrite": (SEVEN_TWO, "tips"),
     # Scripts may call them: they answer at once.
     **{name: (SEVEN_TWO, "flags") for name in ("blmove", "blpop", "brpop", "brpoplpush", "bzpopmax", "bzpopmin")},
-    "wait": (SEVEN_TWO, "flags", "categories"), "zrank": (SEVEN_TWO, "arity"), "zrevrank": (SEVEN_TWO, "arity"),
+    "command|getkeys": (SEVEN_TWO, "arity"), "command|getkeysandflags": (SEVEN_TWO, "arity"),
+    "wait": (SEVEN_TWO, "flags"), "zrank": (SEVEN_TWO, "arity"), "zrevrank": (SEVEN_TWO, "arity"),
 }
 
 CALLS = """

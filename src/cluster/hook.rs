@@ -1,16 +1,19 @@
 //! Between dispatch and the cluster: where a command runs, and what its reply waits for.
 
+mod able;
 mod anew;
 mod before;
 mod counted;
 mod places;
 mod scripts;
+mod session;
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
 use self::places::{Places, asks_here_only};
+use self::session::{changes_replies, is_of_session};
 use super::asks::Ask;
 use super::consult::Consulted;
 use super::pass::{Asked, Pass, Span, Waits};
@@ -21,7 +24,7 @@ use crate::commands::elsewhere::{Before, Elsewhere, Routed};
 use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
 use crate::node::Locked;
-use crate::node::view::{NodeIndex, Route};
+use crate::node::view::NodeIndex;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
 use crate::types::{Database, PartitionId};
@@ -121,13 +124,6 @@ impl<'a> Hook<'a> {
         self.pass.push_of(waits, Span::default(), asked);
     }
 
-    fn is_full(&self, route: &Route) -> bool {
-        route
-            .targets
-            .iter()
-            .any(|target| self.plane.is_full(target.to))
-    }
-
     fn send_words<'k>(
         &mut self,
         session: &Session,
@@ -178,16 +174,8 @@ impl<'a> Hook<'a> {
             return Routed::Split;
         }
         if to == NodeIndex::ME {
-            let full = write
-                && places
-                    .partitions
-                    .iter()
-                    .any(|partition| self.is_full(self.plane.view.route(*partition)));
-            return if full {
-                Routed::Refused(self.overloaded())
-            } else {
-                Routed::Here
-            };
+            let unable = write.then(|| self.unable(session, &send.what));
+            return unable.flatten().map_or(Routed::Here, Routed::Refused);
         }
         if self.anyway {
             return Routed::Here;
@@ -202,7 +190,7 @@ impl<'a> Hook<'a> {
         let hop = if self.forwarded { PASSED_ON } else { 0 };
         self.tell_scripts(session, to, &send.what);
         match send.what {
-            What::Command(argv) => {
+            What::Command(_, argv) => {
                 self.send_words(session, (to, places), hop, write, argv.iter());
             }
             What::Unit => {
@@ -228,25 +216,8 @@ struct Send<'a> {
     what: What<'a>,
 }
 
-/// Does it change the session of its client, or show what the client's node holds?
-fn is_of_session(command: &Command) -> bool {
-    let name = command.container.unwrap_or(command.spec.name);
-    let names = [
-        "client",
-        "hello",
-        "psubscribe",
-        "punsubscribe",
-        "quorum",
-        "readonly",
-        "readwrite",
-        "subscribe",
-        "unsubscribe",
-    ];
-    command.own_copy || names.contains(&name)
-}
-
 enum What<'a> {
-    Command(Argv<'a>),
+    Command(&'static Command, Argv<'a>),
     Unit,
 }
 
@@ -263,6 +234,9 @@ impl Elsewhere for Hook<'_> {
             Semantics::Local if command.spec.group == Group::Dynamo => return Routed::Here,
             Semantics::Local if command.spec.keys != KeySpec::None => {
                 return self.route_watch(command, argv);
+            }
+            Semantics::Local if !self.pass.is_empty() && changes_replies(command) => {
+                return Routed::Again;
             }
             Semantics::Local => return Routed::Here,
             Semantics::Coverage | Semantics::NodeWide => {
@@ -285,13 +259,13 @@ impl Elsewhere for Hook<'_> {
         if names_others(command, argv) || command.waits && session.may_wait() {
             return Routed::Split;
         }
-        let places = match self.place_all(command, command.keys(argv)) {
+        let places = match self.place_all(session, command, command.keys(argv)) {
             Ok(places) => places,
             Err(error) => return Routed::Refused(error),
         };
         let send = Send {
             write: command.write,
-            what: What::Command(argv),
+            what: What::Command(command, argv),
         };
         self.settle_route(session, &places, &send)
     }
@@ -312,6 +286,9 @@ impl Elsewhere for Hook<'_> {
                     Semantics::Coverage | Semantics::NodeWide
                 );
             of_session |= is_of_session(command);
+            if !self.pass.is_empty() && changes_replies(command) {
+                return Routed::Again;
+            }
             if is_wide || names_others(command, argv) {
                 all.several = true;
                 all.to.get_or_insert(NodeIndex::ME);

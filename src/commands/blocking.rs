@@ -8,8 +8,11 @@ use super::registry::Command;
 use super::spec::{Group, KeySpec};
 use crate::record::Kind;
 use crate::resp::Argv;
-use crate::resp::number::parse_f64;
+use crate::resp::number::{parse_f64, parse_i64};
 use crate::types::WallMs;
+
+const NEGATIVE: CommandError = CommandError::text("ERR timeout is negative");
+const BEYOND: CommandError = CommandError::text("ERR timeout is out of range");
 
 /// A time-out in seconds, as Redis 7.2 reads it. `None`: for ever.
 pub fn timeout(text: &[u8], now: WallMs) -> Result<Option<Duration>, CommandError> {
@@ -18,12 +21,23 @@ pub fn timeout(text: &[u8], now: WallMs) -> Result<Option<Duration>, CommandErro
     ))?;
     let millis = (seconds * 1_000.0).ceil();
     if millis < 0.0 {
-        return Err(CommandError::text("ERR timeout is negative"));
+        return Err(NEGATIVE);
     }
     if millis > (i64::MAX as u64 - now.0) as f64 {
-        return Err(CommandError::text("ERR timeout is out of range"));
+        return Err(BEYOND);
     }
     Ok((millis > 0.0).then(|| Duration::from_millis(millis as u64)))
+}
+
+/// The same in milliseconds: of WAIT and CLIENT PAUSE.
+pub fn timeout_ms(text: &[u8], now: WallMs) -> Result<u64, CommandError> {
+    let millis = parse_i64(text).ok_or(CommandError::text(
+        "ERR timeout is not an integer or out of range",
+    ))?;
+    let millis = u64::try_from(millis).map_err(|_| NEGATIVE)?;
+    (millis <= i64::MAX as u64 - now.0)
+        .then_some(millis)
+        .ok_or(BEYOND)
 }
 
 /// What a command waits for.

@@ -26,11 +26,8 @@ use super::{scripting, sort};
 use crate::node::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage, Waiter};
 use crate::resp::{Argv, OwnedArgv, REPLY_TOO_LONG, Reply};
-use crate::session::{Queue, Session};
+use crate::session::{KEPT_BYTES_MAX, Queue, Session};
 use crate::types::{Database, WallMs};
-
-/// Bytes that MULTI may queue: Redis bounds them by its query buffer limit.
-const QUEUE_BYTES_MAX: usize = 1 << 30;
 
 /// What a worker lends to each command.
 pub struct Dispatch<'a, E = Alone> {
@@ -358,7 +355,7 @@ fn queue(session: &mut Session, command: &Command, argv: Argv<'_>) -> Result<(),
         commands, bytes, ..
     } = session.queue.get_or_insert_default();
     *bytes += owned.size();
-    if *bytes > QUEUE_BYTES_MAX {
+    if *bytes > KEPT_BYTES_MAX {
         return Err(CommandError::text("ERR the transaction is too big"));
     }
     commands.push(owned);

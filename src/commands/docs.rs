@@ -27,6 +27,8 @@ const LIMITS: &str = "
 Whatever the command: its replies, and those of an EXEC together, have at most 1 GB. An error takes the place of a longer one; what the command
 wrote stays written. A request has at most 1,048,576 arguments, as in Redis 6, and 1 GB in all; one that has more ends the connection (`Protocol
 error: invalid multibulk length`). Later versions of Redis take 2,147,483,647 arguments, which no client sends and no memory bears.
+What MULTI queues, the keys under WATCH and the names that a connection is subscribed to have 1 GB each, counted with what it takes to keep them
+(some 200 bytes a command, 256 a name); beyond that the command is refused.
 ";
 
 /// The whole page.

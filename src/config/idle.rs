@@ -40,7 +40,6 @@ pub const IDLE: &[Idle] = &[
     idle(&["hash-max-listpack-value", "hash-max-ziplist-value"], "64"),
     idle(&["hll-sparse-max-bytes"], "3000"),
     idle(&["hz"], "10"),
-    idle(&["latency-monitor-threshold"], "0"),
     idle(&["latency-tracking"], "yes"),
     idle(&["lazyfree-lazy-eviction"], "no"),
     idle(&["lazyfree-lazy-expire"], "no"),

@@ -204,6 +204,8 @@ pub struct SlowlogConfig {
     pub slower_than_us: i64,
     /// Entries kept.
     pub max_len: u64,
+    /// Commands that take so many milliseconds are events of LATENCY; 0: none is.
+    pub latency_threshold_ms: u64,
 }
 
 /// `[log]`
@@ -350,6 +352,7 @@ impl Default for SlowlogConfig {
         Self {
             slower_than_us: 10_000,
             max_len: 128,
+            latency_threshold_ms: 0,
         }
     }
 }

@@ -5,7 +5,7 @@ use super::Config;
 pub use super::table::SETTINGS;
 
 /// One setting.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// `section.key`.
     pub name: &'static str,

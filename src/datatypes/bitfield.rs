@@ -180,8 +180,12 @@ fn run_one(value: &mut [u8], operation: &Operation) -> Option<i64> {
     let (stored, answer) = match action {
         Action::Get => return Some(old),
         Action::Set(number, overflow) => {
-            // A negative number for an unsigned field counts as a huge one, as in Redis.
-            let exact = if field.signed {
+            // As in Redis a negative number counts as a huge one: for an unsigned field, and for a narrow signed one
+            // where its distance from the greatest is too much for 64 bits.
+            let is_near = |width: u8| {
+                width == 64 || ((1_i64 << (width - 1)) - 1).checked_sub(number).is_some()
+            };
+            let exact = if field.signed && is_near(field.width) {
                 number.into()
             } else {
                 i128::from(number as u64)

@@ -19,19 +19,21 @@ const ZERO: u8 = 0x80;
 
 /// The position of a first element, or of one behind `last`.
 pub fn after(last: Option<&[u8]>, dot: (u64, u64)) -> Position {
-    let number = match last {
-        None => SmallVec::from_slice(&[ZERO]),
-        Some(last) => stepped(last, true),
-    };
-    finished(number, dot)
+    beside(last, true, dot)
 }
 
 /// The position of a first element, or of one before `first`.
 pub fn before(first: Option<&[u8]>, dot: (u64, u64)) -> Position {
-    let number = match first {
-        None => SmallVec::from_slice(&[ZERO]),
-        Some(first) => stepped(first, false),
-    };
+    beside(first, false, dot)
+}
+
+#[inline]
+fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
+    let mut number = Position::new();
+    match end {
+        None => number.push(ZERO),
+        Some(end) => step(end, up, &mut number),
+    }
     finished(number, dot)
 }
 
@@ -69,6 +71,7 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
     }
 }
 
+#[inline]
 fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
     let mut end = [0; 17];
     let [_, dot @ ..] = &mut end;
@@ -78,20 +81,20 @@ fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
     digits
 }
 
-/// The number of a position, one up or down.
-fn stepped(position: &[u8], up: bool) -> Position {
+/// How many bytes follow a head.
+fn bytes_behind(head: u8) -> usize {
+    usize::from(head.checked_sub(ZERO).unwrap_or_else(|| ZERO - 1 - head))
+}
+
+/// Writes the number of a position, one up or down.
+fn step(position: &[u8], up: bool, number: &mut Position) {
     let head = position.first().copied().unwrap_or(ZERO);
-    let count = usize::from(if head >= ZERO {
-        head - ZERO
-    } else {
-        ZERO - 1 - head
-    });
-    let mut number = Position::from_slice(position.get(..=count).unwrap_or(&[ZERO]));
+    number.extend_from_slice(position.get(..=bytes_behind(head)).unwrap_or(&[ZERO]));
     let (last, next) = if up { (u8::MAX, 0) } else { (0, u8::MAX) };
     for byte in number.iter_mut().skip(1).rev() {
         if *byte != last {
             *byte = if up { *byte + 1 } else { *byte - 1 };
-            return number;
+            return;
         }
         *byte = next;
     }
@@ -101,16 +104,9 @@ fn stepped(position: &[u8], up: bool) -> Position {
     } else {
         head.saturating_sub(1)
     };
-    let count = usize::from(if head >= ZERO {
-        head - ZERO
-    } else {
-        ZERO - 1 - head
-    });
-    let mut number = Position::from_elem(next, count + 1);
-    if let Some(first) = number.first_mut() {
-        *first = head;
-    }
-    number
+    number.clear();
+    number.push(head);
+    number.resize(1 + bytes_behind(head), next);
 }
 
 #[cfg(test)]

@@ -171,6 +171,7 @@ impl Node {
             guesses: Guesses::default(),
             scripts: super::scripts::Scripts::default(),
             slowlog: SlowLog::default(),
+            latency: super::latency::Events::default(),
             stopping: tokio::sync::Notify::new(),
             draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),

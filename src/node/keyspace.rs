@@ -65,6 +65,10 @@ pub struct Sums {
     pub conflicts_masked: AtomicU64,
     /// Siblings made by writes.
     pub siblings_created: AtomicU64,
+    /// The most that a write here has left a key with.
+    pub siblings_max: AtomicU64,
+    /// Writes with a context that has seen nothing.
+    pub blind_writes: AtomicU64,
     /// Keys that went from several versions to one.
     pub siblings_resolved: AtomicU64,
     /// Contexts refused.

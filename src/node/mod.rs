@@ -34,6 +34,7 @@ mod heard;
 mod identity;
 mod inspect;
 mod keyspace;
+pub mod latency;
 mod let_go;
 mod locked;
 pub mod memory;
@@ -184,6 +185,8 @@ pub struct Node {
     pub guesses: Guesses,
     /// SLOWLOG.
     pub slowlog: SlowLog,
+    /// LATENCY.
+    pub latency: latency::Events,
     /// What EVALSHA knows.
     pub scripts: scripts::Scripts,
     /// Set once: the node is to stop.

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use super::Node;
+use super::latency::Sample;
 use crate::resp::Argv;
 use crate::session::Session;
 
@@ -64,9 +65,14 @@ impl Node {
         nanos >= NEVER_SLOW_NANOS || self.slowlog_all()
     }
 
-    /// Notes a command if it took longer than `slowlog.slower_than_us`.
-    pub fn note_slow(&self, session: &Session, argv: Argv<'_>, micros: u64) {
+    /// Notes a command if it took longer than `slowlog.slower_than_us`; and as this `event`, if as long as
+    /// `slowlog.latency_threshold_ms`.
+    pub fn note_slow(&self, session: &Session, argv: Argv<'_>, event: &'static str, micros: u64) {
         let config = self.config.load();
+        let (at_seconds, millis) = (self.clock.wall().0 / 1_000, micros / 1_000);
+        if (1..=millis).contains(&config.slowlog.latency_threshold_ms) {
+            self.latency.note(event, Sample { at_seconds, millis });
+        }
         let limit = config.slowlog.slower_than_us;
         if u64::try_from(limit).map_or(true, |limit| micros < limit) {
             return;
@@ -75,7 +81,7 @@ impl Node {
         let (next_id, entries) = &mut *log;
         entries.push_front(SlowCommand {
             id: *next_id,
-            at_seconds: self.clock.wall().0 / 1_000,
+            at_seconds,
             micros,
             arguments: shortened(argv),
             peer: session.handle.peer.to_string(),

@@ -99,6 +99,18 @@ impl Route {
         self.owners.iter().chain(&self.coming).copied()
     }
 
+    /// If a write coordinated here goes to fewer than `w` nodes, this one counted: how many copies it needs, and how many
+    /// it can have.
+    #[inline]
+    pub fn short_of(&self, w: u8) -> Option<(u8, u8)> {
+        let short = |w: u8, copies: usize| (copies < w.into()).then_some((w, copies as u8));
+        let Some(shares) = &self.shares else {
+            return short(w, 1 + self.targets.len());
+        };
+        let mut shares = shares.iter();
+        shares.find_map(|share| short(w.min(share.n), usize::from(share.own) + share.to.len()))
+    }
+
     /// Does this node own it in some live layout?
     pub fn kept(&self) -> bool {
         self.keepers().any(|keeper| keeper == NodeIndex::ME)

@@ -116,9 +116,11 @@ impl OwnedArgv {
         }
     }
 
-    /// Bytes held, for the limit of a queue.
+    /// Bytes held, for the limit of a queue: with its place there, which may have as much to spare, and the least that an
+    /// allocation takes.
     pub fn size(&self) -> usize {
-        self.bytes.len() + self.ranges.len() * size_of::<(u32, u32)>()
+        let ranges = self.ranges.len() * size_of::<(u32, u32)>();
+        2 * size_of::<Self>() + self.bytes.len().next_multiple_of(16) + ranges
     }
 }
 

@@ -21,6 +21,18 @@ pub use turn::Turn;
 use crate::resp::{OwnedArgv, Protocol};
 use crate::types::Database;
 
+/// Bytes that a connection may have a node keep for it: of commands that MULTI has queued, of keys under WATCH, of names that
+/// it listens to; of each so many. Redis bounds the first, by its query buffer limit.
+pub const KEPT_BYTES_MAX: usize = 1 << 30;
+
+/// What a name takes beside itself, in the lists and sets in which it stands.
+const BESIDE_NAME_BYTES: usize = 256;
+
+/// What it takes to keep the name of a key or of a channel.
+pub fn kept_bytes(name: &[u8]) -> usize {
+    name.len() + BESIDE_NAME_BYTES
+}
+
 /// CLIENT REPLY's three modes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplyMode {
@@ -89,6 +101,8 @@ pub struct Session {
     pub channels: BTreeSet<Bytes>,
     /// Patterns subscribed to.
     pub patterns: BTreeSet<Bytes>,
+    /// What it takes to [keep](kept_bytes) both.
+    pub subscribed_bytes: usize,
     /// CLIENT REPLY.
     pub reply_mode: ReplyMode,
     /// Reads do not touch the LRU clock (CLIENT NO-TOUCH).
@@ -125,6 +139,7 @@ impl Session {
             watched: Vec::new(),
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
+            subscribed_bytes: 0,
             reply_mode: ReplyMode::On,
             no_touch: false,
             monitor: false,
@@ -162,18 +177,53 @@ impl Session {
         !self.in_exec && !self.again
     }
 
-    /// Those of some keys that are not under WATCH yet, each once.
-    pub fn unwatched<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<&'k [u8]> {
-        let here = self
-            .watched
-            .iter()
-            .filter(|one| one.database == self.database);
-        let mut watched: BTreeSet<&[u8]> = here.map(|one| &*one.key).collect();
-        keys.filter(|&key| watched.insert(key)).collect()
+    /// Those of some keys that are not under WATCH yet, each once. The error is the reply: they would be too many.
+    pub fn unwatched<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
+    ) -> Result<Vec<&'k [u8]>, &'static str> {
+        let (mut new, mut bytes): (BTreeSet<&[u8]>, _) = (keys.clone().collect(), 0);
+        for one in &self.watched {
+            bytes += kept_bytes(&one.key);
+            if one.database == self.database {
+                new.remove(&*one.key);
+            }
+        }
+        bytes += new.iter().copied().map(kept_bytes).sum::<usize>();
+        if bytes > KEPT_BYTES_MAX {
+            return Err("ERR too many keys are watched, more than 1 GB");
+        }
+        Ok(keys.filter(|key| new.remove(key)).collect())
     }
 
     /// Subscriptions of both kinds.
     pub fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_is_watched_once_and_not_without_end() {
+        let nowhere = "127.0.0.1:1".parse().expect("an address");
+        let handle = ClientHandle::new(1, nowhere, nowhere, 0, 0);
+        let mut session = Session::new(Arc::new(handle), true);
+        let watched = |database, key: Vec<u8>| Watched {
+            database: Database(database),
+            key: key.into(),
+            fingerprint: 0,
+        };
+        session.watched = vec![watched(0, b"a".into()), watched(1, b"b".into())];
+        let asked: [&[u8]; 3] = [b"a", b"b", b"b"];
+        let new = session.unwatched(asked.into_iter());
+        assert_eq!(new, Ok(vec![b"b".as_slice()]));
+        // Memory that is never touched.
+        let half = || vec![0; KEPT_BYTES_MAX / 2];
+        session.watched.push(watched(1, half()));
+        assert!(session.unwatched(asked.into_iter()).is_ok());
+        assert!(session.unwatched([half().as_slice()].into_iter()).is_err());
     }
 }

@@ -142,8 +142,20 @@ impl Client {
 
     pub(super) async fn command(&mut self, words: &[&str]) -> Result<Reply, Silence> {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let mut replies = self.ask(&[words]).await?;
-        replies.pop().ok_or(Silence::Broken)
+        let mut replies = self.ask(std::slice::from_ref(&words)).await?;
+        match replies.pop().ok_or(Silence::Broken)? {
+            Reply::Error(text) if text.starts_with("CLUSTERDOWN W=") => self.alone(words).await,
+            reply => Ok(reply),
+        }
+    }
+
+    /// A write once more, with one copy. That is promised nothing: its outcome counts as unknown.
+    async fn alone(&mut self, words: Vec<String>) -> Result<Reply, Silence> {
+        let once = ["QUORUM", "ONCE", "W", "1"].map(str::to_owned).to_vec();
+        match self.ask(&[once, words]).await?.pop() {
+            Some(error @ Reply::Error(_)) => Ok(error),
+            _ => Err(Silence::Broken),
+        }
     }
 
     pub(super) fn note(&self, key: &str, from_ms: u64, what: What, ended: Ended) {

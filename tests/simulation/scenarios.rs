@@ -14,6 +14,15 @@ pub(super) fn key_of(cluster: &Cluster, owned: impl Fn(&[u8]) -> bool) -> String
     fitting.next().expect("some key has such owners")
 }
 
+/// A write at a node that knows that it reaches nobody: refused, but for a client that is content with one copy.
+pub(super) async fn write_alone(cluster: &Cluster, node: u8, write: &str) {
+    let said = cluster
+        .ask_all(node, &[write, "QUORUM ONCE W 1", write])
+        .await;
+    assert!(said[0].starts_with("-CLUSTERDOWN W=2"), "{said:?}");
+    assert!(!said[2].starts_with('-'), "{said:?}");
+}
+
 /// Longer than a detector needs to believe a node down, or up again.
 pub(super) const NOTICED_MS: u64 = 4_000;
 
@@ -30,9 +39,8 @@ fn f1a_a_context_at_an_owner_that_lags() {
         let second = cluster.ask(1, &format!("PUTCTX {key} \"\" y")).await;
         let token = second.trim_start_matches('[').split(',').next();
         let token = token.expect("a context").to_owned();
-        // At the owner that has seen neither: without W its outcome is unknown, and it stays.
-        let third = cluster.ask(0, &format!("PUTCTX {key} {token} y2")).await;
-        assert!(third.starts_with("-NOQUORUM"), "{third}");
+        // At the owner that has seen neither.
+        write_alone(&cluster, 0, &format!("PUTCTX {key} {token} y2")).await;
         cluster.heal();
         cluster.wait_ms(12_000).await;
         for node in 0..3 {
@@ -384,8 +392,7 @@ fn an_old_copy_of_the_coordinators_disk() {
         cluster.start(0);
         cluster.wait_ms(NOTICED_MS).await;
         // Alone, on the old data, it writes without having seen x.
-        let alone = cluster.ask(0, &format!("PUTCTX {key} \"\" y")).await;
-        assert!(alone.starts_with("-NOQUORUM"), "{alone}");
+        write_alone(&cluster, 0, &format!("PUTCTX {key} \"\" y")).await;
         cluster.heal();
         cluster.wait_ms(12_000).await;
         for node in 0..3 {

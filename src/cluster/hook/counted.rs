@@ -52,16 +52,16 @@ fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
 impl Hook<'_> {
     /// Counts a command that is refused because nobody has its key.
     pub(super) fn unreachable(&self) -> CommandError {
-        self.plane
-            .node
-            .stats
-            .peers
-            .unreachable
-            .fetch_add(1, Relaxed);
+        self.count_unreachable();
         NO_SEAT
     }
 
-    /// The same of one that is refused for overload.
+    pub(super) fn count_unreachable(&self) {
+        let peers = &self.plane.node.stats.peers;
+        peers.unreachable.fetch_add(1, Relaxed);
+    }
+
+    /// Counts one that is refused for overload.
     pub(super) fn overloaded(&self) -> CommandError {
         self.plane.node.stats.peers.busy.fetch_add(1, Relaxed);
         OVERLOAD

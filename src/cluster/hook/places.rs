@@ -7,6 +7,7 @@ use crate::commands::elsewhere::Routed;
 use crate::commands::{Command, CommandError};
 use crate::node::view::NodeIndex;
 use crate::resp::Argv;
+use crate::session::Session;
 use crate::types::PartitionId;
 
 /// The nodes that keep some keys.
@@ -72,25 +73,31 @@ impl Hook<'_> {
             }
     }
 
-    fn destination(&self, command: &Command, key: &[u8]) -> (PartitionId, Option<NodeIndex>) {
-        let partition = self.plane.node.keyspace.partition_of(key);
-        let to = if command.write {
-            self.writer(partition)
-        } else {
-            self.reader(partition)
-        };
-        (partition, to)
+    /// Whom a read goes to behind a WATCH. That has asked the seat: another owner may show less than it has seen, and EXEC
+    /// would run on what is out of date.
+    fn watched_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
+        let answers = |to: &NodeIndex| *to == NodeIndex::ME || self.plane.is_up(*to);
+        let seat = self.writer(partition).filter(answers);
+        seat.or_else(|| self.reader(partition))
     }
 
     /// One destination for all of these keys, or more than one.
     pub(super) fn place_all<'k>(
         &self,
+        session: &Session,
         command: &Command,
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> Result<Places, CommandError> {
         let mut places = Places::default();
         for key in keys {
-            let (partition, to) = self.destination(command, key);
+            let partition = self.plane.node.keyspace.partition_of(key);
+            let to = if command.write {
+                self.writer(partition)
+            } else if session.watched.is_empty() {
+                self.reader(partition)
+            } else {
+                self.watched_reader(partition)
+            };
             let to = to.ok_or_else(|| self.unreachable())?;
             places.overtakes |= self.overtakes(command.write, (partition, key), to);
             places.add(partition, to);

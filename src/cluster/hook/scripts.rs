@@ -13,7 +13,7 @@ impl Hook<'_> {
     /// Another node is about to be sent this.
     pub(super) fn tell_scripts(&mut self, session: &Session, to: NodeIndex, what: &What<'_>) {
         match what {
-            What::Command(argv) => self.tell_script(to, *argv),
+            What::Command(_, argv) => self.tell_script(to, *argv),
             What::Unit => {
                 let queued = session.queue.iter().flat_map(|queue| &queue.commands);
                 queued.for_each(|words| self.tell_script(to, words.argv()));

@@ -32,6 +32,34 @@ fn without_w_nodes_the_outcome_is_unknown_and_says_so() {
     );
 }
 
+/// It was made all the same, and its client heard a second later that it might become visible.
+#[test]
+fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
+    let mut world = World::of_three();
+    world.set_view(0, &[0]);
+    let refused = "-CLUSTERDOWN W=2 cannot be met (reachable 1); nothing was written\r\n";
+    assert_eq!(world.run(0, &["SET", "k", "v"]), refused);
+    world.run(0, &["MULTI"]);
+    world.run(0, &["SET", "k", "v"]);
+    assert_eq!(world.run(0, &["EXEC"]), refused);
+    assert_eq!(world.peers[0].own("k"), "$-1\r\n");
+    world.run(0, &["QUORUM", "ONCE", "W", "1"]);
+    assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
+}
+
+#[test]
+fn what_a_write_needs_is_what_its_key_or_its_client_asks_for() {
+    let mut world = World::of_three();
+    world.set_view(0, &[0, 1]);
+    let policy = ["POLICY", "SET", "all:", "LWW", "W", "3"];
+    world.peers[0].execute(&policy, None, &mut Vec::new());
+    let refused = "-CLUSTERDOWN W=3 cannot be met (reachable 2); nothing was written\r\n";
+    assert_eq!(world.run(0, &["SET", "all:k", "v"]), refused);
+    assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
+    world.run(0, &["QUORUM", "W", "3"]);
+    assert_eq!(world.run(0, &["SET", "k", "v"]), refused);
+}
+
 #[test]
 fn a_write_goes_through_the_seat_whoever_is_asked() {
     let mut world = World::of_three();
@@ -229,8 +257,10 @@ fn both_sides_of_a_partition_are_kept_as_siblings() {
     world.set_view(0, &[0]);
     world.set_view(1, &[1, 2]);
     world.set_view(2, &[1, 2]);
+    world.run(0, &["QUORUM", "ONCE", "W", "1"]);
     let alone = world.run(0, &["PUTCTX", "cart", "", "milk"]);
-    assert!(alone.starts_with("-NOQUORUM"), "{alone}");
+    assert!(alone.starts_with("*2"), "{alone}");
+    world.run(0, &["QUORUM", "DEFAULT"]);
     assert!(
         world
             .run(2, &["PUTCTX", "cart", "", "bread"])
@@ -705,4 +735,17 @@ fn a_script_that_wants_a_key_from_the_disk_has_not_run() {
     let ended = peer.execute(&words, Some(&mut pass), &mut output);
     assert_eq!(ended, Ended::Load(Database(0), b"{q}:job"[..].into()));
     assert!(pass.is_empty() && output.is_empty());
+}
+
+/// A read that had to be made anew was answered in the protocol that was chosen behind it, or as a subscriber's.
+#[test]
+fn who_changes_its_replies_waits_for_those_before() {
+    let mut world = World::of_three();
+    for words in [["HELLO", "3"], ["SUBSCRIBE", "news"]] {
+        let (peer, mut pass) = (&mut world.peers[0], Pass::default());
+        peer.execute(&["GET", "k"], Some(&mut pass), &mut Vec::new());
+        let mut run = |pass: &mut Pass| peer.execute(&words, Some(pass), &mut Vec::new());
+        assert_eq!(run(&mut pass), Ended::Again);
+        assert_eq!(run(&mut Pass::default()), Ended::Replied);
+    }
 }

@@ -238,6 +238,10 @@ fn write(
 ) -> Outcome {
     let seen = seen(context, key, token_bytes)?;
     let (record, dot) = context.keys.write_with_context(key, &seen, value, expiry)?;
+    if token_bytes.is_empty() {
+        let blind = &context.node.keyspace.sums.blind_writes;
+        blind.fetch_add(1, Relaxed);
+    }
     let floor = context.keys.floor_of(key);
     if full {
         let history = record.context(&floor);

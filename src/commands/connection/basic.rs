@@ -70,6 +70,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     for pattern in std::mem::take(&mut session.patterns) {
         context.node.pubsub.punsubscribe(&pattern, id);
     }
+    session.subscribed_bytes = 0;
     context.node.stop_monitoring(id);
     session.monitor = false;
     let handle = &session.handle;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::list::kind_of;
 use crate::commands::args::{Args, integer};
+use crate::commands::blocking::timeout_ms;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::resp::Argv;
@@ -131,10 +132,7 @@ pub(super) fn client_pause(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
             ));
         }
     };
-    let millis = integer(argv.get(2).unwrap_or_default())
-        .map_err(|_| CommandError::text("ERR timeout is not an integer or out of range"))?;
-    let millis =
-        u64::try_from(millis).map_err(|_| CommandError::text("ERR timeout is negative"))?;
+    let millis = timeout_ms(argv.get(2).unwrap_or_default(), context.keys.now)?;
     let until = context.node.mono_ms().saturating_add(millis);
     // As in Redis: no pause makes one milder that still lasts.
     if all || !context.node.is_paused() {

@@ -74,9 +74,10 @@ pub(super) fn count(
     if !command.spec.has(Flag::SkipSlowlog) && context.node.may_be_slow(nanos) {
         let redacted = redacted(command, argv);
         let shown = redacted.as_ref().map_or(argv, OwnedArgv::argv);
-        context
-            .node
-            .note_slow(context.session, shown, nanos / 1_000);
+        let is_fast = command.spec.has(Flag::Fast);
+        let event = if is_fast { "fast-command" } else { "command" };
+        let Context { node, session, .. } = context;
+        node.note_slow(session, shown, event, nanos / 1_000);
     }
 }
 

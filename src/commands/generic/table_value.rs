@@ -167,7 +167,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         group: Group::Generic,
         since: "3.0.0",
         arity: 3,
-        flags: &[Flag::Blocking],
         acl: &[Acl::Connection],
         summary: "Waits until earlier writes of the connection are on so many replicas.",
         args: &[
@@ -188,7 +187,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         group: Group::Generic,
         since: "7.2.0",
         arity: 4,
-        flags: &[Flag::Blocking],
+        flags: &[Flag::Noscript],
         acl: &[Acl::Connection],
         summary: "Waits until earlier writes of the connection are on disk, here and on replicas.",
         args: &[

@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use crate::commands::args::integer;
+use crate::commands::blocking::timeout_ms;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::resp::Argv;
+use crate::types::WallMs;
 
-fn timeout(argument: &[u8]) -> Result<Option<Duration>, CommandError> {
-    let millis = crate::resp::number::parse_i64(argument).ok_or(CommandError::text(
-        "ERR timeout is not an integer or out of range",
-    ))?;
-    let millis =
-        u64::try_from(millis).map_err(|_| CommandError::text("ERR timeout is negative"))?;
+fn timeout(argument: &[u8], now: WallMs) -> Result<Option<Duration>, CommandError> {
+    let millis = timeout_ms(argument, now)?;
     Ok((millis > 0).then(|| Duration::from_millis(millis)))
 }
 
 pub(super) fn wait(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let count = integer(argv.get(1).unwrap_or_default())?;
-    let timeout = timeout(argv.get(2).unwrap_or_default())?;
+    let timeout = timeout(argv.get(2).unwrap_or_default(), context.keys.now)?;
     let count = u64::try_from(count).unwrap_or(0);
     if count == 0 {
         context.reply.integer(0);
@@ -35,7 +33,7 @@ pub(super) fn waitaof(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         ));
     }
     let others = u64::try_from(integer(argv.get(2).unwrap_or_default())?).map_err(|_| RANGE)?;
-    let timeout = timeout(argv.get(3).unwrap_or_default())?;
+    let timeout = timeout(argv.get(3).unwrap_or_default(), context.keys.now)?;
     if local == 1 && !context.node.is_logged() {
         return Err(CommandError::text(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",

@@ -108,7 +108,7 @@ fn signed(text: &[u8]) -> Result<i64, CommandError> {
 
 pub(super) fn lrem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let (key, count, element) = (args.bytes()?, signed(args.bytes()?)?, args.bytes()?);
+    let (key, count, element) = (args.bytes()?, args.integer()?, args.bytes()?);
     let Some(list) = context.keys.list(key)? else {
         context.reply.integer(0);
         return Ok(Flow::Done);

@@ -1,11 +1,13 @@
 //! SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE PUBLISH. One reply for each channel named.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use crate::commands::{Context, Flow, Outcome};
+use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::resp::{Argv, OwnedArgv};
+use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum What {
@@ -53,22 +55,35 @@ fn publish_counts(context: &Context<'_>) {
         .store(context.session.patterns.len() as u32, Relaxed);
 }
 
+fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
+    match what {
+        What::Channel => &mut session.channels,
+        What::Pattern => &mut session.patterns,
+    }
+}
+
 fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
-    for name in argv.from(1).iter() {
+    let names = argv.from(1).iter();
+    let more: usize = names.clone().map(kept_bytes).sum();
+    if context.session.subscribed_bytes + more > KEPT_BYTES_MAX {
+        return Err(CommandError::text(
+            "ERR too many subscriptions, more than 1 GB",
+        ));
+    }
+    let word: &[u8] = match what {
+        What::Channel => b"subscribe",
+        What::Pattern => b"psubscribe",
+    };
+    for name in names {
         let bytes = Bytes::copy_from_slice(name);
-        if what == What::Channel {
-            let is_new = context.session.channels.insert(bytes.clone());
-            confirm(context, b"subscribe", Some(name));
-            if is_new {
-                let handle = &context.session.handle;
-                context.node.pubsub.subscribe(bytes, handle);
-            }
-        } else {
-            let is_new = context.session.patterns.insert(bytes.clone());
-            confirm(context, b"psubscribe", Some(name));
-            if is_new {
-                let handle = &context.session.handle;
-                context.node.pubsub.psubscribe(bytes, handle);
+        let is_new = names_of(context.session, what).insert(bytes.clone());
+        confirm(context, word, Some(name));
+        if is_new {
+            context.session.subscribed_bytes += kept_bytes(name);
+            let (pubsub, handle) = (&context.node.pubsub, &context.session.handle);
+            match what {
+                What::Channel => pubsub.subscribe(bytes, handle),
+                What::Pattern => pubsub.psubscribe(bytes, handle),
             }
         }
     }
@@ -82,25 +97,22 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
     } else {
         b"punsubscribe"
     };
-    let session = &*context.session;
     let names: Vec<Bytes> = if argv.len() > 1 {
         argv.from(1).iter().map(Bytes::copy_from_slice).collect()
-    } else if what == What::Channel {
-        session.channels.iter().cloned().collect()
     } else {
-        session.patterns.iter().cloned().collect()
+        names_of(context.session, what).iter().cloned().collect()
     };
     if names.is_empty() {
         confirm(context, word, None);
     }
     let id = context.session.handle.id;
     for name in names {
-        if what == What::Channel {
-            context.session.channels.remove(&name);
-            context.node.pubsub.unsubscribe(&name, id);
-        } else {
-            context.session.patterns.remove(&name);
-            context.node.pubsub.punsubscribe(&name, id);
+        if names_of(context.session, what).remove(&name) {
+            context.session.subscribed_bytes -= kept_bytes(&name);
+        }
+        match what {
+            What::Channel => context.node.pubsub.unsubscribe(&name, id),
+            What::Pattern => context.node.pubsub.punsubscribe(&name, id),
         }
         show_pushed(context);
         confirm(context, word, Some(&name));
@@ -143,4 +155,23 @@ pub(super) fn publish(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     context.reply.integer(listeners as i64);
     Ok(Flow::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::testing::Bench;
+
+    #[test]
+    fn what_is_listened_to_is_counted_and_has_a_bound() {
+        let mut bench = Bench::new();
+        for line in ["SUBSCRIBE a b a", "PSUBSCRIBE a", "UNSUBSCRIBE a c"] {
+            bench.run_bytes(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
+        assert_eq!(bench.session.subscribed_bytes, 2 * kept_bytes(b"a"));
+        bench.session.subscribed_bytes = KEPT_BYTES_MAX;
+        let refused = "-ERR too many subscriptions, more than 1 GB";
+        bench.check(&[("SUBSCRIBE d", refused), ("RESET", "+RESET")]);
+        assert_eq!(bench.session.subscribed_bytes, 0);
+    }
 }

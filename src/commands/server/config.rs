@@ -61,7 +61,10 @@ pub(super) fn config_get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     });
     context.reply.map(found.len());
     for (name, value) in found {
-        context.reply.bulk(name.as_bytes());
+        // What is asked for by its name is answered as it was written.
+        let mut asked = patterns.iter();
+        let asked = asked.find(|asked| asked.eq_ignore_ascii_case(name.as_bytes()));
+        context.reply.bulk(asked.unwrap_or(name.as_bytes()));
         context.reply.bulk(value.as_bytes());
     }
     Ok(Flow::Done)

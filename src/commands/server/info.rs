@@ -74,6 +74,7 @@ macro_rules! lines {
 }
 
 mod cluster;
+mod summary;
 
 fn uptime(context: &Context<'_>) -> u64 {
     context.keys.now.0.saturating_sub(context.node.started.0) / 1_000
@@ -315,6 +316,7 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "last_drain_ms" => report.last_drain_ms,
     );
     cluster::fields(context, out);
+    summary::fields(context, out);
 }
 
 fn commandstats(context: &mut Context<'_>, out: &mut String) {

@@ -5,6 +5,7 @@ mod config;
 mod info;
 mod introspect;
 mod keys;
+mod latency;
 mod memory;
 mod node;
 mod refusal;

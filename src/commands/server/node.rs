@@ -229,7 +229,11 @@ pub(super) fn debug(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     match (argv.get(1), argv.get(2)) {
         (Some(sub), Some(seconds)) if sub.eq_ignore_ascii_case(b"sleep") => {
             let seconds = double(seconds)?.clamp(0.0, 3_600.0);
-            Ok(Flow::Wait(Wait::Sleep(Duration::from_secs_f64(seconds))))
+            let long = Duration::from_secs_f64(seconds);
+            // It holds up nobody else, but is what people try SLOWLOG and LATENCY with.
+            let Context { node, session, .. } = context;
+            node.note_slow(session, argv, "command", long.as_micros() as u64);
+            Ok(Flow::Wait(Wait::Sleep(long)))
         }
         _ => {
             let sub = String::from_utf8_lossy(argv.get(1).unwrap_or_default()).into_owned();

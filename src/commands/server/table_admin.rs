@@ -1,6 +1,6 @@
 //! The server: what is done to it and seen of it; the table.
 
-use super::{memory, node, slow};
+use super::{latency, memory, node, slow};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
@@ -282,7 +282,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
-                run: slow::latency_doctor,
+                run: latency::latency_doctor,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -298,7 +298,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
-                run: slow::latency_graph,
+                run: latency::latency_graph,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -308,7 +308,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 arity: 2,
                 flags: &[Flag::Loading, Flag::Stale],
                 summary: "Lists the subcommands.",
-                run: slow::latency_help,
+                run: latency::latency_help,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -325,7 +325,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
-                run: slow::latency_histogram,
+                run: latency::latency_histogram,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -341,7 +341,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
-                run: slow::latency_history,
+                run: latency::latency_history,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -356,7 +356,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "request_policy:all_nodes",
                     "response_policy:special",
                 ],
-                run: slow::latency_latest,
+                run: latency::latency_latest,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
@@ -368,7 +368,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Forgets the latencies of events.",
                 args: &[Arg::new("event", ArgKind::String).maybe().many()],
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-                run: slow::latency_reset,
+                run: latency::latency_reset,
                 ..CommandSpec::DEFAULT
             },
         ],

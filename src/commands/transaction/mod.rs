@@ -221,7 +221,8 @@ fn watch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
     }
     let database = context.session.database;
-    for key in context.session.unwatched(argv.from(1).iter()) {
+    let keys = context.session.unwatched(argv.from(1).iter());
+    for key in keys.map_err(CommandError::text)? {
         let fingerprint = context.keys.fingerprint(key);
         context.session.watched.push(Watched {
             database,

@@ -312,7 +312,7 @@ fn argv_is_sliced_and_outlives_its_buffer() {
     let owned = OwnedArgv::from(argv.from(1));
     drop(buffer);
     assert_eq!(words(owned.argv()), [&b"k"[..], b"value"]);
-    assert_eq!(owned.size(), 6 + 16);
+    assert!(owned.size() >= size_of::<OwnedArgv>() + 22, "it counts itself, too");
 }
 
 #[test]

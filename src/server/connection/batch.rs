@@ -106,8 +106,10 @@ impl Connection {
         }
         let database = self.session.database;
         let keys = words.iter().skip(1).map(|key| &**key);
-        let keys = self.session.unwatched(keys).into_iter();
-        let keys: Vec<_> = keys.map(|key| (database, key)).collect();
+        let keys: Vec<_> = match self.session.unwatched(keys) {
+            Ok(keys) => keys.into_iter().map(|key| (database, key)).collect(),
+            Err(refused) => return error(refused),
+        };
         match self.watched(&keys).await {
             Ok(watched) => self.session.watched.extend(watched),
             Err(refused) => return refused,

@@ -34,6 +34,20 @@ struct Page {
     slots: HashTable<Slot>,
 }
 
+impl Page {
+    /// Where a key stands. Most do where their hash says, and that is tried first: so the processor asks for the slot
+    /// together with its control byte, and waits for memory once where it would twice.
+    #[inline]
+    fn bucket_of(&self, token: Token, key: &[u8]) -> Option<usize> {
+        let is_it = |slot: &Slot| slot.token == token && slot.entry.key() == key;
+        let home = hash(token) as usize & (self.slots.num_buckets() - 1);
+        if self.slots.get_bucket(home).is_some_and(is_it) {
+            return Some(home);
+        }
+        self.slots.find_bucket_index(hash(token), is_it)
+    }
+}
+
 /// Keys and records of one database in one partition.
 #[derive(Debug)]
 pub struct Directory {
@@ -87,11 +101,8 @@ impl Directory {
     #[inline]
     pub fn get(&self, token: Token, key: &[u8]) -> Option<&Entry> {
         let page = self.pages.get(self.page_number(token))?;
-        page.slots
-            .find(hash(token), |slot| {
-                slot.token == token && slot.entry.key() == key
-            })
-            .map(|slot| &slot.entry)
+        let slot = page.slots.get_bucket(page.bucket_of(token, key)?)?;
+        Some(&slot.entry)
     }
 
     /// Reads what [`Self::get`] will read of a key's entry. What comes out means nothing.
@@ -110,11 +121,8 @@ impl Directory {
         if dirty {
             page.dirty.add(token);
         }
-        page.slots
-            .find_mut(hash(token), |slot| {
-                slot.token == token && slot.entry.key() == key
-            })
-            .map(|slot| &mut slot.entry)
+        let bucket = page.bucket_of(token, key)?;
+        Some(&mut page.slots.get_bucket_mut(bucket)?.entry)
     }
 
     /// Puts an entry for a key that has none.

@@ -1,0 +1,53 @@
+//! Whether a write that is to run here can have its copies. One that cannot is refused before it is made: the client
+//! hears at once, and that nothing was written.
+
+use super::{Hook, What};
+use crate::cluster::unit::quorum_of;
+use crate::commands::{CommandError, queued};
+use crate::node::view::Route;
+use crate::session::Session;
+
+impl Hook<'_> {
+    /// Why the write at hand is not made, if it is not.
+    #[inline]
+    pub(super) fn unable(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
+        let view = &self.plane.view;
+        let mut routes = self.partitions.iter().map(|at| view.route(*at));
+        if routes.clone().any(|route| self.is_full(route)) {
+            return Some(self.overloaded());
+        }
+        if routes.all(|route| route.short_of(view.widest).is_none()) {
+            return None;
+        }
+        self.too_few(session, what)
+    }
+
+    /// Some nodes are away: are those that are left enough for this one?
+    #[cold]
+    fn too_few(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
+        let commands = match *what {
+            What::Command(command, argv) => vec![(command, argv)],
+            What::Unit => queued(session).collect(),
+        };
+        let writes = commands.iter().filter(|(command, _)| command.write);
+        let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
+        let (view, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
+        let policies = keyspace.policies.load();
+        let (w, reached) = keys.find_map(|key| {
+            let w = quorum_of(session).w.or(policies.of(key).w);
+            let route = view.route(keyspace.partition_of(key));
+            route.short_of(w.unwrap_or(view.w).min(view.widest))
+        })?;
+        self.count_unreachable();
+        let text =
+            format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written");
+        Some(text.into())
+    }
+
+    fn is_full(&self, route: &Route) -> bool {
+        route
+            .targets
+            .iter()
+            .any(|target| self.plane.is_full(target.to))
+    }
+}

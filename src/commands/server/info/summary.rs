@@ -1,0 +1,101 @@
+//! The end of INFO's section `# Dynamo`: what a dashboard shows first, one figure for each question, in the words that
+//! operators of such stores know. The details stand before it.
+
+use std::fmt::Write as _;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::commands::{Command, Context, Flag, Registry};
+use crate::node::Node;
+use crate::node::report::Report;
+use crate::node::view::NodeIndex;
+
+pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
+    let node = context.node;
+    let (view, report) = (node.view.load(), Report::of(node));
+    let (peers, sums) = (&node.stats.peers, &node.keyspace.sums);
+    let members = view.nodes.iter().skip(1).filter(|known| known.member);
+    let others: Vec<_> = members.map(|known| node.others.of(known.id)).collect();
+    let is_agreed =
+        view.layout == view.written && others.iter().all(|it| it.layout.0 == view.layout);
+    let skews = others.iter().filter_map(|noticed| noticed.ahead_ms());
+    let (reads, writes) = (
+        calls(node, |command| command.spec.has(Flag::Readonly)),
+        calls(node, |command| command.write),
+    );
+    // Of what its own clients have asked for.
+    let here = (reads + writes).saturating_sub(peers.served.load(Relaxed));
+    let local_pct = (100 * here).checked_div(here + peers.forwarded.load(Relaxed));
+    let moving = view.routes.iter().filter(|route| !route.coming.is_empty());
+    let compared = node.repairs.last();
+    let compared = compared.iter().filter(|(id, _)| {
+        let known = view.index_of(**id).and_then(|index| view.node(index));
+        known.is_some_and(|known| known.member)
+    });
+    let oldest = compared.map(|(_, compared)| compared.at.0).min();
+    let failures = [
+        &peers.unmet_w,
+        &peers.unmet_r,
+        &peers.unreachable,
+        &peers.busy,
+    ];
+    lines!(out,
+        "ring_epoch" => view.layout,
+        "ring_agreed" => u8::from(is_agreed),
+        "partitions_total" => view.routes.len(),
+        "coordinated_reads" => reads,
+        "coordinated_writes" => writes,
+        "coordinator_local_pct" => local_pct.unwrap_or(100),
+        "quorum_failures" => failures.map(|count| count.load(Relaxed)).iter().sum::<u64>(),
+        "partial_writes" => peers.unmet_w.load(Relaxed),
+        "hints_pending" => report.hints.count,
+        "hints_bytes" => report.hints.bytes,
+        "hints_oldest_sec" => report.hints.oldest_age_ms / 1_000,
+        "aae_exchanges" => node.repairs.comparisons.load(Relaxed),
+        "aae_keys_repaired" => node.repairs.records.load(Relaxed),
+        "aae_oldest_exchange_sec" => oldest.map_or(0, |at| context.keys.now.0.saturating_sub(at) / 1_000),
+        "handoff_in" => moving.clone().filter(|route| route.coming.contains(&NodeIndex::ME)).count(),
+        "handoff_out" => moving.filter(|route| route.mine).count(),
+        "siblings_max" => sums.siblings_max.load(Relaxed),
+        "blind_writes" => sums.blind_writes.load(Relaxed),
+        "clock_skew_ms_max" => skews.map(i64::unsigned_abs).max().unwrap_or(0),
+        "tombstones" => sums.dead.load(Relaxed),
+    );
+}
+
+/// How often commands of a kind have run here.
+fn calls(node: &Node, is_meant: impl Fn(&Command) -> bool) -> u64 {
+    let workers = node.stats.workers();
+    let meant = Registry::get().all().iter().filter(|it| is_meant(it));
+    let of = |command: &Command| {
+        let each = workers.iter();
+        let each = each.filter_map(|worker| worker.commands.get(usize::from(command.number)));
+        each.map(|stats| stats.calls.get()).sum::<u64>()
+    };
+    meant.map(of).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Bench;
+
+    #[test]
+    fn it_follows_what_clients_do() {
+        let mut bench = Bench::new();
+        bench.node.stats.add_worker(bench.stats.clone());
+        for value in ["a", "b", "c"] {
+            bench.run_words(&["PUTCTX", "k", "", value]);
+        }
+        bench.check(&[("GET k", "c"), ("SET k v", "+OK")]);
+        let info = bench.run("INFO dynamo");
+        for line in [
+            "ring_agreed:1",
+            "coordinated_reads:1",
+            "coordinated_writes:4",
+            "coordinator_local_pct:100",
+            "siblings_max:3",
+            "blind_writes:3",
+        ] {
+            assert!(info.lines().any(|said| said == line), "{line}: {info}");
+        }
+    }
+}

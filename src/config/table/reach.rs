@@ -1,0 +1,271 @@
+//! Who a node is, and how it is reached: by clients, by peers, over HTTP.
+
+use super::{PLAIN, YES_NO};
+use crate::config::settings::Setting;
+use crate::config::value::{address, advertised, bytes, hosts, number, truth, yes_no};
+
+const PORT: &str = "a port from 0 to 65535";
+const ADDRESS: &str = "an IP address, localhost or *";
+const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
+
+pub(super) const ROWS: &[Setting] = &[
+    Setting {
+        name: "node.name",
+        default: "\"\"",
+        doc: "Name of the node in the cluster; empty: made from its id.",
+        get: |c| c.node.name.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.node.name);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "node.data_dir",
+        aliases: &["dir"],
+        default: "\"./dynamo-data\"",
+        doc: "Directory of the commit log and the tree.",
+        get: |c| c.node.data_dir.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.node.data_dir);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "node.zone",
+        default: "\"default\"",
+        allowed: "a text of at most 255 bytes", // What a layout has room for.
+        doc: "Zone of the node: replicas of a key are put in distinct zones where that can be.",
+        get: |c| c.node.zone.clone(),
+        put: |c, text| (text.len() <= 255).then(|| text.clone_into(&mut c.node.zone)),
+        ..PLAIN
+    },
+    Setting {
+        name: "node.capacity",
+        default: "1.0",
+        allowed: "a number from 0.01 to 1000",
+        doc: "Share of the data that the node takes, relative to the others.",
+        get: |c| c.node.capacity.to_string(),
+        put: |c, text| number(text, 0.01..=1000.0).map(|n| c.node.capacity = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "node.workers",
+        aliases: &["io-threads"],
+        default: "0",
+        allowed: "a whole number from 0 to 1024",
+        unit: "threads",
+        doc: "Threads that serve clients; 0: as many as there is work for, at most one for each core.",
+        get: |c| c.node.workers.to_string(),
+        put: |c, text| number(text, 0..=1024).map(|n| c.node.workers = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.bind",
+        aliases: &["bind"],
+        default: "[\"localhost\"]",
+        allowed: "IP addresses, localhost or *",
+        doc: "Addresses of the client port; localhost: 127.0.0.1 and ::1, *: all of the machine.",
+        get: |c| c.client.bind.join(" "),
+        put: |c, text| {
+            let all: Option<Vec<_>> = text.split_whitespace().map(address).collect();
+            all.filter(|all| !all.is_empty())
+                .map(|all| c.client.bind = all)
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.port",
+        aliases: &["port"],
+        default: "6379",
+        allowed: "a port from 1 to 65535",
+        doc: "The client port (RESP).",
+        get: |c| c.client.port.to_string(),
+        put: |c, text| number(text, 1..=u16::MAX).map(|n| c.client.port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.advertise",
+        default: "\"\"",
+        allowed: ADVERTISED,
+        doc: "Address that clients, and `dynamo admin` on other machines, reach this node at; empty: client.bind, or where it \
+              is all of the machine the host of peer.advertise, with the client port.",
+        get: |c| c.client.advertise.clone(),
+        put: |c, text| advertised(text).map(|at| c.client.advertise = at),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.databases",
+        aliases: &["databases"],
+        default: "16",
+        allowed: "a whole number from 1 to 16",
+        unit: "databases",
+        doc: "Databases that SELECT knows.",
+        shared: true,
+        get: |c| c.client.databases.to_string(),
+        put: |c, text| number(text, 1..=16).map(|n| c.client.databases = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.max_clients",
+        aliases: &["maxclients"],
+        default: "10000",
+        allowed: "a whole number from 1 to 1000000",
+        unit: "connections",
+        doc: "Connections at most; when the system has fewer file descriptors it is lowered at the \
+              start, and refused by CONFIG SET.",
+        mutable: true,
+        get: |c| c.client.max_clients.to_string(),
+        put: |c, text| number(text, 1..=1_000_000).map(|n| c.client.max_clients = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.password",
+        aliases: &["requirepass"],
+        default: "\"\"",
+        doc: "Password for AUTH; empty: none is needed.",
+        mutable: true,
+        get: |c| c.client.password.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.client.password);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.protected_mode",
+        aliases: &["protected-mode"],
+        default: "true",
+        allowed: YES_NO,
+        doc: "Without a password, refuse clients that are not on loopback.",
+        mutable: true,
+        get: |c| yes_no(c.client.protected_mode),
+        put: |c, text| truth(text).map(|on| c.client.protected_mode = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.timeout_seconds",
+        aliases: &["timeout"],
+        default: "0",
+        allowed: "a whole number from 0 to 2147483647",
+        unit: "seconds",
+        doc: "Close connections that are idle for so long; 0: never.",
+        mutable: true,
+        get: |c| c.client.timeout_seconds.to_string(),
+        put: |c, text| number(text, 0..=0x7fff_ffff).map(|n| c.client.timeout_seconds = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.max_bulk_bytes",
+        aliases: &["proto-max-bulk-len"],
+        default: "\"512mb\"",
+        allowed: "from 1mb to 512mb",
+        unit: "bytes",
+        doc: "Longest key or value.",
+        mutable: true,
+        get: |c| c.client.max_bulk_bytes.to_string(),
+        put: |c, text| {
+            let within = |n: &u64| (1 << 20..=512 << 20).contains(n);
+            bytes(text)
+                .filter(within)
+                .map(|n| c.client.max_bulk_bytes = n)
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.enable_debug",
+        aliases: &["enable-debug-command"],
+        default: "false",
+        allowed: YES_NO,
+        doc: "Allow DEBUG SLEEP.",
+        get: |c| yes_no(c.client.enable_debug),
+        put: |c, text| truth(text).map(|on| c.client.enable_debug = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.bind",
+        default: "\"127.0.0.1\"",
+        allowed: ADDRESS,
+        doc: "Address of the port that nodes talk to each other on.",
+        get: |c| c.peer.bind.clone(),
+        put: |c, text| address(text).map(|at| c.peer.bind = at),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.port",
+        default: "0",
+        allowed: PORT,
+        doc: "The peer port; 0: client port + 10000.",
+        get: |c| c.peer.port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.peer.port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.advertise",
+        default: "\"\"",
+        allowed: ADVERTISED,
+        doc: "Address that other nodes reach this one at; empty: peer.bind, which must then be one address.",
+        get: |c| c.peer.advertise.clone(),
+        put: |c, text| advertised(text).map(|at| c.peer.advertise = at),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.secret",
+        default: "\"\"",
+        doc: "What nodes prove to each other that they know.",
+        get: |c| c.peer.secret.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.peer.secret);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.other_secret",
+        default: "\"\"",
+        doc: "Taken from others as well, while the secret is changed on one node after the other.",
+        get: |c| c.peer.other_secret.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.peer.other_secret);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.seeds",
+        default: "[]",
+        allowed: "HOST:PORTs, of peer ports",
+        doc: "Nodes to join a cluster through, by their peer ports.",
+        get: |c| c.peer.seeds.join(" "),
+        put: |c, text| hosts(text).map(|all| c.peer.seeds = all),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.enabled",
+        default: "true",
+        allowed: YES_NO,
+        doc: "Serve /metrics, /healthz and /readyz.",
+        get: |c| yes_no(c.http.enabled),
+        put: |c, text| truth(text).map(|on| c.http.enabled = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.bind",
+        default: "\"127.0.0.1\"",
+        allowed: ADDRESS,
+        doc: "Address of the http port.",
+        get: |c| c.http.bind.clone(),
+        put: |c, text| address(text).map(|at| c.http.bind = at),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.port",
+        default: "0",
+        allowed: PORT,
+        doc: "The http port; 0: client port + 2000.",
+        get: |c| c.http.port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.http.port = n),
+        ..PLAIN
+    },
+];

@@ -1,0 +1,55 @@
+//! What a node tells of itself: slow commands, its log.
+
+use super::PLAIN;
+use crate::config::settings::Setting;
+use crate::config::value::{level, number};
+
+pub(super) const ROWS: &[Setting] = &[
+    Setting {
+        name: "slowlog.slower_than_us",
+        aliases: &["slowlog-log-slower-than"],
+        default: "10000",
+        allowed: "a whole number, -1 or greater",
+        unit: "microseconds",
+        doc: "Keep commands slower than this; -1: none.",
+        mutable: true,
+        get: |c| c.slowlog.slower_than_us.to_string(),
+        put: |c, text| number(text, -1..=i64::MAX).map(|n| c.slowlog.slower_than_us = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "slowlog.max_len",
+        aliases: &["slowlog-max-len"],
+        default: "128",
+        allowed: "a whole number from 0 to 1000000",
+        unit: "entries",
+        doc: "Entries that SLOWLOG keeps.",
+        mutable: true,
+        get: |c| c.slowlog.max_len.to_string(),
+        put: |c, text| number(text, 0..=1_000_000).map(|n| c.slowlog.max_len = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "slowlog.latency_threshold_ms",
+        aliases: &["latency-monitor-threshold"],
+        default: "0",
+        allowed: "a whole number, 0 or greater",
+        unit: "milliseconds",
+        doc: "Commands that take so long are events of LATENCY; 0: none is.",
+        mutable: true,
+        get: |c| c.slowlog.latency_threshold_ms.to_string(),
+        put: |c, text| number(text, 0..=u64::MAX).map(|n| c.slowlog.latency_threshold_ms = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "log.level",
+        aliases: &["loglevel"],
+        default: "\"info\"",
+        allowed: "error, warn, info, debug or trace",
+        doc: "What is written to standard error; the variable RUST_LOG, when set, rules instead.",
+        mutable: true,
+        get: |c| c.log.level.clone(),
+        put: |c, text| level(text).map(|level| c.log.level = level.into()),
+        ..PLAIN
+    },
+];

@@ -1,0 +1,77 @@
+//! LATENCY's events: what took longer than `slowlog.latency_threshold_ms`, as Redis keeps it. Of each event the
+//! longest of each second in which there was one.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+
+/// Seconds that are kept of an event: Redis's figure.
+const SAMPLES_MAX: usize = 160;
+
+/// The longest of one second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// Unix seconds.
+    pub at_seconds: u64,
+    /// How long it took.
+    pub millis: u64,
+}
+
+/// What is known of one event.
+#[derive(Clone, Debug, Default)]
+pub struct Series {
+    /// The oldest first; at least one.
+    pub samples: VecDeque<Sample>,
+    /// Also of those that are kept no more.
+    pub longest_ms: u64,
+}
+
+/// All events, by name.
+#[derive(Debug, Default)]
+pub struct Events(Mutex<BTreeMap<&'static str, Series>>);
+
+impl Events {
+    /// Something has taken long.
+    pub fn note(&self, event: &'static str, sample: Sample) {
+        let mut events = self.0.lock();
+        let series = events.entry(event).or_default();
+        series.longest_ms = series.longest_ms.max(sample.millis);
+        match series.samples.back_mut() {
+            Some(last) if last.at_seconds == sample.at_seconds => {
+                last.millis = last.millis.max(sample.millis);
+            }
+            _ => series.samples.push_back(sample),
+        }
+        if series.samples.len() > SAMPLES_MAX {
+            series.samples.pop_front();
+        }
+    }
+
+    /// All that have happened.
+    pub fn all(&self) -> BTreeMap<&'static str, Series> {
+        self.0.lock().clone()
+    }
+
+    /// Forgets those that are meant; how many.
+    pub fn reset(&self, is_meant: impl Fn(&str) -> bool) -> usize {
+        let mut events = self.0.lock();
+        events.extract_if(.., |event, _| is_meant(event)).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_seconds_are_kept_and_the_longest_of_all() {
+        let events = Events::default();
+        for at_seconds in 0..200 {
+            let millis = 1_000 - at_seconds;
+            events.note("command", Sample { at_seconds, millis });
+        }
+        let series = &events.all()["command"];
+        assert_eq!((series.samples.len(), series.longest_ms), (160, 1_000));
+        assert_eq!(series.samples[0].at_seconds, 40);
+    }
+}
