@@ -17,6 +17,8 @@ mod scenarios;
 
 #[path = "simulation/deadlines.rs"]
 mod deadlines;
+#[path = "simulation/flushes.rs"]
+mod flushes;
 #[path = "simulation/oracle.rs"]
 mod oracle;
 #[path = "simulation/sessions.rs"]
@@ -64,6 +66,8 @@ fn a_seed_gives_the_same_run_twice() {
 }
 
 const LOST: &str = "no acknowledged write is lost";
+const RETURNS: &str = "nothing superseded returns";
+const SEEN: &str = "a read sees what was acknowledged";
 const COUNTED: &str = "an increment is counted";
 
 /// Wrong rules, a seed that catches each, and the promise that it must break: whatever else it breaks may be no work
@@ -74,15 +78,33 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::DotsAreIgnored, 1, LOST),
     (Wrong::ContextCoversUnseen, 1, LOST),
     (Wrong::ContextBeforeQuorum, 1, LOST),
-    (Wrong::ForwardIsRepeated, 7, "nothing superseded returns"),
+    (Wrong::ForwardIsRepeated, 118, RETURNS),
     (Wrong::HistoryIsFlat, 1, LOST),
     (Wrong::UnseenIsMintedOver, 1, LOST),
     (Wrong::CountersAreTheGreatest, 1, COUNTED),
-    (Wrong::ForeignRunsAreTakenOver, 1, COUNTED),
-    (Wrong::CellsShareADot, 1, LOST),
+    (Wrong::ForeignRunsAreTakenOver, 9, COUNTED),
+    (Wrong::CellsShareADot, 25, LOST),
     (Wrong::UnseenIsMintedOver, 1, "an add stays"),
     (Wrong::PlacesGoByTime, 1, "who pushes keeps its order"),
-    (Wrong::ClockBeforeCells, 15, "the last write"),
+    (Wrong::ClockBeforeCells, 47, "the last write"),
+    (Wrong::OneNodeCountsTwice, 16, LOST),
+    (Wrong::HintCountsAtOnce, 17, LOST),
+    (Wrong::HintsGoByAge, 17, LOST),
+    (Wrong::FailedLogAcknowledges, 18, LOST),
+    (Wrong::RefusedCounts, 18, LOST),
+    (Wrong::ActorIsReused, 20, LOST),
+    (Wrong::FloorIsScalar, 21, LOST),
+    (Wrong::FlushIsScalar, 22, LOST),
+    (Wrong::ExpiryForgets, 23, RETURNS),
+    (Wrong::TombstonesGoByAge, 23, RETURNS),
+    (Wrong::ExpireIsAWrite, 24, SEEN),
+    (Wrong::FirstOwnerIsSeat, 26, COUNTED),
+    (Wrong::UnseatedReadsNobody, 26, COUNTED),
+    (Wrong::ServeAfterYield, 26, "a whole cluster decides"),
+    (Wrong::ReadsAskNobody, 28, SEEN),
+    (Wrong::LostIsWhole, 29, SEEN),
+    (Wrong::ReadUnsynced, 30, SEEN),
+    (Wrong::FirstLayoutStays, 31, "a change of members ends"),
 ];
 
 /// Fresh seeds among which a wrong rule must be caught.

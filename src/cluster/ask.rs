@@ -136,8 +136,8 @@ impl Plane {
         }
     }
 
-    /// A peer that may have been away learns of flushes that it has not seen.
-    pub(super) fn tell_markers(&mut self, to: NodeIndex) {
+    /// A peer that may have been away, or holds something else, learns of flushes that it has not seen.
+    pub fn tell_markers(&mut self, to: NodeIndex) {
         let markers = self.node.markers();
         if markers.is_empty() {
             return;

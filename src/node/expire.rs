@@ -165,7 +165,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
         let floor = Arc::clone(everywhere.as_ref().unwrap_or(&partition.floor));
         // Where this node cannot say that it knows its own writes, others' have to do.
         let others = || floor.iter().map(|(_, hlc)| hlc).max();
-        let by_age = Some(until).filter(|_| is_planted(Wrong::TombstonesGoByAge));
+        let by_age = is_planted(Wrong::TombstonesGoByAge).then(|| until.min(keyspace.clock.last()));
         let known = by_age.or_else(|| floor.get(keyspace.actor()));
         let known = known.or_else(|| partition.last_dropped.and_then(|_| others()));
         let known = known.unwrap_or_default().min(until);

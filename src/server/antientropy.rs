@@ -90,6 +90,7 @@ impl Exchanger {
                     leaves,
                     all,
                 } => {
+                    self.tell_markers(with);
                     if all {
                         self.knowing.rising.borrow_mut().repairs(with, partition);
                     }
@@ -117,6 +118,16 @@ impl Exchanger {
                     node.repairs.compared(with, compared);
                 }
             }
+        }
+    }
+
+    /// What differs may be what a flush has taken here, of which the other has never heard: no exchange would end that.
+    fn tell_markers(&self, with: NodeId) {
+        let mut plane = self.worker.refreshed();
+        if let Some(to) = plane.view.index_of(with).filter(|to| plane.is_up(*to)) {
+            plane.tell_markers(to);
+            drop(plane);
+            self.worker.want_fan_out();
         }
     }
 

@@ -2,6 +2,7 @@
 //! asked and what it was told.
 
 mod again;
+mod bursts;
 mod expiring;
 mod owned;
 mod sets;
@@ -11,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+pub(super) use self::bursts::{Each, Quorum};
 use super::history::{Ended, Event, What};
 use super::link::{Link, Silence, ended};
 use super::parts::EACH;
-use super::reply::{Reply, versions};
+use super::reply::{Reply, versions, words};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::rng::Sampler;
 
@@ -150,9 +152,8 @@ impl Client {
     }
 
     /// A write once more, with one copy. That is promised nothing: its outcome counts as unknown.
-    async fn alone(&mut self, words: Vec<String>) -> Result<Reply, Silence> {
-        let once = ["QUORUM", "ONCE", "W", "1"].map(str::to_owned).to_vec();
-        match self.ask(&[once, words]).await?.pop() {
+    async fn alone(&mut self, write: Vec<String>) -> Result<Reply, Silence> {
+        match self.ask(&[words("QUORUM ONCE W 1"), write]).await?.pop() {
             Some(error @ Reply::Error(_)) => Ok(error),
             _ => Err(Silence::Broken),
         }
@@ -277,16 +278,11 @@ impl Client {
     pub(super) async fn set(&mut self, key: &str) {
         let (from, value) = (simulated_ms(), self.name());
         let reply = if self.chance.below(8) == 0 {
-            let words = [
-                vec![
-                    "QUORUM".to_owned(),
-                    "ONCE".to_owned(),
-                    "W".to_owned(),
-                    "3".to_owned(),
-                ],
-                vec!["SET".to_owned(), key.to_owned(), value.clone()],
+            let requests = [
+                words("QUORUM ONCE W 3"),
+                words(&format!("SET {key} {value}")),
             ];
-            let replies = self.ask(&words).await;
+            let replies = self.ask(&requests).await;
             replies.and_then(|mut replies| replies.pop().ok_or(Silence::Broken))
         } else {
             self.command(&["SET", key, &value]).await
@@ -333,12 +329,11 @@ impl Client {
         let (a, b) = (self.chance.below(KEYS), self.chance.below(KEYS));
         let names = [self.name(), self.name()];
         let keys = [format!("p:{a}"), format!("p:{b}")];
-        let text = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-        let requests: [Vec<String>; 4] = [
-            text(&["MULTI"]),
-            text(&["SET", &keys[0], &names[0]]),
-            text(&["SET", &keys[1], &names[1]]),
-            text(&["EXEC"]),
+        let requests = [
+            words("MULTI"),
+            words(&format!("SET {} {}", keys[0], names[0])),
+            words(&format!("SET {} {}", keys[1], names[1])),
+            words("EXEC"),
         ];
         let replies = self.ask(&requests).await;
         let last = replies.and_then(|mut replies| replies.pop().ok_or(Silence::Broken));
@@ -354,45 +349,25 @@ impl Client {
         }
     }
 
-    /// SET or GET in the database that is emptied now and then.
+    /// A write in the database that is emptied now and then.
+    async fn in_second(&mut self, write: &str) -> Ended {
+        let replies = self.ask(&["SELECT 1", write, "SELECT 0"].map(words)).await;
+        ended(&replies.and_then(|replies| replies.get(1).cloned().ok_or(Silence::Broken)))
+    }
+
     async fn flushed(&mut self, key: &str) {
-        let from = simulated_ms();
-        let text = |words: &[&str]| -> Vec<String> {
-            words.iter().map(|word| (*word).to_owned()).collect()
-        };
-        let value = self.name();
-        let requests = [
-            text(&["SELECT", "1"]),
-            text(&["SET", key, &value]),
-            text(&["SELECT", "0"]),
-        ];
-        let replies = self.ask(&requests).await;
-        let reply = replies.and_then(|replies| replies.get(1).cloned().ok_or(Silence::Broken));
-        let ended = ended(&reply);
+        let (from, value) = (simulated_ms(), self.name());
+        let ended = self.in_second(&format!("SET {key} {value}")).await;
         self.note(key, from, What::Put { value, seen: None }, ended);
     }
 
     async fn flush(&mut self) {
         let (from, name) = (simulated_ms(), self.name());
-        let text = |words: &[&str]| -> Vec<String> {
-            words.iter().map(|word| (*word).to_owned()).collect()
-        };
-        let requests = [
-            text(&["SELECT", "1"]),
-            text(&["FLUSHDB"]),
-            text(&["SELECT", "0"]),
-        ];
-        let replies = self.ask(&requests).await;
-        let reply = replies.and_then(|replies| replies.get(1).cloned().ok_or(Silence::Broken));
-        let ended = ended(&reply);
-        for key in 0..2 {
+        let ended = self.in_second("FLUSHDB").await;
+        for key in 0..EACH {
             let name = format!("{name}-{key}");
-            self.note(
-                &format!("f:{key}"),
-                from,
-                What::Delete { name, seen: None },
-                ended,
-            );
+            let what = What::Delete { name, seen: None };
+            self.note(&format!("f:{key}"), from, what, ended);
         }
     }
 }

@@ -14,7 +14,7 @@ use super::operate::{Operator, present};
 use super::oracle::Violation;
 use super::plan::{BROKEN, Fault, Plan, QUIET, Strike};
 use super::strike::{mend, strike};
-use super::world::{Machines, panics, run};
+use super::world::{Machines, is_flooded, panics, run};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Host, with};
 use crate::env::rng::Sampler;
@@ -75,7 +75,7 @@ pub fn simulate(seed: u64, wrong: Option<Wrong>) -> Outcome {
 pub(super) struct Director {
     pub(super) seed: u64,
     pub(super) plan: Plan,
-    machines: Machines,
+    pub(super) machines: Machines,
     pub(super) notes: Rc<RefCell<Notes>>,
     /// Who may have been told to leave.
     pub(super) leaving: Rc<RefCell<BTreeSet<Host>>>,
@@ -88,7 +88,14 @@ impl Director {
             self.work().await;
             self.judge().await;
         }
+        if self.outcome.violations.is_empty() {
+            self.drill().await;
+        }
         self.outcome.simulated_ms = simulated_ms();
+        if is_flooded() {
+            let text = "the network was cut off".to_owned();
+            self.violate("nodes do not talk without end", text);
+        }
         if panics() > 0 {
             self.violate("no node panics", format!("{} did", panics()));
         }
@@ -229,11 +236,11 @@ impl Director {
             mended.abort();
         }
         operator.abort();
-        self.heal();
+        self.end_faults();
     }
 
     /// Lets a fault strike, and writes it down; it counts if it is about somebody.
-    fn strike(&mut self, fault: &Fault, how_long: &str) {
+    pub(super) fn strike(&mut self, fault: &Fault, how_long: &str) {
         let at = simulated_ms();
         let is_found = strike(&self.machines, fault);
         if is_found {
@@ -244,21 +251,26 @@ impl Director {
         self.outcome.log.push(line);
     }
 
-    /// Everything is as it should be, at once.
-    fn heal(&mut self) {
-        self.outcome
-            .log
-            .push(format!("{:>7} ms: healed", simulated_ms()));
-        let count = self.plan.shape.machines + self.plan.shape.spares;
+    /// The faults are over, and some runs lose data in that moment.
+    fn end_faults(&mut self) {
         let lost = self.plan.lost.clone();
         if lost.as_ref().is_some_and(|lost| lost.kills) {
-            for host in 0..count {
+            for host in 0..self.plan.shape.machines + self.plan.shape.spares {
                 self.machine(host, Machine::kill);
             }
         }
         if let Some(host) = lost.and_then(|lost| lost.side.first().copied()) {
             self.strike(&Fault::Wipe(host), "");
         }
+        self.heal();
+    }
+
+    /// Everything is as it should be, at once.
+    pub(super) fn heal(&mut self) {
+        self.outcome
+            .log
+            .push(format!("{:>7} ms: healed", simulated_ms()));
+        let count = self.plan.shape.machines + self.plan.shape.spares;
         for from in 0..count {
             for to in 0..count {
                 with(|network| {
@@ -292,8 +304,8 @@ pub(super) fn formed(machines: &Machines) -> bool {
     members.iter().all(|machine| {
         machine.node().is_some_and(|node| {
             let view = node.view.load();
-            let known = view.nodes.iter().filter(|known| known.member);
-            known.count() == members.len() && view.nodes.iter().all(|known| known.reachable)
+            let mut known = view.nodes.iter().filter(|known| known.member);
+            known.clone().count() == members.len() && known.all(|known| known.reachable)
         })
     })
 }

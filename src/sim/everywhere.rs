@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::direct::Director;
 use super::link::Link;
 use super::oracle::is_one_order;
-use super::reply::Reply;
+use super::reply::{Reply, words};
 use crate::env::clock::sleep;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
@@ -20,7 +20,7 @@ impl Director {
     /// All has been whole for so long that whoever was down is believed in again.
     pub(super) async fn write_everywhere(&mut self) {
         sleep(SEATED).await;
-        let keys = self.fresh_keys();
+        let keys = self.fresh_keys("w:");
         // Seeds differ in what they ask of a partition.
         let odd = (self.seed % 2) as usize;
         let commands = keys.iter().enumerate().map(|(place, key)| {
@@ -80,8 +80,8 @@ impl Director {
         answers
     }
 
-    /// A key in each partition that nobody has used.
-    fn fresh_keys(&self) -> Vec<String> {
+    /// A key in each partition, of those that begin so.
+    pub(super) fn fresh_keys(&self, begin: &str) -> Vec<String> {
         let Some((_, node)) = self.nodes().into_iter().next() else {
             return Vec::new();
         };
@@ -90,7 +90,7 @@ impl Director {
             let partition = node.keyspace.partition_of(key.as_bytes());
             found.insert(partition)
         };
-        let keys = (0..).map(|number| format!("w:{number}"));
+        let keys = (0..).map(|number| format!("{begin}{number}"));
         let count = usize::from(self.plan.shape.partitions);
         keys.filter(is_new).take(count).collect()
     }
@@ -106,10 +106,6 @@ impl Director {
         let nodes = self.nodes().into_iter();
         nodes.map(|(host, node)| (host, seat(&node))).collect()
     }
-}
-
-fn words(command: &str) -> Vec<String> {
-    command.split(' ').map(str::to_owned).collect()
 }
 
 /// What was refused without a trace is asked once more, as clients do: all nodes write to the same keys in one moment.

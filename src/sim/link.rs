@@ -39,6 +39,9 @@ impl Link {
 
     /// Asks for something; as many replies as there are requests.
     pub(super) async fn ask(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, Silence> {
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut stream = if let Some(stream) = self.stream.take() {
             stream
         } else {

@@ -13,6 +13,7 @@
 
 mod client;
 mod direct;
+mod drill;
 mod everywhere;
 pub mod history;
 mod link;

@@ -24,6 +24,11 @@ pub(super) fn part_of(key: &str) -> Option<(&str, &str)> {
         .filter(|_| matches!(promise, "m" | "g" | "o"))
 }
 
+/// The database that a key lives in: one kind has the one that is emptied now and then.
+pub(super) fn database_of(key: &str) -> u8 {
+    u8::from(key.starts_with("f:"))
+}
+
 /// Puts in what is new: at the back of even lists, at the front of odd ones.
 pub(super) fn putting(collection: &str) -> &'static str {
     match collection {

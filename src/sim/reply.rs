@@ -63,6 +63,11 @@ impl Reply {
     }
 }
 
+/// The words of a command, between single spaces: between two stands an empty one.
+pub(super) fn words(command: &str) -> Vec<String> {
+    command.split(' ').map(str::to_owned).collect()
+}
+
 /// A command on the wire.
 pub(super) fn request(words: &[String]) -> Vec<u8> {
     use std::fmt::Write as _;

@@ -8,19 +8,18 @@ use super::client::Client;
 use super::direct::Director;
 use super::link::Link;
 use super::oracle::{Told, judge};
-use super::parts::{listed, listing, part_of};
-use super::reply::{Reply, versions};
+use super::parts::{database_of, listed, listing, part_of};
+use super::reply::{Reply, versions, words};
 use crate::env::clock::{simulated_ms, sleep};
-use crate::env::net::simulated::Host;
 use crate::env::rng::Sampler;
 
 /// After all is healed owners have so long for what is read. Every other key is left alone: what nobody
 /// reads has until [`DRAINED`] to be repaired.
-const HEALED: Duration = Duration::from_secs(10);
+pub(super) const HEALED: Duration = Duration::from_secs(10);
 
 /// And so long until nothing is kept for anybody: a detector that has seen a node come and go waits
 /// longest before it believes in it again.
-const DRAINED: Duration = Duration::from_secs(45);
+pub(super) const DRAINED: Duration = Duration::from_secs(45);
 
 impl Director {
     fn keys(&self) -> BTreeSet<String> {
@@ -39,12 +38,8 @@ impl Director {
     }
 
     /// What the owners of each of these keys hold.
-    async fn held(&mut self, keys: &BTreeSet<String>) -> Told {
-        let mut nodes = self.nodes();
-        let staying = self.staying();
-        nodes.retain(|(host, _)| staying.contains(host));
-        let mut links: BTreeMap<Host, Link> = BTreeMap::new();
-        let mut held = BTreeMap::new();
+    pub(super) async fn held(&mut self, keys: &BTreeSet<String>) -> Told {
+        let mut held = self.versions_held(keys).await;
         let collections = keys.iter().filter_map(|key| Some(part_of(key)?.0));
         let mut all = BTreeMap::new();
         for name in collections.collect::<BTreeSet<&str>>() {
@@ -59,25 +54,7 @@ impl Director {
                 };
                 let owners = owners.map(|(host, all)| (*host, only(all)));
                 held.insert(key.clone(), owners.collect());
-                continue;
             }
-            let mut by_owner = BTreeMap::new();
-            for (host, node) in &nodes {
-                let place = node.keyspace.place(key.as_bytes());
-                if !node.view.load().route(place.partition).mine {
-                    continue;
-                }
-                let link = links.entry(*host).or_insert_with(|| Link::to(*host));
-                let reply = link.ask(&around(key, &["GETVERSIONS", key, "LOCAL"])).await;
-                let second = reply.as_ref().ok().and_then(|replies| replies.get(1));
-                if let Some((_, values)) = second.and_then(versions) {
-                    by_owner.insert(*host, values.into_iter().collect());
-                } else {
-                    let text = format!("node {host}, {key}: {reply:?}");
-                    self.violate("a whole cluster answers", text);
-                }
-            }
-            held.insert(key.clone(), by_owner);
         }
         let lists = all.into_iter().filter(|(name, _)| name.starts_with('l'));
         let order = lists.map(|(name, owners)| {
@@ -91,6 +68,41 @@ impl Director {
             held,
             ..Told::default()
         }
+    }
+
+    /// The same of those that are no parts of collections.
+    async fn versions_held(
+        &mut self,
+        keys: &BTreeSet<String>,
+    ) -> BTreeMap<String, BTreeMap<u8, BTreeSet<String>>> {
+        let whole = keys.iter().filter(|key| part_of(key).is_none());
+        let mut held: BTreeMap<_, _> = whole.map(|key| (key.clone(), BTreeMap::new())).collect();
+        let staying = self.staying();
+        for (host, node) in self
+            .nodes()
+            .into_iter()
+            .filter(|(host, _)| staying.contains(host))
+        {
+            let view = node.view.load_full();
+            let owns = |key: &String| view.route(node.keyspace.partition_of(key.as_bytes())).mine;
+            let owned: Vec<_> = held.iter_mut().filter(|(key, _)| owns(key)).collect();
+            let asked = owned
+                .iter()
+                .flat_map(|(key, _)| around(key, &["GETVERSIONS", key, "LOCAL"]));
+            let replies = Link::to(host).ask(&asked.collect::<Vec<_>>()).await;
+            let replies = replies.unwrap_or_default();
+            let mut replies = replies.iter().skip(1).step_by(2);
+            for (key, by_owner) in owned {
+                let reply = replies.next();
+                if let Some((_, values)) = reply.and_then(versions) {
+                    by_owner.insert(host, values.into_iter().collect());
+                } else {
+                    let text = format!("node {host}, {key}: {reply:?}");
+                    self.violate("a whole cluster answers", text);
+                }
+            }
+        }
+        held
     }
 
     /// A collection as each of its owners holds it, who must count as much as it lists.
@@ -134,7 +146,7 @@ impl Director {
             for _ in 0..2 {
                 let host = there.get(chance.below(there.len())).copied();
                 let mut link = Link::to(host.unwrap_or_default());
-                let once = ["QUORUM", "ONCE", "R", "3"].map(str::to_owned).to_vec();
+                let once = words("QUORUM ONCE R 3");
                 let is_collection = key.starts_with(['s', 'l', 'h', 'z']);
                 let mut requests = if is_collection {
                     around(key, &listing(key)[0])
@@ -197,7 +209,7 @@ impl Director {
         text.and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
-    fn verdict(
+    pub(super) fn verdict(
         &mut self,
         held: Told,
         (broken_from_ms, whole_from_ms, settled_from_ms): (u64, u64, Option<u64>),
@@ -273,7 +285,7 @@ impl Director {
     }
 
     /// Nothing is kept for anybody any more.
-    fn drained(&mut self) {
+    pub(super) fn drained(&mut self) {
         for (host, node) in self.nodes() {
             for (owner, kept) in node.keyspace.handoff.kept() {
                 if kept.hints + kept.missed_keys + kept.missed_partitions > 0 {
@@ -298,9 +310,7 @@ impl Director {
 }
 
 /// A command in the database that its key lives in.
-fn around(key: &str, words: &[&str]) -> Vec<Vec<String>> {
-    let database = if key.starts_with("f:") { "1" } else { "0" };
-    let select = |database: &str| vec!["SELECT".to_owned(), database.to_owned()];
-    let command = words.iter().map(|word| (*word).to_owned()).collect();
-    vec![select(database), command, select("0")]
+pub(super) fn around(key: &str, command: &[&str]) -> Vec<Vec<String>> {
+    let command = command.iter().map(|word| (*word).to_owned()).collect();
+    vec![words(&format!("SELECT {}", database_of(key))), command]
 }

@@ -20,6 +20,16 @@ use crate::env::{files, rng};
 /// Where clients and whoever directs the run live: no machine of the cluster, and never cut off.
 pub(super) const OUTSIDE: Host = 200;
 
+/// Ten times the messages of a usual run. Nodes that send more answer one another without end, and nothing more is
+/// delivered: else the run would never be over.
+const MESSAGES_MAX: u64 = 200_000;
+
+/// Has it come to that?
+pub(super) fn is_flooded() -> bool {
+    let (_, delivered) = with(|network| network.trace());
+    delivered > MESSAGES_MAX
+}
+
 /// The machines, shared by who drives them and who makes them fail.
 pub(super) type Machines = Rc<RefCell<Vec<Machine>>>;
 
@@ -162,15 +172,17 @@ impl Drive {
                 let _: Poll<()> = Pin::new(&mut self.outside).poll(&mut outside);
                 any = true;
             }
-            let now = simulated_ms();
-            let wakers = with(|network| network.advance(now));
-            any |= !wakers.is_empty();
-            wakers.into_iter().for_each(Waker::wake);
+            if !is_flooded() {
+                let now = simulated_ms();
+                let wakers = with(|network| network.advance(now));
+                any |= !wakers.is_empty();
+                wakers.into_iter().for_each(Waker::wake);
+            }
             if !any {
                 break;
             }
         }
-        let next = with(|network| network.next_ms());
+        let next = with(|network| network.next_ms()).filter(|_| !is_flooded());
         if next != self.timer_ms {
             self.timer_ms = next;
             if let Some(at) = next {

@@ -312,7 +312,10 @@ fn argv_is_sliced_and_outlives_its_buffer() {
     let owned = OwnedArgv::from(argv.from(1));
     drop(buffer);
     assert_eq!(words(owned.argv()), [&b"k"[..], b"value"]);
-    assert!(owned.size() >= size_of::<OwnedArgv>() + 22, "it counts itself, too");
+    assert!(
+        owned.size() >= size_of::<OwnedArgv>() + 22,
+        "it counts itself, too"
+    );
 }
 
 #[test]

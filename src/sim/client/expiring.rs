@@ -7,7 +7,7 @@ use crate::sim::history::What;
 use crate::sim::link::ended;
 
 /// Ten hours, in seconds.
-const FAR: &str = "36000";
+pub(super) const FAR: &str = "36000";
 
 impl Client {
     pub(super) async fn expiring(&mut self, key: &str) {

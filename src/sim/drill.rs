@@ -1,0 +1,189 @@
+//! The end of a run: one drill, on a cluster that is whole again. Faults by chance seldom meet as a wrong rule needs them
+//! to, and what they lose is soon written over. A drill lines them up against keys that nobody else touches; which drill,
+//! who has which part, and how slow the network is follow from the seed.
+//!
+//! What is always true: the same oracle judges, and is told no more than ever.
+
+mod copies;
+mod order;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::client::{Client, Each, Quorum};
+use super::direct::{Director, formed};
+use super::link::Link;
+use super::plan::Fault;
+use super::reply::words;
+use super::verdict::{DRAINED, HEALED, around};
+use crate::env::clock::{simulated_ms, sleep};
+use crate::env::net::simulated::Host;
+use crate::env::rng::Sampler;
+use crate::node::Node;
+use crate::node::view::NodeIndex;
+
+/// Longer than a detector needs to believe a node down.
+const NOTICED_MS: u64 = 3_000;
+
+/// Further ahead than any clock of a run has been, in milliseconds.
+const FAR_AHEAD_MS: i64 = 70 * 60_000;
+
+macro_rules! drills {
+    ($($method:ident $name:literal $strict:literal)*) => {
+        /// Names for the report, and whether only owners count for quorums.
+        const DRILLS: &[(&str, bool)] = &[$((concat!("drill: ", $name), $strict)),*];
+
+        impl Drill<'_> {
+            async fn run(&mut self, name: &str) {
+                $(if name == concat!("drill: ", $name) {
+                    Box::pin(self.$method()).await;
+                })*
+            }
+        }
+    };
+}
+
+drills! {
+    lone_writer "a lone writer is lost" false
+    lost_half "half of a pair is lost" false
+    failed_half "half of a pair is lost, the other's log has failed" false
+    bridge "a writer behind a bridge is lost" false
+    amnesia "a writer forgets" false
+    long_cut "a long cut" false
+    flush_beside_cut "a flush beside a cut" false
+    absence "deletes in an absence" true
+    late_deadline "a deadline for an old value" true
+    skew "a clock ahead, unheard" true
+    failover "a seat dies and returns" true
+    rivals "two take themselves for the seat" true
+    lagging "an owner lags" true
+    emptied "an owner is emptied" true
+    moving "partitions move" true
+    dispute "two layouts of one number" true
+}
+
+/// One under way.
+struct Drill<'d> {
+    director: &'d mut Director,
+    chance: Sampler,
+    client: Client,
+    /// The first owner of all its keys; a second node, which owns some of them; all others.
+    first: Host,
+    second: Host,
+    others: Vec<Host>,
+    keys: BTreeSet<String>,
+    /// In a strict drill, one order is promised to what is answered before then.
+    ordered_until_ms: u64,
+}
+
+impl Director {
+    /// Runs the drill of this seed, heals, and judges.
+    pub(super) async fn drill(&mut self) {
+        let mut chance = Sampler::seeded(self.seed ^ 0xd1_11);
+        let mut others = self.staying();
+        let mut draw = || others.remove(chance.below(others.len()));
+        let (first, second) = (draw(), draw());
+        let Some(&(name, is_strict)) = DRILLS.get(self.seed as usize % DRILLS.len()) else {
+            return;
+        };
+        self.outcome.faults.insert(name, 1);
+        let line = format!("{:>7} ms: {name}: {first}, {second}", simulated_ms());
+        self.outcome.log.push(line);
+        let client = Client::new(103, first, chance.bits(), Rc::clone(&self.notes));
+        let mut drill = Drill {
+            director: self,
+            chance,
+            client,
+            first,
+            second,
+            others,
+            keys: BTreeSet::new(),
+            ordered_until_ms: u64::MAX,
+        };
+        let sloppy = if is_strict { "no" } else { "yes" };
+        tell(first, &format!("CONFIG SET cluster.sloppy {sloppy}")).await;
+        wait_ms(1_000).await;
+        drill.run(name).await;
+        drill.judge(is_strict).await;
+    }
+
+    /// Do all believe in one another, has everybody what it owns, and does nobody keep anything for anybody?
+    fn is_at_rest(&self) -> bool {
+        let is_at_rest = |node: &Node| {
+            let is_whole = !node.wholeness.is_partial();
+            is_whole && node.keyspace.handoff.is_empty() && node.transfers.report().is_none()
+        };
+        formed(&self.machines) && self.nodes().iter().all(|(_, node)| is_at_rest(node))
+    }
+}
+
+impl Drill<'_> {
+    /// Keys of a kind that nobody has used: one in each partition of which the first node is the first owner.
+    fn fresh(&mut self, kind: &str) -> Vec<String> {
+        let mut keys = self
+            .director
+            .fresh_keys(&format!("{kind}:d{}-", self.keys.len()));
+        let node = self.director.machine(self.first, |machine| machine.node());
+        if let Some(node) = node.flatten() {
+            let view = node.view.load();
+            let route = |key: &String| view.route(node.keyspace.partition_of(key.as_bytes()));
+            keys.retain(|key| route(key).owners.first() == Some(&NodeIndex::ME));
+        }
+        self.keys.extend(keys.iter().cloned());
+        keys
+    }
+
+    /// Neither the first nor the second.
+    fn third(&self) -> Host {
+        self.others.first().copied().unwrap_or(self.second)
+    }
+
+    /// It lasts until all is healed.
+    fn strike(&mut self, fault: &Fault) {
+        self.director.strike(fault, "");
+    }
+
+    async fn burst(&mut self, node: Host, each: Each, keys: &[String]) {
+        self.client.burst((node, Quorum::Usual), each, keys).await;
+    }
+
+    /// Heals, and holds what is there against what was promised. Where only owners count that holds for all that was
+    /// answered meanwhile, too.
+    async fn judge(mut self, is_strict: bool) {
+        self.director.heal();
+        let healed = simulated_ms();
+        sleep(HEALED / 2).await;
+        while !self.director.is_at_rest() && simulated_ms() - healed < DRAINED.as_millis() as u64 {
+            wait_ms(500).await;
+        }
+        self.director.drained();
+        // Who reads with all owners repairs them: at first perhaps itself alone, if it lacks what another lacks.
+        let reads = self
+            .keys
+            .iter()
+            .flat_map(|key| around(key, &["GETVERSIONS", key]));
+        let reads: Vec<_> = std::iter::once(words("QUORUM R 3")).chain(reads).collect();
+        for _ in 0..2 {
+            drop(Link::to(self.second).ask(&reads).await);
+            wait_ms(500).await;
+        }
+        let settled_from_ms = is_strict.then(simulated_ms);
+        let plain = self.keys.iter().filter(|key| key.starts_with("p:"));
+        let plain: Vec<String> = plain.cloned().collect();
+        self.burst(self.third(), Each::Get, &plain).await;
+        let held = self.director.held(&self.keys).await;
+        let broken_from_ms = if is_strict { self.ordered_until_ms } else { 0 };
+        self.director
+            .verdict(held, (broken_from_ms, u64::MAX, settled_from_ms));
+    }
+}
+
+async fn wait_ms(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
+/// What comes of it shows later.
+async fn tell(node: Host, command: &str) {
+    drop(Link::to(node).ask(&[words(command)]).await);
+}

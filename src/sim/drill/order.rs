@@ -1,0 +1,177 @@
+//! Drills in which only owners count, so that one order is promised whatever fails: a read shows what was acknowledged,
+//! of two writes the later one is shown, and no number is counted twice.
+
+use std::rc::Rc;
+
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, tell, wait_ms};
+use crate::env::clock::simulated_ms;
+use crate::env::net::simulated::Host;
+use crate::sim::client::{Client, Each, Quorum};
+use crate::sim::machine::Machine;
+use crate::sim::plan::Fault;
+
+/// So long do clients go on beside a drill.
+const MEANWHILE_MS: u64 = 6_000;
+
+impl Drill<'_> {
+    /// The first node gives a deadline to what others have overwritten meanwhile (counterexample F13).
+    pub(super) async fn late_deadline(&mut self) {
+        let keys = self.fresh("p");
+        self.burst(self.first, Each::Set, &keys).await;
+        self.strike(&Fault::Split(vec![self.first]));
+        self.strike(&Fault::Clock(self.first, FAR_AHEAD_MS));
+        wait_ms(NOTICED_MS).await;
+        self.burst(self.second, Each::Set, &keys).await;
+        let alone = (self.first, Quorum::Alone);
+        self.client.burst(alone, Each::Prolong, &keys).await;
+    }
+
+    /// The second node does not hear the first, whose clock is ahead, and writes after it (F5, F6).
+    pub(super) async fn skew(&mut self) {
+        let keys = self.fresh("p");
+        self.strike(&Fault::OneWay(self.first, self.second));
+        self.strike(&Fault::Clock(self.first, FAR_AHEAD_MS));
+        wait_ms(NOTICED_MS).await;
+        for node in [self.first, self.second] {
+            self.burst(node, Each::Set, &keys).await;
+            wait_ms(1).await;
+        }
+    }
+
+    /// Beside whatever else goes on: one burst after the other, so far apart and whether or not the last is answered, at
+    /// these nodes in turn. Ends when all are.
+    fn meanwhile(
+        &mut self,
+        (nodes, quorum): (Vec<Host>, Quorum),
+        each: Each,
+        keys: Vec<String>,
+        apart_ms: u64,
+    ) -> JoinHandle<()> {
+        let (notes, seed) = (Rc::clone(&self.director.notes), self.chance.bits());
+        let keys = Rc::new(keys);
+        spawn_local(async move {
+            let mut bursts = Vec::new();
+            for node in nodes
+                .into_iter()
+                .cycle()
+                .take((MEANWHILE_MS / apart_ms) as usize)
+            {
+                let mut client = Client::new(104, node, seed, Rc::clone(&notes));
+                let keys = Rc::clone(&keys);
+                bursts.push(spawn_local(async move {
+                    client.burst((node, quorum), each, &keys).await;
+                }));
+                wait_ms(apart_ms).await;
+            }
+            for burst in bursts {
+                finish(burst).await;
+            }
+        })
+    }
+
+    /// Clients at the first three nodes count.
+    async fn counting(&mut self) -> JoinHandle<()> {
+        let (keys, nodes) = (self.fresh("n"), vec![self.first, self.second, self.third()]);
+        let clients = self.meanwhile((nodes, Quorum::Usual), Each::Count, keys, 60);
+        wait_ms(300).await;
+        clients
+    }
+
+    /// The first node dies before the second has its last writes, and comes back without those of others (G4, F9).
+    pub(super) async fn failover(&mut self) {
+        let clients = self.counting().await;
+        for other in self.others.clone() {
+            self.strike(&Fault::Slow(self.second, other, 60));
+        }
+        self.strike(&Fault::OneWay(self.first, self.second));
+        wait_ms(250).await;
+        self.strike(&Fault::Kill(self.first));
+        wait_ms(1_500).await;
+        // While some believe that it is back and some do not, it may swap seats with its heir (docs/limits.md).
+        self.ordered_until_ms = simulated_ms();
+        self.director.heal();
+        finish(clients).await;
+    }
+
+    /// The first two do not hear each other for a while, and everybody else hears both. They swap the seat, and a
+    /// number may be answered twice then (docs/seat.md); each increment counts.
+    pub(super) async fn rivals(&mut self) {
+        let clients = self.counting().await;
+        self.ordered_until_ms = simulated_ms();
+        self.strike(&Fault::OneWay(self.first, self.second));
+        self.strike(&Fault::OneWay(self.second, self.first));
+        wait_ms(2_500).await;
+        self.director.heal();
+        finish(clients).await;
+    }
+
+    /// What is acknowledged has not come to the second node yet when it is read there.
+    pub(super) async fn lagging(&mut self) {
+        let keys = self.fresh("p");
+        self.strike(&Fault::Slow(self.first, self.second, 150));
+        for _ in 0..3 {
+            self.burst(self.first, Each::Set, &keys).await;
+            wait_ms(1).await;
+            self.burst(self.second, Each::Get, &keys).await;
+        }
+    }
+
+    /// The first node is read as soon as it is back without its disk.
+    pub(super) async fn emptied(&mut self) {
+        let keys = self.fresh("p");
+        let at = (self.first, Quorum::Uneven);
+        self.client.burst(at, Each::Set, &keys).await;
+        self.strike(&Fault::Wipe(self.first));
+        self.director.machine(self.first, Machine::restart);
+        for _ in 0..20 {
+            wait_ms(100).await;
+            self.client.burst(at, Each::Get, &keys).await;
+        }
+    }
+
+    /// The first node gives most of its partitions away, and hears late of each step. Some keys are written all the while,
+    /// and read there; others are only read, at those who get them (F11).
+    pub(super) async fn moving(&mut self) {
+        let (resting, written) = (self.fresh("p"), self.fresh("p"));
+        let (first, second) = (self.first, self.second);
+        let at = (second, Quorum::Uneven);
+        self.client.burst(at, Each::Set, &resting).await;
+        let mut others = self.others.clone();
+        others.push(second);
+        for other in &others {
+            self.strike(&Fault::Slow(first, *other, 80));
+        }
+        let readers = [
+            self.meanwhile((others, Quorum::Uneven), Each::Get, resting, 30),
+            self.meanwhile(
+                (vec![first], Quorum::Uneven),
+                Each::Get,
+                written.clone(),
+                50,
+            ),
+        ];
+        tell(second, &format!("RING STAGE WEIGHT n{first} 0.1 NOW")).await;
+        while !readers.iter().all(JoinHandle::is_finished) {
+            self.client.burst(at, Each::Set, &written).await;
+            wait_ms(20).await;
+        }
+    }
+
+    /// Both sides of a cut commit a layout.
+    pub(super) async fn dispute(&mut self) {
+        let keys = self.fresh("p");
+        self.burst(self.first, Each::Set, &keys).await;
+        self.strike(&Fault::Split(vec![self.first, self.second]));
+        for node in [self.first, self.third()] {
+            tell(node, &format!("RING STAGE WEIGHT n{node} 0.4 NOW")).await;
+        }
+        wait_ms(1_000).await;
+    }
+}
+
+async fn finish(client: JoinHandle<()>) {
+    // A client does not panic; if it does the run fails with it.
+    let _ = client.await;
+}

@@ -1,0 +1,29 @@
+//! A flush reaches every owner, whoever has heard of it first.
+
+use dynamo::sim::script;
+
+use super::scenarios::{NOTICED_MS, key_of};
+
+/// A flush was told to a node when a connection to it came to stand. Who heard of it afterwards told nobody: two owners
+/// differed for ever, and the key was there or not by which of them was asked.
+#[test]
+fn a_flush_that_was_heard_at_second_hand_is_passed_on() {
+    script(3, |cluster| async move {
+        let key = key_of(&cluster, |owners| owners[0] == 0);
+        assert_eq!(cluster.ask(0, &format!("SET {key} old")).await, "OK");
+        cluster.wait_ms(100).await;
+        cluster.part(&[0]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(0, "FLUSHALL").await, "OK");
+        cluster.heal();
+        cluster.deafen(0, 2);
+        cluster.deafen(2, 0);
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.kill(0);
+        cluster.wait_ms(45_000).await;
+        for node in [1, 2] {
+            let (values, _) = cluster.versions(node, &key, true).await;
+            assert!(values.is_empty(), "node {node} has {values:?}");
+        }
+    });
+}
