@@ -343,9 +343,11 @@ impl Elsewhere for Hook<'_> {
         if wrote {
             let (mut w, mut dw) = (None, None);
             if !policies.is_empty() {
-                // Of several keys the strictest policy.
+                // Of several keys the strictest counts, be it one that no policy speaks of.
+                let view = &self.plane.view;
                 for policy in read.map(|key| policies.of(key)) {
-                    (w, dw) = (w.max(policy.w), dw.max(policy.dw));
+                    w = w.max(policy.w.or(Some(view.w)));
+                    dw = dw.max(policy.dw.or(Some(view.dw)));
                 }
             }
             drop(policies);

@@ -3,10 +3,21 @@
 
 use super::error::CommandError;
 use super::registry::Command;
-use crate::node::Locked;
+use super::scripting::says_it_only_reads;
+use super::spec::KeySpec;
+use crate::node::{Locked, Node};
 use crate::resp::Argv;
 use crate::session::{Queue, Session, Watched};
 use crate::types::Database;
+
+/// May this call write, as far as its words tell? SORT without STORE does not, nor a script that says so.
+pub fn is_to_write(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    let writes = match command.spec.keys {
+        KeySpec::Sorted { .. } | KeySpec::Storing { .. } => command.keys(argv).count() > 1,
+        _ => !says_it_only_reads(node, command, argv),
+    };
+    command.write && writes
+}
 
 /// Where a command runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

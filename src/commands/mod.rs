@@ -36,6 +36,7 @@ mod transaction;
 mod zset;
 
 pub use context::{Context, Flow, Outcome, Wait};
+pub use elsewhere::is_to_write;
 pub use error::CommandError;
 pub use registry::{Command, Registry};
 pub use scripting::named_script;

@@ -109,6 +109,7 @@ pub use durable::Durable;
 use facts::Facts;
 use faults::Faults;
 pub use monitor::Monitors;
+pub use noticed::Noticed;
 use noticed::Others;
 use pacing::Pacing;
 use pulse::Pulses;

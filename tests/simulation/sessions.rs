@@ -1,11 +1,11 @@
-//! What WATCH promises on a cluster.
+//! What a connection is promised on a cluster: by WATCH, and by the quorums of its keys.
 
 use std::rc::Rc;
 
 use dynamo::sim::script;
 use tokio::task::spawn_local;
 
-use super::scenarios::key_of;
+use super::scenarios::{NOTICED_MS, key_of};
 
 /// WATCH saw a write at the seat that was still on its way to the other owners. These answered the read behind it, and
 /// EXEC overwrote what its client had never been shown.
@@ -30,5 +30,35 @@ fn a_read_behind_watch_shows_what_watch_has_seen() {
         let said = cluster.ask_all(outsider, &[&watch, &get]).await;
         assert_eq!(said, ["OK", "new"]);
         assert_eq!(written.await.expect("it ends"), "OK");
+    });
+}
+
+/// Only what may write needs W nodes.
+#[test]
+fn a_node_that_is_alone_reads_by_commands_that_could_write() {
+    script(3, |cluster| async move {
+        let key = key_of(&cluster, |owners| owners[0] == 0);
+        assert_eq!(cluster.ask(0, &format!("RPUSH {key} 2 1")).await, "2");
+        cluster.part(&[0]);
+        cluster.wait_ms(NOTICED_MS).await;
+        let [sort, store] = [format!("SORT {key}"), format!("SORT {key} STORE {key}")];
+        let said = cluster.ask_all(0, &["QUORUM R 1", &sort, &store]).await;
+        assert!(said[1].starts_with("[1,"), "{said:?}");
+        assert!(said[2].starts_with("-CLUSTERDOWN W=2"), "{said:?}");
+    });
+}
+
+/// The policy of one key of an MSET was taken for all, and the other was acknowledged with a single copy.
+#[test]
+fn a_policy_lowers_w_for_its_own_keys_only() {
+    script(3, |cluster| async move {
+        let key = key_of(&cluster, |owners| owners[0] == 0);
+        assert_eq!(cluster.ask(0, "POLICY SET cheap: LWW W 1").await, "OK");
+        cluster.part(&[0]);
+        let [cheap, dear] = [format!("cheap:{{{key}}}"), format!("dear:{{{key}}}")];
+        let [one, both] = [format!("SET {cheap} 1"), format!("MSET {cheap} 2 {dear} 2")];
+        let said = cluster.ask_all(0, &[&one, &both]).await;
+        assert_eq!(said[0], "OK");
+        assert!(said[1].starts_with("-NOQUORUM W=2"), "{said:?}");
     });
 }

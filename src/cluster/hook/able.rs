@@ -3,7 +3,7 @@
 
 use super::{Hook, What};
 use crate::cluster::unit::quorum_of;
-use crate::commands::{CommandError, queued};
+use crate::commands::{CommandError, is_to_write, queued};
 use crate::node::view::Route;
 use crate::session::Session;
 
@@ -29,14 +29,18 @@ impl Hook<'_> {
             What::Command(command, argv) => vec![(command, argv)],
             What::Unit => queued(session).collect(),
         };
-        let writes = commands.iter().filter(|(command, _)| command.write);
+        let (view, node) = (&self.plane.view, &self.plane.node);
+        let writes = commands
+            .iter()
+            .filter(|(command, argv)| is_to_write(node, command, *argv));
         let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
-        let (view, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
+        let keyspace = &node.keyspace;
         let policies = keyspace.policies.load();
         let (w, reached) = keys.find_map(|key| {
             let w = quorum_of(session).w.or(policies.of(key).w);
-            let route = view.route(keyspace.partition_of(key));
-            route.short_of(w.unwrap_or(view.w).min(view.widest))
+            // One copy is this node's own, whoever owns the key.
+            let w = Some(w.unwrap_or(view.w).min(view.widest)).filter(|w| *w > 1)?;
+            view.route(keyspace.partition_of(key)).short_of(w)
         })?;
         self.count_unreachable();
         let text =

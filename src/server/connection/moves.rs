@@ -128,11 +128,11 @@ async fn move_element(
             // It may be gone: the copy stays.
             _ => return removed,
         }
-        if let Told::Error(_) = run(&[b"LREM", to, into.first, &element]).await {
-            return error(IN_BOTH);
-        }
-        if let Told::Error(_) = removed {
-            return removed;
+        match (run(&[b"LREM", to, into.first, &element]).await, &removed) {
+            // Or somebody has taken the copy, and the element is still where it was.
+            (Told::Error(_), _) | (Told::Integer(0), Told::Error(_)) => return error(IN_BOTH),
+            (_, Told::Error(_)) => return removed,
+            _ => {}
         }
     }
     error("TRYAGAIN others took each element first")
@@ -151,7 +151,8 @@ mod tests {
 
     use super::*;
 
-    /// Moves an element whose removals are answered so, the first where it was; an empty answer: it is removed.
+    /// Moves an element whose removals are answered so, the first where it was; an empty answer: it is removed;
+    /// `0`: somebody else was first.
     /// What is told, and how often the element is in each list then.
     fn moved(removals: &[&str]) -> (Told, [i64; 2]) {
         let (mut at, mut removals) = ([1, 0], removals.iter());
@@ -166,6 +167,7 @@ mod tests {
                     at[usize::from(*key == b"to")] -= 1;
                     Told::Integer(1)
                 }
+                Some(&"0") => Told::Integer(0),
                 answer => error(answer.expect("no more removals than that")),
             },
             _ => panic!("{words:?}"),
@@ -207,6 +209,7 @@ mod tests {
             assert_eq!(moved(&[refusal, ""]), (error(refusal), [1, 0]));
             // It is not to be tried again by itself.
             assert_eq!(moved(&[refusal, refusal]), (error(IN_BOTH), [1, 1]));
+            assert_eq!(moved(&[refusal, "0"]).0, error(IN_BOTH));
         }
         let unknown = "NOQUORUM W=2 not met (acked 1); the write may still become visible";
         assert_eq!(moved(&[unknown]), (error(unknown), [1, 1]));

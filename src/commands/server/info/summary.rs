@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::{Command, Context, Flag, Registry};
-use crate::node::Node;
 use crate::node::report::Report;
 use crate::node::view::NodeIndex;
+use crate::node::{Node, Noticed};
 
 pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
     let node = context.node;
@@ -17,7 +17,7 @@ pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
     let others: Vec<_> = members.map(|known| node.others.of(known.id)).collect();
     let is_agreed =
         view.layout == view.written && others.iter().all(|it| it.layout.0 == view.layout);
-    let skews = others.iter().filter_map(|noticed| noticed.ahead_ms());
+    let skews = others.iter().filter_map(Noticed::ahead_ms);
     let (reads, writes) = (
         calls(node, |command| command.spec.has(Flag::Readonly)),
         calls(node, |command| command.write),
