@@ -78,6 +78,8 @@ pub enum Input {
     Heard(NodeId),
     /// The node sent something of its own: it lives, whether or not it hears us.
     Contacted(NodeId),
+    /// The node has started anew.
+    Restarted(NodeId),
     /// Something that has to be answered went to the node.
     Asked(NodeId),
     /// The connection to the node closed.
@@ -169,6 +171,7 @@ impl Detector {
             Input::ProbeDue => self.look(now, effects),
             Input::Heard(node) => self.with(node, |peer| peer.heard(now)),
             Input::Contacted(node) => self.with(node, |peer| peer.contacted(now)),
+            Input::Restarted(node) => self.with(node, |peer| peer.restarted(now)),
             Input::Asked(node) => self.with(node, |peer| peer.ask(now)),
             Input::ConnectionLost(node) => self.with(node, |peer| peer.lost(node, now, effects)),
             Input::ConnectRefused(node) => self.with(node, |peer| peer.refused(node, now, effects)),
@@ -229,6 +232,15 @@ impl Peer {
     fn contacted(&mut self, now: MonoMs) {
         if matches!(self.phase, Phase::Down { .. }) {
             self.due = self.due.min(MonoMs(now.0 + DOWN_PROBE_MS));
+        }
+    }
+
+    /// A new process claims its seats at once. Who went on doubting it for its former lives would take them back from it,
+    /// every second.
+    fn restarted(&mut self, now: MonoMs) {
+        self.relapses = self.relapses.min(1);
+        if matches!(self.phase, Phase::Down { .. }) {
+            (self.asked, self.due) = (None, now);
         }
     }
 

@@ -242,6 +242,22 @@ fn a_flapping_node_is_believed_ever_more_slowly() {
     assert!(waits[11] > 25_000 && waits[11] < 40_000, "{waits:?}");
 }
 
+/// Whoever doubted it for longer than a seat is held back took its seats from it, and two nodes answered one number.
+#[test]
+fn a_node_that_has_started_anew_is_believed_at_once() {
+    let mut world = World::settled();
+    for _ in 0..6 {
+        world.fall();
+        while world.belief() == Belief::Down {
+            world.run(world.now + 1, |_| true);
+        }
+    }
+    world.fall();
+    world.run(world.now + 10_000, |_| false);
+    world.input(Input::Restarted(id(2)));
+    assert!(world.recover() < 200);
+}
+
 #[test]
 fn relapses_are_forgiven_with_time() {
     let mut world = World::settled();

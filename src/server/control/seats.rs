@@ -127,6 +127,7 @@ impl Control {
         self.detect(DetectorInput::Contacted(peer));
         let before = self.lives.insert(peer, life);
         if before.is_some_and(|before| before != life) {
+            self.detect(DetectorInput::Restarted(peer));
             self.seat(Input::BelievedDown(peer));
             if self.up.contains(&peer) {
                 self.seat(Input::BelievedUp(peer));

@@ -89,8 +89,6 @@ impl Drill<'_> {
         wait_ms(250).await;
         self.strike(&Fault::Kill(self.first));
         wait_ms(1_500).await;
-        // While some believe that it is back and some do not, it may swap seats with its heir (docs/limits.md).
-        self.ordered_until_ms = simulated_ms();
         self.director.heal();
         finish(clients).await;
     }
