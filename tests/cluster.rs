@@ -35,6 +35,8 @@ mod history;
 mod hosts;
 #[path = "cluster/losses.rs"]
 mod losses;
+#[path = "cluster/narrow.rs"]
+mod narrow;
 #[path = "cluster/nodes.rs"]
 mod nodes;
 #[path = "cluster/operations.rs"]

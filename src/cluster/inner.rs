@@ -102,7 +102,7 @@ pub fn answer(
         COUNT => reply.integer(count(&mut locked, argument)),
         PRINT => {
             locked.lock_one(argument);
-            if locked.first_cold(std::iter::once(argument)).is_some() {
+            if locked.lacks_cells(argument, std::iter::empty()) {
                 return Some((database, argument.into()));
             }
             reply.integer(locked.fingerprint(argument) as i64);

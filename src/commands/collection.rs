@@ -6,11 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use super::CommandError;
 use super::args::{Args, integer};
+use super::{Asking, CommandError};
 use crate::env::rng::Sampler;
 use crate::glob;
 use crate::node::stats::WorkerStats;
+use crate::node::{Locked, scan_reach};
+use crate::record::Kind;
+use crate::record::collection::Reach;
+use crate::resp::Argv;
 
 /// COUNT when none is given.
 const SCAN_COUNT: usize = 10;
@@ -87,6 +91,47 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
+/// The kind that a collection on the disk shows: that of the command, or it is refused.
+fn kind_of(asking: Asking<'_>) -> Kind {
+    asking.collection.kinds().next().unwrap_or(Kind::Set)
+}
+
+/// What a step of HSCAN, SSCAN or ZSCAN needs.
+pub fn reach_of_step(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    let cursor = cursor(args.bytes()?)?;
+    let count = ScanOptions::read(args)?.count;
+    Ok(scan_reach(kind_of(asking), cursor, count))
+}
+
+/// What a command needs that draws as many elements as its second argument says, or one.
+pub fn reach_of_draws(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let count = asking.argv.get(2).map_or(Ok(1), integer)?;
+    let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    Ok(Reach::Draws(kind_of(asking), count))
+}
+
+/// How many elements a command takes whose last argument, behind its key, may be a count.
+pub fn last_count(argv: Argv<'_>) -> usize {
+    let count = argv
+        .from(2)
+        .iter()
+        .last()
+        .and_then(|word| integer(word).ok());
+    count.map_or(1, |count| usize::try_from(count).unwrap_or(0))
+}
+
+/// The ranks from `start` to `stop` of a list or a sorted set, or the place where they would begin if it grew.
+pub fn reach_of_ranks(kind: Kind, (start, stop): (i64, i64), asking: Asking<'_>) -> Reach {
+    let len = asking.collection.count(kind);
+    let within = |at: i64, behind: i64| {
+        let at = if at < 0 { at + len as i64 } else { at };
+        at.saturating_add(behind).clamp(0, len as i64) as usize
+    };
+    let (start, end) = (within(start, 0), within(stop, 1));
+    Reach::ranks(kind, start.min(end)..start.max(end), len)
+}
+
 /// How many elements a command draws.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draw {
@@ -122,8 +167,20 @@ impl Draw {
         Ok(self)
     }
 
+    /// Ranks of elements of a key's collection, which has `len`, in its own order.
+    pub fn among(
+        self,
+        keys: &mut Locked<'_>,
+        (key, kind): (&[u8], Kind),
+        len: usize,
+    ) -> Result<Vec<usize>, CommandError> {
+        let mut ranks = self.ranks(len, &mut keys.stage.sampler)?;
+        keys.draw(key, kind, &mut ranks);
+        Ok(ranks)
+    }
+
     /// Ranks below `len`: every choice is as likely as any other. The distinct ones ascend.
-    pub fn ranks(self, len: usize, sampler: &mut Sampler) -> Result<Vec<usize>, CommandError> {
+    fn ranks(self, len: usize, sampler: &mut Sampler) -> Result<Vec<usize>, CommandError> {
         match self {
             Self::Repeated(count) if count > REPEATED_MAX => Err(CommandError::text(
                 "ERR value is out of range, at most 1048576 elements are drawn with repetition",

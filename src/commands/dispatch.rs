@@ -7,7 +7,7 @@ mod foresee;
 mod known;
 mod unknown;
 
-pub(in crate::commands) use cold::{first_cold, named};
+pub(in crate::commands) use cold::{Earlier, first_cold, named};
 pub use foresee::{Foreseen, foresee};
 pub(in crate::commands) use unknown::{printed, unknown_subcommand, wrong_subcommand};
 
@@ -218,7 +218,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         if self.node.may_be_cold()
             && !keys.is_unlocked()
-            && let Some((database, key)) = first_cold(self.node, keys, command, argv, true)
+            && let Some((database, key)) =
+                first_cold(self.node, keys, command, argv, &Earlier::NOTHING)
         {
             return Ended::Load(database, key.into());
         }

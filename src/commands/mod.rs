@@ -40,7 +40,7 @@ pub use elsewhere::is_to_write;
 pub use error::CommandError;
 pub use registry::{Command, Registry};
 pub use scripting::named_script;
-pub use spec::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+pub use spec::{Acl, Arg, ArgKind, Asking, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 pub use transaction::{answer_at_once, queued};
 
 use crate::resp::Argv;

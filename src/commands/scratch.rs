@@ -2,6 +2,8 @@
 //! run. What the command replies, and what it has changed, is then the caller's to carry out: the way
 //! for commands whose keys live on several nodes.
 
+pub mod narrow;
+
 use std::collections::BTreeSet;
 use std::time::Instant;
 

@@ -7,7 +7,7 @@ mod cells;
 
 pub use acl::Acl;
 pub use arg::{Arg, ArgKind};
-pub use cells::Cells;
+pub use cells::{Asking, Cells};
 
 use super::context::{Context, Outcome};
 use crate::resp::Argv;

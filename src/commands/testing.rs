@@ -1,4 +1,4 @@
-//! A node without a log and one connection to it, for tests of commands: a line of words goes
+//! A node and one connection to it, for tests of commands: a line of words goes
 //! through the dispatcher, its reply comes back as text.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) struct Bench {
     pub(super) node: Arc<Node>,
     pub(super) session: Session,
     time: Arc<AtomicU64>,
-    stage: Stage,
+    pub(super) stage: Stage,
     pub(super) stats: Arc<WorkerStats>,
 }
 
@@ -30,10 +30,14 @@ impl Bench {
     pub(super) fn new() -> Self {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
+        Self::of(config)
+    }
+
+    /// A node as it is configured, with few partitions.
+    pub(super) fn of(mut config: Config) -> Self {
         config.cluster.partitions = 16;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
-        let node = Node::open(config, Clock::Manual(Arc::clone(&time)))
-            .expect("the memory engine opens nothing");
+        let node = Node::open(config, Clock::Manual(Arc::clone(&time))).expect("it opens");
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = ClientHandle::new(1, nowhere, nowhere, 0, 0);
         Self {
@@ -162,7 +166,7 @@ impl Bench {
 }
 
 /// One RESP2 reply as text, and what stands behind it.
-fn render(bytes: &[u8]) -> (String, &[u8]) {
+pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
     let end = bytes
         .windows(2)
         .position(|pair| pair == b"\r\n")

@@ -326,7 +326,7 @@ pub(in crate::node) fn digest_in(
 #[inline]
 pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     let hash = |dot: Dot| Some(dot_hash(*actors.get(dot.actor.0 as usize)?, dot.hlc));
-    match record::peek(bytes) {
+    let live = match record::peek(bytes) {
         Ok(Peek::Simple(simple)) => simple.dots().try_fold(0, |sum, dot| Some(sum ^ hash(dot)?)),
         _ => match record::plain_dot(bytes) {
             Some(dot) => hash(dot),
@@ -335,7 +335,8 @@ pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
                 .dots()
                 .try_fold(0, |sum, dot| Some(sum ^ hash(dot)?)),
         },
-    }
+    };
+    Some(live? ^ super::planted::leaf(bytes))
 }
 
 /// Spreads one dot over 64 bits. Clients choose neither half, so a mixer is enough.

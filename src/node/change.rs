@@ -192,6 +192,14 @@ impl Change<'_, '_> {
         Some(removed.into_parts().1)
     }
 
+    /// The rank of an element by chance, as [`Locked::draw`] makes it.
+    #[inline]
+    pub fn draw(&mut self, chance: u64) -> usize {
+        let (kind, mut rank) = (self.kind, chance as usize % self.len().max(1));
+        self.parts().0.draw(kind, std::slice::from_mut(&mut rank));
+        rank
+    }
+
     /// Removes the element before which `rank` others stand, by their scores if `scored`; its name and
     /// its value.
     pub(super) fn remove_rank(&mut self, rank: usize, scored: bool) -> Option<(Brief, Value)> {

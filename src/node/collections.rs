@@ -1,14 +1,11 @@
 //! The collections of one database in one partition. An entry of the table stands for each and carries
 //! its number here: what finds keys (SCAN, eviction, counts) sees entries and nothing else.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use crate::record::Collection;
 
-/// A number for a collection that comes into a table in part, and for no other.
+/// A number by chance for a collection that comes into a table in part, and so for no other.
 pub(super) fn serial() -> u64 {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    LAST.fetch_add(1, Ordering::Relaxed)
+    crate::env::rng::random_u64()
 }
 
 /// See the module's head.

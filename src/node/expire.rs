@@ -165,15 +165,14 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
         let floor = Arc::clone(everywhere.as_ref().unwrap_or(&partition.floor));
         // Where this node cannot say that it knows its own writes, others' have to do.
         let others = || floor.iter().map(|(_, hlc)| hlc).max();
-        let by_age = is_planted(Wrong::TombstonesGoByAge).then(|| until.min(keyspace.clock.last()));
+        let by_age = super::planted::forgets(heard).then(|| until.min(keyspace.clock.last()));
         let known = by_age.or_else(|| floor.get(keyspace.actor()));
         let known = known.or_else(|| partition.last_dropped.and_then(|_| others()));
         let known = known.unwrap_or_default().min(until);
         let again = keyspace.clock.last().max(known.next());
         let goes = |record: &Record| {
             let is_known = record.is_forgettable(&floor, heard, now);
-            is_known && keyspace.floors.is_long_past(record.last_deadline())
-                || is_planted(Wrong::TombstonesGoByAge)
+            is_known && keyspace.floors.is_long_past(record.last_deadline()) || by_age.is_some()
         };
         for (_, space) in partition.spaces_mut() {
             while looked < budget

@@ -77,6 +77,10 @@ impl Locked<'_> {
         Ok(kind
             .zip(self.resident(place, key))
             .map(|(kind, collection)| match kind {
+                // Whoever asks has read all of one that could be packed.
+                Kind::Hash | Kind::Set if collection.is_partial() => Encoding::Hashtable,
+                Kind::SortedSet if collection.is_partial() => Encoding::Skiplist,
+                Kind::List if collection.is_partial() => Encoding::Quicklist,
                 Kind::Hash => Encoding::of_hash(HashView(collection).iter()),
                 Kind::Set => Encoding::of_set(SetView(collection).iter()),
                 Kind::SortedSet => Encoding::of_sorted_set(SortedSetView(collection).iter()),

@@ -11,7 +11,7 @@ use super::dead::Dead;
 use super::deadlines::Deadlines;
 use super::hashes::Hashes;
 use super::waiting::Waiting;
-use crate::record::collection::Lacking;
+use crate::record::collection::Lack;
 use crate::record::{self, Collection, Kind, Peek};
 use crate::store::table::{Directory, Entry, entry};
 use crate::types::{Database, Hlc, Token};
@@ -27,7 +27,7 @@ pub struct Space {
     /// What other owners compare.
     pub hashes: Hashes,
     /// Keys of which no more than this is to be read.
-    pub wanted: BTreeMap<Box<[u8]>, Wanted>,
+    pub wanted: BTreeMap<Box<[u8]>, Lack>,
     /// The tree has cells of collections that are no more: the sweep is to take them.
     pub stale: bool,
     /// The latest time of all that has come in since the node began, cold or hot, gone or not.
@@ -165,15 +165,6 @@ impl Partition {
 
 /// Cells that are to be read of a key that is not all in the table.
 pub(in crate::node) type Cells = Vec<(Kind, Box<[u8]>)>;
-
-/// What is to be read of a large collection.
-#[derive(Debug, Default)]
-pub struct Wanted {
-    /// These cells.
-    pub(in crate::node) cells: Cells,
-    /// All that stand together there.
-    pub(in crate::node) stretches: SmallVec<[Lacking; 2]>,
-}
 
 /// What the table knows of a key.
 #[derive(Debug)]

@@ -7,19 +7,23 @@
 
 mod bounds;
 mod change;
+mod list;
+mod sorted_set;
 mod whole;
 
 use std::ops::Range;
 
 pub use bounds::{LexBound, ScoreBound};
+pub use list::ListView;
+pub use sorted_set::SortedSetView;
 pub use whole::Whole;
 
 use smallvec::SmallVec;
 
 use super::keyspace::Place;
 use super::locked::{Locked, Refusal};
-use crate::record::collection::{Element, Reach, STEP_BITS, score_prefix};
-use crate::record::{Collection, Kind};
+use crate::record::collection::{Element, Reach, STEP_BITS};
+use crate::record::{self, Collection, Kind, Peek};
 
 /// Elements that a step of a scan shows, and where the next step begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,9 +107,29 @@ impl Locked<'_> {
         Ok(self.collection(key, Kind::SortedSet)?.map(SortedSetView))
     }
 
+    /// A set or a sorted set, and which of them it is; `None`: the key shows neither.
+    pub fn any_members(&mut self, key: &[u8]) -> Option<(&Collection, Kind)> {
+        let kind = self.kind(key).ok().flatten();
+        let kind = kind.filter(|kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
+        Some((self.collection(key, kind).ok()??, kind))
+    }
+
     /// A list to read.
     pub fn list(&mut self, key: &[u8]) -> Result<Option<ListView<'_>>, Refusal> {
         Ok(self.collection(key, Kind::List)?.map(ListView))
+    }
+
+    /// Makes of ranks by chance, below the size of a key's collection, ranks of elements in its own order. Of one that is
+    /// here in part these are others.
+    pub fn draw(&mut self, key: &[u8], kind: Kind, ranks: &mut [usize]) {
+        let (place, database) = (self.place(key), self.database);
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let found = space.table.get(place.token, key);
+        if let Some(Ok(Peek::Collection(number))) = found.map(|found| record::peek(found.record()))
+            && let Some(collection) = space.collections.get_mut(number)
+        {
+            collection.draw(kind, ranks);
+        }
     }
 }
 
@@ -164,6 +188,11 @@ impl<'v> HashView<'v> {
 pub struct SetView<'v>(pub(super) &'v Collection);
 
 impl<'v> SetView<'v> {
+    /// Are members on the disk alone? Then it can be asked about some, and not walked.
+    pub fn is_partial(&self) -> bool {
+        self.0.is_partial()
+    }
+
     /// Is it a member?
     pub fn contains(&self, member: &[u8]) -> bool {
         self.0.element(Kind::Set, member).is_some()
@@ -172,6 +201,11 @@ impl<'v> SetView<'v> {
     /// How many members there are.
     pub fn len(&self) -> usize {
         self.0.count(Kind::Set)
+    }
+
+    /// The same, as SCARD tells it.
+    pub fn cardinality(&self) -> usize {
+        self.0.cardinality(Kind::Set)
     }
 
     /// Is there none?
@@ -202,122 +236,5 @@ impl<'v> SetView<'v> {
     /// One step of SSCAN: about `count` members.
     pub fn scan(&self, cursor: u64, count: usize) -> Scan {
         scan(self.0, Kind::Set, cursor, count)
-    }
-}
-
-/// A sorted set. Ranks are by (score, member), the least first.
-#[derive(Clone, Copy, Debug)]
-pub struct SortedSetView<'v>(pub(super) &'v Collection);
-
-impl<'v> SortedSetView<'v> {
-    /// A member's score.
-    pub fn score(&self, member: &[u8]) -> Option<f64> {
-        Some(self.0.element(Kind::SortedSet, member)?.value().score())
-    }
-
-    /// A member's rank; ZREVRANK is `len() - 1 - rank`.
-    pub fn rank(&self, member: &[u8]) -> Option<usize> {
-        let prefix = score_prefix(self.score(member)?);
-        Some(self.0.scored_before(|p, m| (p, m) < (prefix, member)))
-    }
-
-    /// How many members there are.
-    pub fn len(&self) -> usize {
-        self.0.count(Kind::SortedSet)
-    }
-
-    /// Is there none?
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// The member of a rank, and its score.
-    pub fn at(&self, rank: usize) -> Option<(&'v [u8], f64)> {
-        self.range(rank..rank.saturating_add(1)).next()
-    }
-
-    /// Members and scores of these ranks; reversed, by `rev()`.
-    pub fn range(
-        &self,
-        ranks: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
-    {
-        let scored = self.0.scored(ranks);
-        scored.map(|scored| (scored.member(), scored.score()))
-    }
-
-    /// All members and scores.
-    pub fn iter(
-        &self,
-    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
-    {
-        self.range(0..self.len())
-    }
-
-    /// The ranks of the members with scores in these bounds.
-    pub fn by_score(&self, least: ScoreBound, greatest: ScoreBound) -> Range<usize> {
-        let from = self.0.scored_before(|prefix, _| least.is_above(prefix));
-        let to = self.0.scored_before(|prefix, _| !greatest.is_below(prefix));
-        from..to.max(from)
-    }
-
-    /// The ranks of the members between these bounds, where all scores are alike.
-    pub fn by_lex(&self, least: LexBound<'_>, greatest: LexBound<'_>) -> Range<usize> {
-        let from = self.0.scored_before(|_, member| least.is_above(member));
-        let to = self.0.scored_before(|_, member| !greatest.is_below(member));
-        from..to.max(from)
-    }
-
-    /// One step of ZSCAN: about `count` members; show them with [`Self::scanned`].
-    pub fn scan(&self, cursor: u64, count: usize) -> Scan {
-        scan(self.0, Kind::SortedSet, cursor, count)
-    }
-
-    /// Members and scores of a step of ZSCAN, whose ranks are by hash.
-    pub fn scanned(
-        &self,
-        ranks: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
-    {
-        let elements = self.0.elements(Kind::SortedSet, ranks);
-        elements.map(|element| (element.element(), element.value().score()))
-    }
-}
-
-/// A list.
-#[derive(Clone, Copy, Debug)]
-pub struct ListView<'v>(pub(super) &'v Collection);
-
-impl<'v> ListView<'v> {
-    /// How many elements there are.
-    pub fn len(&self) -> usize {
-        self.0.count(Kind::List)
-    }
-
-    /// Is there none?
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// The element of an index.
-    pub fn at(&self, index: usize) -> Option<&'v [u8]> {
-        let rank = self.0.rank_here(index);
-        Some(self.0.element_at(Kind::List, rank)?.value().bytes())
-    }
-
-    /// Elements of these indexes; from the tail, by `rev()`.
-    pub fn range(
-        &self,
-        indexes: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = &'v [u8]> + ExactSizeIterator + Clone + use<'v> {
-        let elements = self.0.elements(Kind::List, self.0.ranks_here(indexes));
-        elements.map(|element| element.value().bytes())
-    }
-
-    /// All elements.
-    pub fn iter(
-        &self,
-    ) -> impl DoubleEndedIterator<Item = &'v [u8]> + ExactSizeIterator + Clone + use<'v> {
-        self.range(0..self.len())
     }
 }

@@ -17,6 +17,7 @@ use crate::record::{
     self, Collection, Kind, Payload, Peek, Record, SIBLINGS_MAX, SIBLINGS_WARN, Simple,
 };
 use crate::store::table::{Content, Edit, entry};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId, WallMs};
 use crate::version::{Dot, History, Mint, may_extend, mint};
 
@@ -146,7 +147,7 @@ impl Locked<'_> {
             return false;
         }
         let last_dropped = self.partition(partition).last_dropped;
-        if mine || last_dropped.is_none() {
+        if mine || last_dropped.is_none() || is_planted(Wrong::FallbackExtends) {
             return true;
         }
         let own_floor = self.partition(partition).floor.get(self.keyspace.actor());
@@ -268,7 +269,7 @@ impl Locked<'_> {
         let collection = self.collection_at(place, key)?;
         let strings = collection.single().iter();
         let strings = strings.filter(|cell| cell.kind == Kind::String).cloned();
-        let clock = collection.clock().clone();
+        let clock = super::planted::cleared(collection.clock());
         Some(Record::from_parts(clock, strings.collect()))
     }
 

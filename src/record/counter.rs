@@ -256,7 +256,8 @@ impl Increment<'_> {
             .iter()
             .filter(|version| !is_own(version))
             .peekable();
-        let folds = others.peek().is_some() && others.all(|v| self.settled.covers(v.dot));
+        let folds = others.peek().is_some()
+            && (others.all(|v| self.settled.covers(v.dot)) || is_planted(Wrong::AnybodyFolds));
         let (to, run, seen) = if self.begins || folds {
             let seen = noted(kind, versions, self.clock, dot, self.settled);
             versions.clear();

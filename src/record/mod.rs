@@ -267,13 +267,17 @@ impl Record {
         // Who still has what ended here by its deadline may have counted on: that ends with it.
         let is_there =
             |version: &Version| version.expiry.is_some() && theirs.version(version.dot).is_some();
+        let mut is_outlived = false;
         if !floor.is_empty()
             && self.is_forgettable(floor, false, now)
             && !self.siblings().iter().any(is_there)
         {
+            // By this node's clock it would stay for long, and differ from those who have forgotten it.
+            let is_gone = |dot: &Dot| theirs.history.covers(*dot) && theirs.version(*dot).is_none();
+            is_outlived = self.last_deadline() > Some(now) && before.iter().all(is_gone);
             *self = Self::default();
         }
-        self.merge_into(floor, theirs, Floor::NONE)
+        self.merge_into(floor, theirs, Floor::NONE) || is_outlived
     }
 
     /// Has the history say all that `floor` says.

@@ -10,6 +10,7 @@ mod copies;
 mod io;
 mod luggage;
 mod moves;
+mod narrow;
 mod parting;
 mod reading;
 mod replies;

@@ -4,7 +4,11 @@
 //!
 //! What is always true: the same oracle judges, and is told no more than ever.
 
+mod cast;
+mod collections;
 mod copies;
+mod forgetting;
+mod layouts;
 mod order;
 
 use std::collections::BTreeSet;
@@ -14,6 +18,7 @@ use std::time::Duration;
 use super::client::{Client, Each, Quorum};
 use super::direct::{Director, formed};
 use super::link::Link;
+use super::parts::{listing, part_of};
 use super::plan::Fault;
 use super::reply::words;
 use super::verdict::{DRAINED, HEALED, around};
@@ -61,6 +66,15 @@ drills! {
     emptied "an owner is emptied" true
     moving "partitions move" true
     dispute "two layouts of one number" true
+    late_writer "a writer hears late of a change" true
+    late_reader "a reader never hears that a change is over" true
+    slow_heir "a new owner is slow" true
+    stand_in "a former owner stands in" false
+    interrupted "a repair is cut short" true
+    old_disk "an old disk returns after a delete" false
+    gap "an owner has the later of two adds" false
+    watched "a watched key changes" false
+    both_count "both sides count on what a former life has counted" false
 }
 
 /// One under way.
@@ -159,10 +173,10 @@ impl Drill<'_> {
         }
         self.director.drained();
         // Who reads with all owners repairs them: at first perhaps itself alone, if it lacks what another lacks.
-        let reads = self
-            .keys
-            .iter()
-            .flat_map(|key| around(key, &["GETVERSIONS", key]));
+        let reads = self.keys.iter().flat_map(|key| match part_of(key) {
+            Some((collection, _)) => around(key, &listing(collection)[0]),
+            None => around(key, &["GETVERSIONS", key]),
+        });
         let reads: Vec<_> = std::iter::once(words("QUORUM R 3")).chain(reads).collect();
         for _ in 0..2 {
             drop(Link::to(self.second).ask(&reads).await);

@@ -23,6 +23,7 @@ pub mod oracle;
 mod parts;
 pub mod plan;
 mod reply;
+mod rest;
 mod script;
 mod strike;
 mod verdict;

@@ -22,7 +22,7 @@ pub(super) const HEALED: Duration = Duration::from_secs(10);
 pub(super) const DRAINED: Duration = Duration::from_secs(45);
 
 impl Director {
-    fn keys(&self) -> BTreeSet<String> {
+    pub(super) fn keys(&self) -> BTreeSet<String> {
         let notes = self.notes.borrow();
         notes.events.iter().map(|event| event.key.clone()).collect()
     }
@@ -192,8 +192,7 @@ impl Director {
         let held = self.held(&read).await;
         self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
         self.write_all(&read, &mut chance).await;
-        let until = healed + DRAINED.as_millis() as u64;
-        sleep(Duration::from_millis(until.saturating_sub(simulated_ms()))).await;
+        self.rest(healed + DRAINED.as_millis() as u64).await;
         self.drained();
         let all = self.keys();
         let held = self.held(&all).await;

@@ -15,6 +15,13 @@
 //!
 //! The place orders the cells of a kind: a hash's and a set's by hash, a list's by position. Names are
 //! prefix-free, so that what stands behind one cannot be taken for another key.
+//!
+//! Behind its cells a large sorted set has its members once more, in the order of their scores:
+//!
+//! ```text
+//! | name | generation 8 | 0x80 | score 8 | member ...                   |   no value
+//! | name | generation 8 | 0x80 | score 8 | its first bytes | hash 16 |   a long member; it is the value
+//! ```
 
 use siphasher::sip128::SipHasher24;
 
@@ -25,6 +32,9 @@ pub const MAX_INLINE_KEY_BYTES: usize = 4096;
 
 const HASHED: u16 = 0xFFFF;
 const PLACE_BYTES: usize = 11;
+
+/// In the place of a kind: an entry of the index by score.
+const BY_SCORE: u8 = 0x80;
 
 /// What stands in a name for the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +140,7 @@ pub fn append_cell_name(
 /// Takes apart what stands behind the name of a key; none if it is not a cell's.
 pub fn parse_cell_name(rest: &[u8]) -> Option<CellName<'_>> {
     let (generation, rest) = rest.split_first_chunk::<8>()?;
-    let (&kind, rest) = rest.split_first()?;
+    let (&kind, rest) = rest.split_first().filter(|(kind, _)| **kind < BY_SCORE)?;
     let (place, rest) = rest.split_first_chunk::<8>()?;
     let (name, rest) = take_name(rest)?;
     rest.is_empty().then_some(CellName {
@@ -141,10 +151,46 @@ pub fn parse_cell_name(rest: &[u8]) -> Option<CellName<'_>> {
     })
 }
 
-/// The range of the cells of one generation of a key: from, and up to but not with. `None`: without end.
-pub fn generation_range(name: &[u8], generation: u64) -> (Vec<u8>, Option<Vec<u8>>) {
-    let with = |generation: u64| [name, &generation.to_be_bytes()].concat();
-    (with(generation), generation.checked_add(1).map(with))
+/// The range of the cells of one generation of a key: from, and up to but not with.
+pub fn cells_range(name: &[u8], generation: u64) -> (Vec<u8>, Vec<u8>) {
+    let with = |kind: u8| [name, &generation.to_be_bytes(), &[kind]].concat();
+    (with(0), with(BY_SCORE))
+}
+
+/// Where a score stands in the index of a key, and among its members those that begin so.
+pub fn score_name(name: &[u8], (generation, score): (u64, u64), begin: &[u8]) -> Vec<u8> {
+    let (generation, score) = (generation.to_be_bytes(), score.to_be_bytes());
+    [name, &generation, &[BY_SCORE], &score, begin].concat()
+}
+
+/// The entry of a member in the index, its name and its value. `begin`: as much of the member as orders it.
+pub fn score_entry(
+    name: &[u8],
+    place: (u64, u64),
+    (member, begin): (&[u8], &[u8]),
+    hash_key: &[u8; 16],
+) -> (Vec<u8>, Vec<u8>) {
+    let mut name = score_name(name, place, begin);
+    if begin.len() == member.len() {
+        return (name, Vec::new());
+    }
+    name.extend_from_slice(&hash_of(member, hash_key));
+    (name, member.to_vec())
+}
+
+/// The score and the member of an entry of the index: what stands behind the name of its key, and its value.
+pub fn parse_score_entry<'a>(rest: &'a [u8], value: &'a [u8]) -> Option<(u64, &'a [u8])> {
+    let (_generation, rest) = rest.split_first_chunk::<8>()?;
+    let (score, member) = rest.strip_prefix(&[BY_SCORE])?.split_first_chunk::<8>()?;
+    let member = if value.is_empty() { member } else { value };
+    Some((u64::from_be_bytes(*score), member))
+}
+
+/// The life of its key that a cell is of, or an entry of the index: what stands behind the name. None if it is neither.
+pub fn generation_of(rest: &[u8]) -> Option<u64> {
+    let is_known = parse_cell_name(rest).is_some() || parse_score_entry(rest, &[]).is_some();
+    let generation = rest.first_chunk().filter(|_| is_known)?;
+    Some(u64::from_be_bytes(*generation))
 }
 
 /// The range of the cells of one kind between two places, both included.

@@ -66,6 +66,15 @@ wrong! {
     TombstonesGoByAge "what is dead is forgotten once it is old enough"
     FloorIsScalar "the floor of a partition is one time for all who write"
     FloorBeforeExchange "a floor is taken over before what differs is exchanged"
+    FallbackExtends "who has let go of a record takes its own past for unbroken"
+    ForgetsWhenAllAgree "what is dead is forgotten once all are there, and nothing remembers it"
+    LeavesHaveHistory "a hash tree tells copies apart by their histories"
+    LeavesLackCells "a collection's leaf says who wrote last, not which cells there are"
+    TransferIsUnverified "a partition counts as moved once it is asked for"
+    MergeMiscounts "a merge takes elements away, and leaves their number"
+    ClearedIsAVector "a delete of a collection covers all that is older than what it has seen"
+    ClockComesAlone "the clock of a change is taken in before its cells"
+    AnybodyFolds "whoever increments takes the runs of others into its own"
     FirstLayoutStays "of two layouts of one number each node keeps the one that it heard of first"
 }
 
@@ -92,4 +101,24 @@ pub fn is_planted(wrong: Wrong) -> bool {
 #[cfg(not(any(test, feature = "simulation")))]
 pub const fn is_planted(_wrong: Wrong) -> bool {
     false
+}
+
+/// Elements that merges have taken from a collection and that [`Wrong::MergeMiscounts`] still counts. A server's build has
+/// no room for any.
+#[derive(Clone, Debug, Default)]
+pub struct Miscount([usize; cfg!(any(test, feature = "simulation")) as usize]);
+
+impl Miscount {
+    /// A merge has changed an element; true: it is gone.
+    #[inline]
+    pub fn note(&mut self, is_gone: bool) {
+        let more = usize::from(is_gone && is_planted(Wrong::MergeMiscounts));
+        self.0.iter_mut().for_each(|count| *count += more);
+    }
+
+    /// How many.
+    #[inline]
+    pub fn get(&self) -> usize {
+        self.0.iter().sum()
+    }
 }

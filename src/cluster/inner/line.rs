@@ -54,7 +54,7 @@ pub(super) fn answer(
             locked.leave_line(key, waiter);
             continue;
         }
-        if locked.first_cold(std::iter::once(&**key)).is_some() {
+        if locked.lacks_cells(key, std::iter::empty()) {
             return Some(key.clone());
         }
         some += i64::from(locked.enter_line(key, kind, waiter, waiter.node != node.id));

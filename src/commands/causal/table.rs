@@ -1,7 +1,7 @@
 //! Versions, contexts, policies, quorums: the table.
 
 use super::{policy, quorum, versions};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const READ: CommandSpec = CommandSpec {
     group: Group::Dynamo,
@@ -59,6 +59,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("withmeta", "WITHMETA").maybe(),
             Arg::word("local", "LOCAL").maybe(),
         ],
+        cells: Cells::Reach(versions::reach),
         run: versions::getversions,
         ..READ
     },
@@ -74,6 +75,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "GETVERSIONS of several keys.",
         complexity: "O(N), N keys",
         args: &[Arg::key("key").many()],
+        cells: Cells::None,
         run: versions::mgetversions,
         ..READ
     },

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::args::Args;
 use crate::commands::string::{Until, until};
-use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::record::collection::Value;
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
+use crate::record::collection::{Reach, Value};
 use crate::record::{Kind, Record, Version};
 use crate::resp::Argv;
 use crate::resp::number::format_double;
@@ -140,6 +140,13 @@ fn write_version(context: &mut Context<'_>, version: &Version, value: Option<&[u
 fn read(context: &mut Context<'_>, key: &[u8]) -> Result<(Record, History), CommandError> {
     let (record, history) = context.keys.versions(key)?;
     Ok((record.into_read(), history))
+}
+
+/// What GETVERSIONS needs: what stands side by side is looked for among all elements.
+pub(super) fn reach(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut options = asking.argv.from(2).iter();
+    let meta = options.any(|word| word.eq_ignore_ascii_case(b"WITHMETA"));
+    Ok(if meta { Reach::All } else { Reach::Head })
 }
 
 pub(super) fn getversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

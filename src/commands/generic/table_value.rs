@@ -1,7 +1,7 @@
 //! What a value is inside, its serialized form, and waiting for its replicas.
 
 use super::{dump, object, wait};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -30,6 +30,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::key("key")],
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
+                cells: Cells::Reach(object::reach_of_encoding),
                 run: object::object_encoding,
                 ..CommandSpec::DEFAULT
             },
@@ -50,6 +51,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::key("key")],
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
+                cells: Cells::None,
                 run: object::object_freq,
                 ..CommandSpec::DEFAULT
             },
@@ -81,6 +83,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::key("key")],
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
+                cells: Cells::None,
                 run: object::object_idletime,
                 ..CommandSpec::DEFAULT
             },
@@ -101,6 +104,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::key("key")],
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
+                cells: Cells::None,
                 run: object::object_refcount,
                 ..CommandSpec::DEFAULT
             },

@@ -5,8 +5,10 @@ use smallvec::SmallVec;
 use crate::commands::args::{Args, double};
 use crate::commands::zset::add::{Options, put_all};
 use crate::commands::zset::members::read;
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::geo::Place;
+use crate::record::Kind;
+use crate::record::collection::Reach;
 use crate::resp::{Argv, Protocol, Reply};
 
 /// Longitude and latitude, as arguments.
@@ -127,4 +129,11 @@ pub(super) fn geodist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         _ => context.reply.null(),
     }
     Ok(Flow::Done)
+}
+
+/// What GEOADD needs: each third argument from the last one on is a member.
+pub(super) fn reach_of_added(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let places = (4..asking.argv.len()).rev().step_by(3);
+    let members = places.filter_map(|place| asking.argv.get(place).map(Box::from));
+    Ok(Reach::Named(Kind::SortedSet, members.collect()))
 }

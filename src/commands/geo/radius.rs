@@ -1,12 +1,13 @@
 //! GEORADIUS, GEORADIUSBYMEMBER and their `_RO` forms: what GEOSEARCH has replaced, for whoever still asks so.
 
 use super::places::place;
-use super::search::{Centre, Query, Use};
+use super::search::{Centre, Query, Use, reach_of_centre};
 use crate::commands::args::Args;
 use crate::commands::zset::members::read;
 use crate::commands::zset::range::store;
-use crate::commands::{CommandError, Context, Outcome};
+use crate::commands::{Asking, CommandError, Context, Outcome};
 use crate::node::SortedSetView;
+use crate::record::collection::Reach;
 use crate::resp::Argv;
 
 type Find = fn(&mut Args<'_>, Option<SortedSetView<'_>>) -> Result<Centre, CommandError>;
@@ -38,6 +39,23 @@ fn radius(context: &mut Context<'_>, argv: Argv<'_>, centre: Find, stores: bool)
             store(context, destination, &found)
         }
     }
+}
+
+/// What those need that search around a point.
+pub(super) fn reach_of_point(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, at_point)
+}
+
+/// What those need that search around a member.
+pub(super) fn reach_of_member(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let centre = reach_of_centre(asking, asking.argv.get(2).into_iter());
+    centre.map_or_else(|| reach(asking, at_member), Ok)
+}
+
+fn reach(asking: Asking<'_>, centre: Find) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    let centre = centre(&mut args, Some(SortedSetView(asking.collection)))?;
+    Query::around(centre, &mut args)?.reach(asking.argv)
 }
 
 fn at_point(args: &mut Args<'_>, _: Option<SortedSetView<'_>>) -> Result<Centre, CommandError> {

@@ -4,9 +4,11 @@ use super::places::{place, show_distance, show_place, unit};
 use crate::commands::args::{Args, double};
 use crate::commands::zset::members::read;
 use crate::commands::zset::range::store;
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::geo::{Place, Shape};
 use crate::node::{ScoreBound, SortedSetView};
+use crate::record::Kind;
+use crate::record::collection::Reach;
 use crate::resp::{Argv, Reply};
 
 /// Whence distances count.
@@ -223,17 +225,21 @@ impl Query {
         Ok((centre, shape))
     }
 
+    /// What must be here for it to run.
+    pub(super) fn reach(&self, argv: Argv<'_>) -> Result<Reach, CommandError> {
+        let (Centre::At(centre), shape) = self.check(argv, Use::Show)? else {
+            return Ok(Reach::Head);
+        };
+        let spans = covered(centre, shape).map(|(from, to)| from.up_to(to));
+        Ok(Reach::Scores(spans.collect()))
+    }
+
     /// What the shape holds, ordered and cut as the call says.
     fn run<'v>(&self, set: SortedSetView<'v>, centre: Place, shape: Shape) -> Vec<Found<'v>> {
         let enough = if self.any { self.count } else { None };
         let mut found = Vec::new();
-        let covered = shape.cover(centre).into_iter().flat_map(|scores| {
-            let (from, to) = (
-                ScoreBound::Included(scores.start),
-                ScoreBound::Excluded(scores.end),
-            );
-            set.range(set.by_score(from, to))
-        });
+        let covered =
+            covered(centre, shape).flat_map(|(from, to)| set.range(set.by_score(from, to)));
         for (member, score) in covered {
             let place = Place::from_score(score);
             if let Some(distance) = shape.holds(centre, place) {
@@ -320,6 +326,38 @@ impl Query {
         }
         Ok(Flow::Done)
     }
+}
+
+/// The bounds of the scores among which is all that a shape holds.
+fn covered(centre: Place, shape: Shape) -> impl Iterator<Item = (ScoreBound, ScoreBound)> {
+    let cover = shape.cover(centre).into_iter();
+    cover.map(|of| (ScoreBound::Included(of.start), ScoreBound::Excluded(of.end)))
+}
+
+/// What must be here before a call can be read that may have these members for its centre; `None`: nothing more.
+pub(super) fn reach_of_centre<'m>(
+    asking: Asking<'_>,
+    mut members: impl Iterator<Item = &'m [u8]>,
+) -> Option<Reach> {
+    let member = members
+        .find(|member| !asking.is_still || !asking.collection.knows(Kind::SortedSet, member))?;
+    Some(if asking.is_still {
+        Reach::Named(Kind::SortedSet, vec![member.into()])
+    } else {
+        Reach::All
+    })
+}
+
+/// What GEOSEARCH needs, and GEOSEARCHSTORE.
+pub(super) fn reach(asking: Asking<'_>, stores: bool) -> Result<Reach, CommandError> {
+    let argv = asking.argv;
+    let pairs = argv.iter().zip(argv.from(1).iter());
+    let members = pairs.filter(|(word, _)| word.eq_ignore_ascii_case(b"FROMMEMBER"));
+    if let Some(centre) = reach_of_centre(asking, members.map(|(_, member)| member)) {
+        return Ok(centre);
+    }
+    let mut args = Args::new(argv, 2 + usize::from(stores));
+    Query::read(&mut args, Some(SortedSetView(asking.collection)), stores)?.reach(argv)
 }
 
 fn number(args: &mut Args<'_>, error: &'static str) -> Result<f64, CommandError> {

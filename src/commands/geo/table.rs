@@ -1,7 +1,8 @@
 //! Places: the table.
 
 use super::{places, search};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::record::Kind;
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -38,6 +39,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(places::reach_of_added),
         run: places::geoadd,
         ..CommandSpec::DEFAULT
     },
@@ -59,6 +61,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::at(Kind::SortedSet, 2, -1, 1),
         run: places::geopos,
         ..CommandSpec::DEFAULT
     },
@@ -94,6 +97,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::at(Kind::SortedSet, 2, 3, 1),
         run: places::geodist,
         ..CommandSpec::DEFAULT
     },
@@ -115,6 +119,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::at(Kind::SortedSet, 2, -1, 1),
         run: places::geohash,
         ..CommandSpec::DEFAULT
     },
@@ -204,6 +209,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::Reach(|asking| search::reach(asking, false)),
         run: search::geosearch,
         ..CommandSpec::DEFAULT
     },
@@ -294,6 +300,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(|asking| search::reach(asking, true)),
         run: search::geosearchstore,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,7 @@
 //! Places within a radius, as they were asked for before GEOSEARCH: the table.
 
 use super::radius;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const UNIT: Arg = Arg::one_of(
     "unit",
@@ -106,6 +106,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         summary: "Shows or stores the places within a distance of a point.",
         args: AROUND_A_POINT,
+        cells: Cells::Reach(radius::reach_of_point),
         run: radius::georadius,
         ..STORED
     },
@@ -115,6 +116,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -6,
         summary: "GEORADIUS without STORE.",
         args: shown(AROUND_A_POINT),
+        cells: Cells::Reach(radius::reach_of_point),
         run: radius::georadius_ro,
         ..SHOWN
     },
@@ -128,6 +130,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         summary: "Shows or stores the places within a distance of one of them.",
         args: AROUND_A_MEMBER,
+        cells: Cells::Reach(radius::reach_of_member),
         run: radius::georadiusbymember,
         ..STORED
     },
@@ -137,6 +140,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -5,
         summary: "GEORADIUSBYMEMBER without STORE.",
         args: shown(AROUND_A_MEMBER),
+        cells: Cells::Reach(radius::reach_of_member),
         run: radius::georadiusbymember_ro,
         ..SHOWN
     },

@@ -4,6 +4,7 @@ use crate::commands::args::Args;
 use crate::commands::collection::{Draw, ScanOptions, cursor, looked_up};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::HashView;
+use crate::record::Kind;
 use crate::resp::{Argv, Protocol, Reply};
 
 pub(super) fn hgetall(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -83,7 +84,7 @@ pub(super) fn hrandfield(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let len = context.keys.hash(key)?.map_or(0, |hash| hash.len());
     looked_up(context.stats, len > 0);
-    let ranks = draw.ranks(len, &mut context.keys.stage.sampler)?;
+    let ranks = draw.among(&mut context.keys, (key, Kind::Hash), len)?;
     let Some(hash) = context.keys.hash(key)? else {
         context.reply.array(0);
         return Ok(Flow::Done);
@@ -107,9 +108,9 @@ pub(super) fn hrandfield(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 fn one_by_chance(context: &mut Context<'_>, key: &[u8]) -> Outcome {
     let len = context.keys.hash(key)?.map_or(0, |hash| hash.len());
     looked_up(context.stats, len > 0);
-    let rank = context.keys.stage.sampler.below(len);
+    let ranks = Draw::Distinct(1).among(&mut context.keys, (key, Kind::Hash), len)?;
     let hash = context.keys.hash(key)?;
-    let drawn = hash.and_then(|hash| hash.at(rank));
+    let drawn = ranks.first().and_then(|rank| hash?.at(*rank));
     bulk_or_null(&mut context.reply, drawn.map(|(field, _)| field));
     Ok(Flow::Done)
 }

@@ -1,6 +1,7 @@
 //! Hashes: the table.
 
 use super::{fields, numbers, show};
+use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 use crate::record::Kind;
 
@@ -363,6 +364,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "At most 1048576 elements are drawn with repetition: where Redis has no bound, one call can keep it busy for ever.",
         ),
+        cells: Cells::Reach(reach_of_draws),
         run: show::hrandfield,
         ..CommandSpec::DEFAULT
     },
@@ -378,7 +380,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        cells: Cells::Step(Kind::Hash),
+        cells: Cells::Reach(reach_of_step),
         acl: &[Acl::Hash],
         summary: "Walks over the fields of a hash, a few at a time.",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",

@@ -2,10 +2,11 @@
 //! kin.
 
 use crate::commands::args::{Args, integer};
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::collection::last_count;
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::Change;
 use crate::record::Kind;
-use crate::record::collection::Brief;
+use crate::record::collection::{Brief, Reach};
 use crate::resp::Argv;
 
 /// An end of a list.
@@ -26,6 +27,17 @@ impl Side {
             Err(CommandError::Syntax)
         }
     }
+}
+
+/// What those need that put at an end, or take one element there: and its neighbour, beside which the next one goes.
+pub(super) fn reach_of_one(_: Asking<'_>) -> Result<Reach, CommandError> {
+    Ok(Reach::Ends(Kind::List, 2, 2))
+}
+
+/// What those need that may have a count.
+pub(super) fn reach_of_count(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let count = last_count(asking.argv);
+    Ok(Reach::Ends(Kind::List, count, count))
 }
 
 fn put(change: &mut Change<'_, '_>, side: Side, element: &[u8]) {

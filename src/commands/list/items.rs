@@ -2,9 +2,11 @@
 //! LPOS.
 
 use crate::commands::args::{Args, integer, span};
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::collection::reach_of_ranks;
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::ListView;
 use crate::record::Kind;
+use crate::record::collection::Reach;
 use crate::resp::Argv;
 
 pub(super) fn llen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -84,7 +86,7 @@ pub(super) fn linsert(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.integer(0);
         return Ok(Flow::Done);
     };
-    let Some(at) = list.iter().position(|one| one == pivot) else {
+    let Some(at) = list.find(pivot, false, usize::MAX).next() else {
         context.reply.integer(-1);
         return Ok(Flow::Done);
     };
@@ -113,20 +115,9 @@ pub(super) fn lrem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.integer(0);
         return Ok(Flow::Done);
     };
-    let limit = match count.unsigned_abs() {
-        0 => usize::MAX,
-        some => usize::try_from(some).unwrap_or(usize::MAX),
-    };
-    let places = list.iter().enumerate().filter(|(_, one)| *one == element);
-    let places = places.map(|(index, _)| index);
+    let mut found = Sought::removed(element, count).find(list);
     // The last first, so that the others keep their indexes.
-    let found: Vec<usize> = if count < 0 {
-        places.rev().take(limit).collect()
-    } else {
-        let mut found: Vec<usize> = places.take(limit).collect();
-        found.reverse();
-        found
-    };
+    found.sort_unstable_by(|a, b| b.cmp(a));
     let mut change = context.keys.change(key, Kind::List)?;
     for index in &found {
         change.remove_at(*index);
@@ -150,7 +141,7 @@ pub(super) fn ltrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// What LPOS looks for, and how far.
+/// What LPOS, LREM or LINSERT looks for, and how far.
 struct Sought<'a> {
     element: &'a [u8],
     rank: i64,
@@ -168,6 +159,17 @@ fn limit(text: &[u8], error: &'static str) -> Result<usize, CommandError> {
 }
 
 impl<'a> Sought<'a> {
+    /// Of LREM.
+    fn removed(element: &'a [u8], count: i64) -> Self {
+        let most = usize::try_from(count.unsigned_abs()).ok();
+        Self {
+            element,
+            rank: if count < 0 { -1 } else { 1 },
+            count: Some(most.filter(|most| *most > 0).unwrap_or(usize::MAX)),
+            at_most: usize::MAX,
+        }
+    }
+
     fn parse(element: &'a [u8], args: &mut Args<'_>) -> Result<Self, CommandError> {
         const ZERO: CommandError = CommandError::text(
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
@@ -200,24 +202,27 @@ impl<'a> Sought<'a> {
 
     fn find(&self, list: ListView<'_>) -> Vec<usize> {
         let skipped = usize::try_from(self.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+        let found = list.find(self.element, self.rank < 0, self.at_most);
+        found.skip(skipped).take(self.count.unwrap_or(1)).collect()
+    }
+
+    /// What must be here for all that it finds: up to the last of that and its neighbour, or more than there is.
+    fn reach(&self, asking: Asking<'_>) -> Reach {
+        let (list, is_back) = (ListView(asking.collection), self.rank < 0);
+        let (len, known) = (list.len(), list.known(is_back));
         let count = self.count.unwrap_or(1);
-        let is_match = |(index, one): (usize, &[u8])| (one == self.element).then_some(index);
-        let elements = list.iter().enumerate();
-        if self.rank < 0 {
-            let looked_at = elements.rev().take(self.at_most);
-            looked_at
-                .filter_map(is_match)
-                .skip(skipped)
-                .take(count)
-                .collect()
-        } else {
-            let looked_at = elements.take(self.at_most);
-            looked_at
-                .filter_map(is_match)
-                .skip(skipped)
-                .take(count)
-                .collect()
-        }
+        let found = self.find(list);
+        let far = match found.last().filter(|_| found.len() == count) {
+            _ if !asking.is_still => usize::MAX,
+            Some(index) if is_back => len - index + 1,
+            Some(index) => index + 2,
+            // Each look begins at the end again.
+            None if count == usize::MAX || known > len / 8 => usize::MAX,
+            None => known * 2 + 1,
+        };
+        let far = far.min(self.at_most);
+        let (front, back) = if is_back { (0, far) } else { (far, 0) };
+        Reach::Ends(Kind::List, front, back)
     }
 }
 
@@ -238,4 +243,46 @@ pub(super) fn lpos(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         (None, None) => context.reply.null(),
     }
     Ok(Flow::Done)
+}
+
+/// What LRANGE needs.
+pub(super) fn reach_of_range(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    let ranks = (args.integer()?, args.integer()?);
+    Ok(reach_of_ranks(Kind::List, ranks, asking))
+}
+
+/// What LINDEX and LSET need.
+pub(super) fn reach_of_index(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let index = Args::new(asking.argv, 2).integer()?;
+    Ok(reach_of_ranks(Kind::List, (index, index), asking))
+}
+
+/// What LTRIM needs: all that goes.
+pub(super) fn reach_of_trim(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let (mut args, len) = (
+        Args::new(asking.argv, 2),
+        asking.collection.count(Kind::List),
+    );
+    let kept = span(args.integer()?, args.integer()?, len);
+    Ok(Reach::Ends(Kind::List, kept.start, len - kept.end))
+}
+
+/// What LINSERT needs.
+pub(super) fn reach_of_pivot(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let pivot = Args::new(asking.argv, 3).bytes()?;
+    Ok(Sought::removed(pivot, 1).reach(asking))
+}
+
+/// What LREM needs.
+pub(super) fn reach_of_removed(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    let count = args.integer()?;
+    Ok(Sought::removed(args.bytes()?, count).reach(asking))
+}
+
+/// What LPOS needs.
+pub(super) fn reach_of_found(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    Ok(Sought::parse(args.bytes()?, &mut args)?.reach(asking))
 }

@@ -1,6 +1,7 @@
 //! Lists: the table of what waits for an element.
 
 use super::blocking;
+use super::ends;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const SEEN: &str = "In a cluster an element can be seen in its list for a moment before whoever waits for it has it.";
@@ -19,7 +20,7 @@ const POP: CommandSpec = CommandSpec {
         step: 1,
         usage: &["RW", "access", "delete"],
     },
-    cells: Cells::Ends(&[]),
+    cells: Cells::Reach(ends::reach_of_one),
     acl: &[Acl::List],
     complexity: "O(N) where N is the number of provided keys.",
     args: &[Arg::key("key").many(), Arg::new("timeout", ArgKind::Double)],
@@ -39,7 +40,7 @@ const MOVE: CommandSpec = CommandSpec {
         usage: &["RW", "access", "delete"],
     },
     others: &["RW", "insert"],
-    cells: Cells::Ends(&[]),
+    cells: Cells::Reach(ends::reach_of_one),
     acl: &[Acl::List],
     semantics: Semantics::ReadModifyWrite,
     divergence: Some(SEEN),
@@ -70,7 +71,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             count: 2,
             usage: &["RW", "access", "delete"],
         },
-        cells: Cells::Ends(&[-1]),
+        cells: Cells::Reach(ends::reach_of_count),
         summary: "Takes elements from the first of some lists that has any, or waits for one.",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
         args: &[

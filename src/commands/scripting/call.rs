@@ -158,7 +158,8 @@ impl Calls<'_, '_> {
         }
         if self.cold.is_none() && node.may_be_cold() && !self.flushed.contains(&keys.database) {
             keys.forget_places();
-            let cold = dispatch::first_cold(node, keys, command, argv, false);
+            let cold =
+                dispatch::first_cold(node, keys, command, argv, &dispatch::Earlier::Anything);
             let cold = cold.map(|(database, key)| (database, key.into()));
             let other = || Some((keys.database, sort::first_cold(keys, command, argv)?));
             self.cold = cold.or_else(other);

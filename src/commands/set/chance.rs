@@ -20,8 +20,8 @@ pub(super) fn srandmember(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
     };
     let len = context.keys.members(key)?.map_or(0, |set| set.len());
     looked_up(context.stats, len > 0);
-    let sampler = &mut context.keys.stage.sampler;
-    let ranks = draw.unwrap_or(Draw::Distinct(1)).ranks(len, sampler)?;
+    let ranks = draw.unwrap_or(Draw::Distinct(1));
+    let ranks = ranks.among(&mut context.keys, (key, Kind::Set), len)?;
     let set = context.keys.members(key)?;
     let mut drawn = ranks.iter().filter_map(|rank| set?.at(*rank));
     let reply = &mut context.reply;
@@ -55,14 +55,19 @@ pub(super) fn spop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let Some(count) = count else {
         let chance = context.keys.stage.sampler.bits();
         let there = context.keys.change_there(key, Kind::Set)?;
-        match there.and_then(|mut set| set.remove_member(chance as usize % set.len().max(1))) {
+        let member = there.and_then(|mut set| {
+            let rank = set.draw(chance);
+            set.remove_member(rank)
+        });
+        match member {
             Some(member) => context.reply.bulk(&member),
             None => context.reply.null(),
         }
         return Ok(Flow::Done);
     };
     let len = context.keys.members(key)?.map_or(0, |set| set.len());
-    let ranks = Draw::Distinct(count).ranks(len, &mut context.keys.stage.sampler)?;
+    let mut ranks = Draw::Distinct(count).among(&mut context.keys, (key, Kind::Set), len)?;
+    ranks.sort_unstable();
     let mut drawn: Vec<Brief> = Vec::with_capacity(ranks.len());
     if let Some(mut change) = context.keys.change_there(key, Kind::Set)? {
         // From behind: the ranks before do not change.

@@ -56,7 +56,10 @@ pub(super) fn smismember(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn scard(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = argv.get(1).unwrap_or_default();
-    let len = context.keys.members(key)?.map_or(0, |set| set.len());
+    let len = context
+        .keys
+        .members(key)?
+        .map_or(0, |set| set.cardinality());
     looked_up(context.stats, len > 0);
     context.reply.integer(len as i64);
     Ok(Flow::Done)

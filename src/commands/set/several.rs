@@ -51,7 +51,8 @@ fn difference<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
     };
     let mut others: SmallVec<[SetView<'v>; 4]> = others.iter().copied().flatten().collect();
     let walked: usize = others.iter().map(SetView::len).sum();
-    if first.len().saturating_mul(others.len()) / 2 <= first.len() + walked {
+    let is_shorter = first.len().saturating_mul(others.len()) / 2 <= first.len() + walked;
+    if is_shorter || others.iter().any(SetView::is_partial) {
         // The greatest is the likeliest to have it.
         others.sort_by_key(|set| std::cmp::Reverse(set.len()));
         let is_left = |member: &&[u8]| !others.iter().any(|set| set.contains(member));

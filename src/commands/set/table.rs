@@ -1,6 +1,7 @@
 //! Sets: the table.
 
 use super::{chance, members};
+use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 use crate::record::Kind;
 
@@ -157,6 +158,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "Over sets of several nodes a member that somebody else removes at the same time is put into the destination all the same; the answer is 0 then.",
         ),
+        cells: Cells::at(Kind::Set, 3, 3, 1),
         run: members::smove,
         ..CommandSpec::DEFAULT
     },
@@ -181,6 +183,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         tips: &["nondeterministic_output"],
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(reach_of_draws),
         run: chance::spop,
         ..CommandSpec::DEFAULT
     },
@@ -208,6 +211,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "At most 1048576 elements are drawn with repetition: where Redis has no bound, one call can keep it busy for ever.",
         ),
+        cells: Cells::Reach(reach_of_draws),
         run: chance::srandmember,
         ..CommandSpec::DEFAULT
     },
@@ -223,7 +227,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        cells: Cells::Step(Kind::Set),
+        cells: Cells::Reach(reach_of_step),
         acl: &[Acl::Set],
         summary: "Walks over the members of a set, a few at a time.",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",

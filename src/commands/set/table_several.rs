@@ -1,7 +1,7 @@
 //! Sets: the table of what concerns several of them.
 
 use super::several;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -23,6 +23,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
         semantics: Semantics::QuorumRead,
+        cells: Cells::common(false),
         run: several::sinter,
         ..CommandSpec::DEFAULT
     },
@@ -44,6 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::common(true),
         run: several::sinterstore,
         ..CommandSpec::DEFAULT
     },
@@ -107,6 +109,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["nondeterministic_output_order"],
         semantics: Semantics::QuorumRead,
+        cells: Cells::except(false),
         run: several::sdiff,
         ..CommandSpec::DEFAULT
     },
@@ -128,6 +131,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::except(true),
         run: several::sdiffstore,
         ..CommandSpec::DEFAULT
     },
@@ -151,6 +155,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("limit", ArgKind::Integer).with("LIMIT").maybe(),
         ],
         semantics: Semantics::QuorumRead,
+        cells: Cells::common(false),
         run: several::sintercard,
         ..CommandSpec::DEFAULT
     },

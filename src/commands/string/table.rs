@@ -1,7 +1,7 @@
 //! Strings: the table.
 
 use super::{change, read, set, several};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -46,6 +46,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
         semantics: Semantics::QuorumWrite,
+        cells: Cells::None,
         run: set::set,
         ..CommandSpec::DEFAULT
     },
@@ -382,6 +383,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "response_policy:all_succeeded",
         ],
         semantics: Semantics::QuorumWrite,
+        cells: Cells::None,
         run: several::mset,
         ..CommandSpec::DEFAULT
     },
@@ -452,6 +454,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("value", ArgKind::String),
         ],
         semantics: Semantics::QuorumWrite,
+        cells: Cells::None,
         run: set::setex,
         ..CommandSpec::DEFAULT
     },
@@ -475,6 +478,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("value", ArgKind::String),
         ],
         semantics: Semantics::QuorumWrite,
+        cells: Cells::None,
         run: set::psetex,
         ..CommandSpec::DEFAULT
     },

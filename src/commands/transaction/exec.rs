@@ -221,16 +221,18 @@ fn first_cold(
 ) -> Option<(Database, Box<[u8]>)> {
     for watched in &session.watched {
         locked.database = watched.database;
-        if let Some(key) = locked.first_cold(std::iter::once(&*watched.key)) {
-            return Some((watched.database, key.into()));
+        if locked.lacks_cells(&watched.key, std::iter::empty()) {
+            return Some((watched.database, (*watched.key).into()));
         }
     }
     let mut queued = in_databases(node, session.database, planned);
+    let mut earlier = dispatch::Earlier::NOTHING;
     let cold = queued.find_map(|(database, command, argv)| {
         locked.database = database;
-        if let Some((database, key)) = dispatch::first_cold(node, locked, command, argv, false) {
+        if let Some((database, key)) = dispatch::first_cold(node, locked, command, argv, &earlier) {
             return Some((database, key.into()));
         }
+        earlier.note((node, locked), command, argv);
         let key = sort::first_cold(locked, command, argv)?;
         Some((database, key))
     });

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::context::{Context, Flow, Outcome};
 use super::error::CommandError;
 use super::registry::Command;
-use super::spec::{Acl, Arg, CommandSpec, Flag, Group, KeySpec, Semantics};
+use super::spec::{Acl, Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 use crate::resp::Argv;
 use crate::session::{Queue, Session, Watched};
 use crate::types::Database;
@@ -96,6 +96,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         summary: "Makes the next EXEC depend on keys staying as they are.",
         complexity: "O(1) for every key.",
         args: &[Arg::key("key").many()],
+        cells: Cells::None,
         run: watch,
         ..CommandSpec::DEFAULT
     },

@@ -1,21 +1,15 @@
 //! ZSCORE ZMSCORE ZCARD ZRANK ZREVRANK ZRANDMEMBER ZSCAN: what asks about members, whatever their
 //! order; and what the replies of the family have in common.
 
-use crate::commands::args::{Args, integer};
-use crate::commands::collection::cursor;
-use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::glob;
+use crate::commands::args::Args;
+use crate::commands::collection::{Draw, ScanOptions, cursor};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::stats::WorkerStats;
 use crate::node::{Locked, Refusal, SortedSetView};
+use crate::record::Kind;
+use crate::record::collection::Reach;
 use crate::resp::number::format_double;
 use crate::resp::{Argv, Protocol, Reply};
-
-/// Members that ZRANDMEMBER shows at most when it may show one twice: a count is eight bytes of a
-/// request, and its reply has to fit in memory.
-const REPEATED_MAX: u64 = 1 << 24;
-
-/// ZSCAN's COUNT when none is given.
-const SCAN_COUNT: usize = 10;
 
 /// Looks a key up to read it, and counts the look-up.
 pub(in crate::commands) fn read<'k>(
@@ -123,69 +117,52 @@ fn rank(
     Ok(Flow::Done)
 }
 
+/// What ZRANK needs.
+pub(super) fn reach_of_rank(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach_from_end(asking, false)
+}
+
+/// What ZREVRANK needs.
+pub(super) fn reach_of_reverse_rank(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach_from_end(asking, true)
+}
+
+fn reach_from_end(asking: Asking<'_>, is_back: bool) -> Result<Reach, CommandError> {
+    let member = Args::new(asking.argv, 2).bytes()?;
+    let reach = SortedSetView(asking.collection).reach_of_rank(member, is_back);
+    Ok(if asking.is_still { reach } else { Reach::All })
+}
+
 pub(super) fn zrandmember(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
-    if args.is_done() {
-        let len = read(&mut context.keys, context.stats, key)?.map_or(0, |set| set.len());
-        let rank = context.keys.stage.sampler.below(len);
-        let set = context.keys.sorted_set(key)?;
-        match set.and_then(|set| set.at(rank)) {
-            Some((member, _)) => context.reply.bulk(member),
-            None => context.reply.null(),
-        }
-        return Ok(Flow::Done);
-    }
-    let count = args.integer()?;
-    if count == i64::MIN {
-        return Err(CommandError::text(
-            "ERR value is out of range, value must between -9223372036854775807 and \
-             9223372036854775807",
-        ));
+    let is_one = args.is_done();
+    let mut draw = Draw::Distinct(1);
+    if !is_one {
+        draw = Draw::read(args.bytes()?)?;
     }
     let with_scores = args.take("WITHSCORES");
     args.finish()?;
-    let out_of_range = Err(CommandError::text("ERR value is out of range"));
-    if with_scores && count.unsigned_abs() > i64::MAX as u64 / 2 {
-        return out_of_range;
+    if with_scores {
+        draw = draw.in_pairs()?;
     }
     let len = read(&mut context.keys, context.stats, key)?.map_or(0, |set| set.len());
-    if len > 0 && count < 0 && count.unsigned_abs() > REPEATED_MAX {
-        return out_of_range;
-    }
-    let ranks = sample(context, count, len);
-    let Some(set) = context.keys.sorted_set(key)? else {
-        context.reply.array(0);
-        return Ok(Flow::Done);
-    };
-    let members: Vec<_> = ranks.iter().filter_map(|rank| set.at(*rank)).collect();
-    show(&mut context.reply, with_scores, members.into_iter());
-    Ok(Flow::Done)
-}
-
-/// Ranks by chance: distinct ones for a positive count, of which there are only so many; one may come
-/// twice for a negative count.
-fn sample(context: &mut Context<'_>, count: i64, len: usize) -> Vec<usize> {
-    let sampler = &mut context.keys.stage.sampler;
-    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-    if len == 0 {
-        return Vec::new();
-    }
-    if count < 0 {
-        return (0..wanted).map(|_| sampler.below(len)).collect();
-    }
-    if wanted >= len {
-        return (0..len).collect();
-    }
-    // Floyd's: each step adds one rank below `top`, all subsets are equally likely.
-    let mut chosen = std::collections::BTreeSet::new();
-    for top in len - wanted..len {
-        let rank = sampler.below(top + 1);
-        if !chosen.insert(rank) {
-            chosen.insert(top);
+    let ranks = draw.among(&mut context.keys, (key, Kind::SortedSet), len)?;
+    let set = context.keys.sorted_set(key)?;
+    let at = |rank: &usize| set?.scanned(*rank..rank + 1).next();
+    let mut members: Vec<_> = ranks.iter().filter_map(at).collect();
+    match members.first() {
+        Some((member, _)) if is_one => context.reply.bulk(member),
+        None if is_one => context.reply.null(),
+        _ => {
+            if matches!(draw, Draw::Distinct(_)) {
+                // Redis shows all of a set in the order of its scores.
+                members.sort_by(|a, b| a.1.total_cmp(&b.1).then(a.0.cmp(b.0)));
+            }
+            show(&mut context.reply, with_scores, members.into_iter());
         }
     }
-    chosen.into_iter().collect()
+    Ok(Flow::Done)
 }
 
 pub(super) fn zscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -198,26 +175,10 @@ pub(super) fn zscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.array(0);
         return Ok(Flow::Done);
     };
-    let (mut pattern, mut count) = (None, SCAN_COUNT);
-    while !args.is_done() {
-        if args.left() > 1 && args.take("MATCH") {
-            pattern = Some(args.bytes()?);
-        } else if args.left() > 1 && args.take("COUNT") {
-            let wanted = integer(args.bytes()?)?;
-            count = usize::try_from(wanted)
-                .ok()
-                .filter(|count| *count > 0)
-                .ok_or(CommandError::Syntax)?;
-        } else {
-            return Err(CommandError::Syntax);
-        }
-    }
-    let step = set.scan(from, count);
-    let is_shown = |member: &[u8]| {
-        pattern.is_none_or(|pattern| pattern == b"*" || glob::matches(pattern, member))
-    };
+    let options = ScanOptions::read(args)?;
+    let step = set.scan(from, options.count);
     let shown = set.scanned(step.ranks);
-    let shown: Vec<_> = shown.filter(|(member, _)| is_shown(member)).collect();
+    let shown: Vec<_> = shown.filter(|(member, _)| options.shows(member)).collect();
     context.reply.array(2);
     context
         .reply

@@ -6,10 +6,11 @@ use smallvec::SmallVec;
 use super::members::show;
 use crate::commands::args::{Args, integer};
 use crate::commands::blocking::timeout;
+use crate::commands::collection::last_count;
 use crate::commands::context::Nothing;
-use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome, Wait};
 use crate::record::Kind;
-use crate::record::collection::Brief;
+use crate::record::collection::{Brief, Reach};
 use crate::resp::{Argv, Protocol};
 
 /// Members and their scores, in the order of the reply.
@@ -20,6 +21,17 @@ type Popped = SmallVec<[(Brief, f64); 1]>;
 enum End {
     Least,
     Greatest,
+}
+
+/// What those need that may have a count.
+pub(super) fn reach_of_count(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let count = last_count(asking.argv);
+    Ok(Reach::Ends(Kind::SortedSet, count, count))
+}
+
+/// What those need that take one member.
+pub(super) fn reach_of_one(_: Asking<'_>) -> Result<Reach, CommandError> {
+    Ok(Reach::Ends(Kind::SortedSet, 1, 1))
 }
 
 pub(super) fn zpopmin(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

@@ -6,9 +6,11 @@ use std::ops::Range;
 use super::bounds;
 use super::members::{read, show};
 use crate::commands::args::{Args, integer, span};
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::collection::reach_of_ranks;
+use crate::commands::{Asking, Cells, CommandError, Context, Flow, Outcome};
 use crate::node::{LexBound, ScoreBound, SortedSetView};
 use crate::record::Kind;
+use crate::record::collection::Reach;
 use crate::resp::Argv;
 
 /// By what an interval is told.
@@ -65,11 +67,32 @@ struct Query<'a> {
 }
 
 /// What the command's name says already; `None`: its arguments may.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Fixed {
     by: Option<By>,
     reversed: Option<bool>,
     stores: bool,
+}
+
+impl Fixed {
+    const FREE: Self = Self {
+        by: None,
+        reversed: None,
+        stores: false,
+    };
+
+    const STORES: Self = Self {
+        stores: true,
+        ..Self::FREE
+    };
+
+    const fn older(by: By, reversed: bool) -> Self {
+        Self {
+            by: Some(by),
+            reversed: Some(reversed),
+            stores: false,
+        }
+    }
 }
 
 impl<'a> Query<'a> {
@@ -132,6 +155,33 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// What must be here for those ranks to be known.
+    fn reach(&self, asking: Asking<'_>) -> Reach {
+        let [offset, count] = [self.limit.0, self.limit.1].map(usize::try_from);
+        let most = offset.map_or(0, |offset| {
+            offset.saturating_add(count.unwrap_or(usize::MAX))
+        });
+        match self.interval {
+            Interval::Ranks(start, stop) => {
+                // The first one of the reversed order is the last one, -1.
+                let ranks = if self.reversed {
+                    (!stop, !start)
+                } else {
+                    (start, stop)
+                };
+                reach_of_ranks(Kind::SortedSet, ranks, asking)
+            }
+            Interval::Scores(least, greatest) => {
+                Reach::Scores(vec![least.up_to(greatest).limited(self.reversed, most)])
+            }
+            Interval::Members(least, greatest) if asking.is_still => {
+                let set = SortedSetView(asking.collection);
+                set.reach_by_lex([least, greatest], self.reversed, most)
+            }
+            Interval::Members(..) => Reach::All,
+        }
+    }
+
     fn limited(&self, ranks: Range<usize>) -> Range<usize> {
         let (offset, count) = self.limit;
         // A negative offset leaves out all, a negative count nothing.
@@ -147,6 +197,26 @@ impl<'a> Query<'a> {
         }
     }
 }
+
+fn reach(asking: Asking<'_>, fixed: Fixed) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2 + usize::from(fixed.stores));
+    Ok(Query::read(&mut args, fixed)?.reach(asking))
+}
+
+// What these commands need, for their table. Those that count or remove need what those do that show.
+pub(super) const ANY: Cells = Cells::Reach(|asking| reach(asking, Fixed::FREE));
+pub(super) const STORED: Cells = Cells::Reach(|asking| reach(asking, Fixed::STORES));
+pub(super) const RANKS: Cells = Cells::Reach(|asking| reach(asking, Fixed::older(By::Rank, false)));
+pub(super) const RANKS_BACK: Cells =
+    Cells::Reach(|asking| reach(asking, Fixed::older(By::Rank, true)));
+pub(super) const SCORES: Cells =
+    Cells::Reach(|asking| reach(asking, Fixed::older(By::Score, false)));
+pub(super) const SCORES_BACK: Cells =
+    Cells::Reach(|asking| reach(asking, Fixed::older(By::Score, true)));
+pub(super) const MEMBERS: Cells =
+    Cells::Reach(|asking| reach(asking, Fixed::older(By::Lex, false)));
+pub(super) const MEMBERS_BACK: Cells =
+    Cells::Reach(|asking| reach(asking, Fixed::older(By::Lex, true)));
 
 fn range(context: &mut Context<'_>, argv: Argv<'_>, fixed: Fixed) -> Outcome {
     let mut args = Args::new(argv, 1);
@@ -166,46 +236,33 @@ fn range(context: &mut Context<'_>, argv: Argv<'_>, fixed: Fixed) -> Outcome {
 }
 
 pub(super) fn zrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    range(context, argv, Fixed::default())
-}
-
-fn older(context: &mut Context<'_>, argv: Argv<'_>, by: By, reversed: bool) -> Outcome {
-    let fixed = Fixed {
-        by: Some(by),
-        reversed: Some(reversed),
-        stores: false,
-    };
-    range(context, argv, fixed)
+    range(context, argv, Fixed::FREE)
 }
 
 pub(super) fn zrevrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    older(context, argv, By::Rank, true)
+    range(context, argv, Fixed::older(By::Rank, true))
 }
 
 pub(super) fn zrangebyscore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    older(context, argv, By::Score, false)
+    range(context, argv, Fixed::older(By::Score, false))
 }
 
 pub(super) fn zrevrangebyscore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    older(context, argv, By::Score, true)
+    range(context, argv, Fixed::older(By::Score, true))
 }
 
 pub(super) fn zrangebylex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    older(context, argv, By::Lex, false)
+    range(context, argv, Fixed::older(By::Lex, false))
 }
 
 pub(super) fn zrevrangebylex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    older(context, argv, By::Lex, true)
+    range(context, argv, Fixed::older(By::Lex, true))
 }
 
 pub(super) fn zrangestore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (destination, key) = (args.bytes()?, args.bytes()?);
-    let fixed = Fixed {
-        stores: true,
-        ..Fixed::default()
-    };
-    let query = Query::read(&mut args, fixed)?;
+    let query = Query::read(&mut args, Fixed::STORES)?;
     let found: Vec<(Box<[u8]>, f64)> = match read(&mut context.keys, context.stats, key)? {
         Some(set) => {
             let members = set.range(query.ranks(set));

@@ -1,6 +1,7 @@
 //! Sorted sets: the table of what concerns single members and both ends.
 
 use super::{add, members, pop};
+use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 use crate::record::Kind;
 
@@ -186,6 +187,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::Reach(members::reach_of_rank),
         run: members::zrank,
         ..CommandSpec::DEFAULT
     },
@@ -211,6 +213,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::Reach(members::reach_of_reverse_rank),
         run: members::zrevrank,
         ..CommandSpec::DEFAULT
     },
@@ -245,6 +248,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "At most 16777216 members are drawn with repetition: where Redis has no bound, one call can keep it busy for ever.",
         ),
         semantics: Semantics::QuorumRead,
+        cells: Cells::Reach(reach_of_draws),
         run: members::zrandmember,
         ..CommandSpec::DEFAULT
     },
@@ -260,7 +264,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO", "access"],
         },
-        cells: Cells::Step(Kind::SortedSet),
+        cells: Cells::Reach(reach_of_step),
         acl: &[Acl::SortedSet],
         summary: "Iterates over the members and scores of a sorted set.",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..",
@@ -293,6 +297,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("count", ArgKind::Integer).maybe()],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(pop::reach_of_count),
         run: pop::zpopmin,
         ..CommandSpec::DEFAULT
     },
@@ -314,6 +319,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("count", ArgKind::Integer).maybe()],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(pop::reach_of_count),
         run: pop::zpopmax,
         ..CommandSpec::DEFAULT
     },
@@ -339,6 +345,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Reach(pop::reach_of_count),
         run: pop::zmpop,
         ..CommandSpec::DEFAULT
     },

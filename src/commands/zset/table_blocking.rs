@@ -1,7 +1,7 @@
 //! Sorted sets: the table of what waits for a member.
 
 use super::pop;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// What the commands have in common.
 const POP: CommandSpec = CommandSpec {
@@ -30,12 +30,14 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
     CommandSpec {
         name: "bzpopmin",
         summary: "Takes the member with the least score of the first of some sorted sets that has any, or waits for one.",
+        cells: Cells::Reach(pop::reach_of_one),
         run: pop::bzpopmin,
         ..POP
     },
     CommandSpec {
         name: "bzpopmax",
         summary: "Takes the member with the greatest score of the first of some sorted sets that has any, or waits for one.",
+        cells: Cells::Reach(pop::reach_of_one),
         run: pop::bzpopmax,
         ..POP
     },
@@ -58,6 +60,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             Arg::one_of("where", &[Arg::word("min", "MIN"), Arg::word("max", "MAX")]),
             Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
         ],
+        cells: Cells::Reach(pop::reach_of_count),
         run: pop::bzmpop,
         ..POP
     },

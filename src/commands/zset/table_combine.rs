@@ -1,7 +1,7 @@
 //! Sorted sets: the table of unions, intersections and differences.
 
 use super::combine;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -116,6 +116,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::common(false),
         run: combine::zinter,
         ..CommandSpec::DEFAULT
     },
@@ -154,6 +155,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::common(true),
         run: combine::zinterstore,
         ..CommandSpec::DEFAULT
     },
@@ -178,6 +180,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::common(false),
         run: combine::zintercard,
         ..CommandSpec::DEFAULT
     },
@@ -202,6 +205,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: Cells::except(false),
         run: combine::zdiff,
         ..CommandSpec::DEFAULT
     },
@@ -226,6 +230,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::except(true),
         run: combine::zdiffstore,
         ..CommandSpec::DEFAULT
     },

@@ -27,6 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::SCORES,
         run: range::zcount,
         ..CommandSpec::DEFAULT
     },
@@ -52,6 +53,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::MEMBERS,
         run: range::zlexcount,
         ..CommandSpec::DEFAULT
     },
@@ -95,6 +97,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::ANY,
         run: range::zrange,
         ..CommandSpec::DEFAULT
     },
@@ -138,6 +141,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: range::STORED,
         run: range::zrangestore,
         ..CommandSpec::DEFAULT
     },
@@ -164,6 +168,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::RANKS_BACK,
         run: range::zrevrange,
         ..CommandSpec::DEFAULT
     },
@@ -199,6 +204,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::SCORES,
         run: range::zrangebyscore,
         ..CommandSpec::DEFAULT
     },
@@ -234,6 +240,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::SCORES_BACK,
         run: range::zrevrangebyscore,
         ..CommandSpec::DEFAULT
     },
@@ -268,6 +275,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::MEMBERS,
         run: range::zrangebylex,
         ..CommandSpec::DEFAULT
     },
@@ -302,6 +310,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
+        cells: range::MEMBERS_BACK,
         run: range::zrevrangebylex,
         ..CommandSpec::DEFAULT
     },
@@ -327,6 +336,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: range::RANKS,
         run: range::zremrangebyrank,
         ..CommandSpec::DEFAULT
     },
@@ -352,6 +362,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: range::SCORES,
         run: range::zremrangebyscore,
         ..CommandSpec::DEFAULT
     },
@@ -377,6 +388,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        cells: range::MEMBERS,
         run: range::zremrangebylex,
         ..CommandSpec::DEFAULT
     },

@@ -175,27 +175,41 @@ fn each_kind_of_work_has_its_own_rhythm() {
     }
 }
 
+/// Whatever a page costs clients: if the slowest pace leaves them room, they get it.
+fn converges(alone: u64, each: u64, page: u64, requests: u64) {
+    let mut world = World::new((requests, alone, each), page * 1_000, 20);
+    world.run(20);
+    let (p99, pages) = world.run(20);
+    // At the floor a page is under way a quarter of the time.
+    let least = (alone + each) * 3 / 2;
+    assert!(
+        p99 <= least.max(20_000) * 3 / 2,
+        "{p99} {}",
+        world.admission.pace()
+    );
+    assert!(pages * page * 10 >= FLOOR * 8, "{pages} pages");
+    if (alone + each * RUNNING_MAX as u64) * 3 / 2 < 11_000 {
+        assert_eq!(world.admission.pace(), FULL);
+    }
+    // The last few requests are judged after ten seconds.
+    world.load.0 = 0;
+    world.run(12);
+    assert_eq!(world.admission.pace(), FULL);
+}
+
+/// Chance found this one.
+#[test]
+fn it_converges_with_few_requests() {
+    converges(200, 1_344, 31, 102);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Whatever a page costs clients: if the slowest pace leaves them room, they get it.
     #[test]
     fn it_converges(
         alone in 200..8_000u64, each in 0..12_000u64, page in 1..60u64, requests in 50..4_000u64,
     ) {
-        let mut world = World::new((requests, alone, each), page * 1_000, 20);
-        world.run(20);
-        let (p99, pages) = world.run(20);
-        // At the floor a page is under way a quarter of the time.
-        let least = (alone + each) * 3 / 2;
-        prop_assert!(p99 <= least.max(20_000) * 3 / 2, "{} {}", p99, world.admission.pace());
-        prop_assert!(pages * page * 10 >= FLOOR * 8, "{} pages", pages);
-        if (alone + each * RUNNING_MAX as u64) * 3 / 2 < 11_000 {
-            prop_assert_eq!(world.admission.pace(), FULL);
-        }
-        // The last few requests are judged after ten seconds.
-        world.load.0 = 0;
-        world.run(12);
-        prop_assert_eq!(world.admission.pace(), FULL);
+        converges(alone, each, page, requests);
     }
 }

@@ -70,6 +70,9 @@ impl Rising {
 
     /// A period is over; `own`: what this node has minted, where it has dropped nothing.
     pub fn period(&mut self, own: &Floors) -> Due {
+        if is_planted(Wrong::ForgetsWhenAllAgree) {
+            return Due::default();
+        }
         let keep = std::mem::take(&mut self.ripe);
         let adopt = std::mem::replace(&mut self.kept, keep.clone());
         self.ripe = std::mem::take(&mut self.learned);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::world::is_there;
 use super::{Effect, Wanted, World};
 use crate::ring::{Layout, LayoutId};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// Exchanges asked for at a time: as many as run, so that a claim never waits behind a whole transfer.
@@ -35,6 +36,7 @@ impl Sync {
             ..
         } = self;
         let there = |node: &NodeId| is_there(world, *node);
+        let verifies = !is_planted(Wrong::TransferIsUnverified);
         // Nobody tells how it ended with a node that came and went unnoticed.
         asked.retain(|(_, node)| there(node));
         left.retain(|partition, need| {
@@ -59,7 +61,7 @@ impl Sync {
             }
             let mut under_way = asked.iter().filter(|(of, _)| of == partition).count();
             for node in partners {
-                if had + under_way >= count || asked.len() >= ASKED_MAX {
+                if had + under_way >= count || asked.len() >= ASKED_MAX && verifies {
                     break;
                 }
                 let what = (*partition, node);
@@ -73,7 +75,7 @@ impl Sync {
                     });
                 }
             }
-            true
+            had + under_way < count || verifies
         });
     }
 }

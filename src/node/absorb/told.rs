@@ -107,9 +107,9 @@ pub(super) fn adds(record: &Record) -> bool {
 mod tests {
     use super::*;
     use crate::node::absorb::Absorbed;
-    use crate::node::expire::forget;
+    use crate::node::expire::{forget, reap_due};
     use crate::node::fixture::Fixture;
-    use crate::types::{Actor, ActorIndex, Hlc};
+    use crate::types::{Actor, ActorIndex, Hlc, WallMs};
     use crate::version::Mint;
 
     /// An operation whose acknowledgement was lost came again, and counted for a write that nobody saw.
@@ -150,6 +150,29 @@ mod tests {
             let again = fixture.run(|l| (l.absorb(&incoming), l.hides(&incoming)));
             assert_eq!(again, (Ok(Absorbed::Known), hidden));
         }
+    }
+
+    /// Those whose clocks were ahead had forgotten it, and it was compared and sent again every few seconds, for as long as
+    /// this clock was behind.
+    #[test]
+    fn what_has_expired_and_is_forgotten_elsewhere_goes_here_too() {
+        let mut here = Fixture::new(4, false);
+        let (place, now) = (here.keyspace.place(b"k"), here.now);
+        here.set("k", "v", Some(3_600_000));
+        let ahead = WallMs(now.0 + 7_200_000);
+        reap_due(&here.keyspace, &mut here.stage, ahead, 10, &mut Vec::new());
+        here.keyspace.raise_own_floor(here.keyspace.clock.last());
+        assert!(here.run(|l| l.has_versions(place, b"k")));
+        let nothing = Incoming {
+            place,
+            key: b"k",
+            record: &[],
+            actors: &[],
+        };
+        let theirs = here.keyspace.known(place.partition);
+        let absorbed = here.run(|l| l.absorb_under(&nothing, &theirs));
+        assert_eq!(absorbed, Ok(Absorbed::Changed { hidden: false }));
+        assert!(!here.run(|l| l.has_versions(place, b"k")));
     }
 
     /// An owner that had missed the delete was told nothing, and kept the value.

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::Cells;
-use crate::record::collection::Changed;
 use crate::record::collection::stored::{Head, Stored};
+use crate::record::collection::{Changed, Indexed, marked};
 use crate::record::{self, CodecError, Collection, Kind};
 use crate::store::key::{
-    append_cell_name, append_record_value, generation_range, parse_cell_name, parse_record_key,
-    parse_record_value,
+    append_cell_name, append_record_value, cells_range, parse_cell_name, parse_record_key,
+    parse_record_value, score_entry,
 };
 use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::Database;
@@ -46,6 +46,17 @@ pub(super) fn cell_change(
         value
     });
     (cell_name, value)
+}
+
+/// The same of an entry of its index by score.
+pub(super) fn index_change(
+    (name, generation): (&[u8], u64),
+    entry: &Indexed,
+    name_key: &[u8; 16],
+) -> Change {
+    let member = (&*entry.member, marked(&entry.member));
+    let (name, value) = score_entry(name, (generation, entry.score), member, name_key);
+    (name, entry.is_here.then_some(value))
 }
 
 /// What the tree has under a key's name.
@@ -183,8 +194,8 @@ fn gather(
     makings: Makings<'_>,
 ) -> Result<Found, TreeError> {
     let mut gathered = Gathered::new(head, makings);
-    let (from, to) = generation_range(name, gathered.collection.generation());
-    tree.visit(&from, to.as_deref(), &mut |cell, value| {
+    let (from, to) = cells_range(name, gathered.collection.generation());
+    tree.visit(&from, Some(&to), &mut |cell, value| {
         match cell.get(name.len()..) {
             Some(rest) if cell.starts_with(name) => gathered.take(rest, value, makings),
             _ => return ControlFlow::Break(()),

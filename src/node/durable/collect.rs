@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::Durable;
 use super::applier::Absent;
-use super::cells::{cell_change, head_change};
+use super::cells::{cell_change, head_change, index_change};
 use crate::node::partition::Space;
-use crate::record::collection::Changed;
+use crate::record::collection::{Changed, Indexed};
 use crate::record::{self, Peek, Simple};
 use crate::store::key::{append_record_key, append_record_value};
 use crate::store::table::entry;
@@ -22,9 +22,16 @@ pub(super) struct Taken {
     pub(super) changes: Vec<Change>,
     /// Which changes are to have these records, and of which keys.
     shared: Vec<(usize, Box<[u8]>, Bytes)>,
-    /// The names and generations of collections, and what has changed of them.
-    cells: Vec<(Vec<u8>, u64, Vec<Changed>)>,
+    cells: Vec<TakenCells>,
     given_up: Option<u64>,
+}
+
+/// What has changed of one collection.
+struct TakenCells {
+    name: Vec<u8>,
+    generation: u64,
+    changed: Vec<Changed>,
+    indexed: Vec<Indexed>,
 }
 
 impl Durable {
@@ -84,8 +91,14 @@ impl Durable {
                     *collected += collection.take_dirty() as i64;
                     *sweep |= collection.indexed().is_some();
                     self.applier.cells.store(true, Ordering::Relaxed);
+                    let indexed = collection.take_indexed();
                     changes.push(head_change(collection, &name, key));
-                    cells.push((name, collection.generation(), collection.take_changed()));
+                    cells.push(TakenCells {
+                        name,
+                        generation: collection.generation(),
+                        changed: collection.take_changed(),
+                        indexed,
+                    });
                 } else {
                     *sweep |= !lives_for_ever(found.record());
                     if let Some(record) = found.shared() {
@@ -119,10 +132,11 @@ impl Taken {
                 *change = Some(value);
             }
         }
-        for (name, generation, changed) in cells {
-            let of = (&*name, generation);
-            let changed = changed.into_iter();
+        for taken in cells {
+            let of = (&*taken.name, taken.generation);
+            let (changed, indexed) = (taken.changed.into_iter(), taken.indexed.into_iter());
             changes.extend(changed.map(|cell| cell_change(of, &cell, name_key)));
+            changes.extend(indexed.map(|entry| index_change(of, &entry, name_key)));
         }
         changes
     }

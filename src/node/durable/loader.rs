@@ -20,8 +20,9 @@ use super::reading::{Reading, unreadable};
 use crate::env::task;
 use crate::node::collections::serial;
 use crate::node::keyspace::{Keyspace, Place};
-use crate::node::partition::{Cells, Known, Space, Wanted};
+use crate::node::partition::{Cells, Known, Space};
 use crate::record;
+use crate::record::collection::Lack;
 use crate::record::collection::stored::Head;
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
@@ -64,8 +65,8 @@ pub(super) enum Extent {
     Whole,
     /// Of a large collection no more than these cells, and the number under which it comes.
     Cells(Cells, u64),
-    /// More of one that came in part: its number, its head, and what; `None`, all that is left.
-    More(Option<u64>, Box<Head>, Option<Wanted>),
+    /// More of one that came in part: its number, its head, and what.
+    More(Option<u64>, Box<Head>, Lack),
 }
 
 /// The readers, and who waits for which key.
@@ -141,11 +142,12 @@ impl Loader {
         let extent = match (part, wanted) {
             // What is being read now may not be all that is wanted: whoever waits looks again.
             (Some((serial, head)), wanted) if is_first => {
-                Extent::More(serial, Box::new(head), wanted)
+                Extent::More(serial, Box::new(head), wanted.unwrap_or(Lack::All))
             }
-            // Stretches are asked for once the head is here.
-            (None, Some(wanted)) if is_cold => Extent::Cells(wanted.cells, serial()),
-            (None, None) if is_cold => Extent::Whole,
+            (None, Some(Lack::Cells(cells))) if is_cold => Extent::Cells(cells, serial()),
+            (None, None | Some(Lack::All)) if is_cold => Extent::Whole,
+            // It has left the table since: stretches are asked for once the head is here.
+            (None, Some(_)) if is_cold => Extent::Cells(Cells::new(), serial()),
             _ => return Some((receiver, None)),
         };
         if is_cold {

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 
 use super::Durable;
 use super::cache::is_evictable;
-use super::cells::{self, Found, Makings, learn, read_cells};
-use super::stretches::{learn_stretch, read_stretch};
+use super::cells::{self, Found, Makings};
+use super::stretches::Part;
 use crate::node::keyspace::{Keyspace, Place};
-use crate::node::partition::{Known, Space, Wanted};
+use crate::node::partition::{Known, Space};
+use crate::record::collection::Lack;
 use crate::record::collection::stored::Head;
 use crate::record::{self, Collection, Peek};
 use crate::store::key::append_record_key;
@@ -22,7 +23,7 @@ pub(super) fn read_more(
     name_key: &[u8; 16],
     (place, database, key): (Place, Database, &[u8]),
     part: (Option<u64>, Head),
-    wanted: Option<Wanted>,
+    lack: Lack,
 ) -> Result<(), TreeError> {
     let mut name = Vec::new();
     let at = (place.partition, database, place.token);
@@ -33,7 +34,8 @@ pub(super) fn read_more(
         actors: &actors,
     };
     let (serial, head) = part;
-    let Some(wanted) = wanted else {
+    let named = Collection::from_head(head, *keyspace.element_key());
+    let Some(part) = Part::read(tree, (&name, &named), lack, name_key)? else {
         let read = cells::read(tree, &name, key, makings)?;
         let mut partition = keyspace.lock(place.partition);
         let space = partition.space_mut(database);
@@ -48,21 +50,11 @@ pub(super) fn read_more(
         }
         return Ok(());
     };
-    let named = Collection::from_head(head, *keyspace.element_key());
-    let read = read_cells(tree, (&name, &named), &wanted.cells, name_key)?;
-    let stretches = wanted.stretches.iter();
-    let stretches = stretches.map(|lacking| read_stretch(tree, (&name, &named), *lacking));
-    let stretches = stretches.collect::<Result<Vec<_>, _>>()?;
     let mut partition = keyspace.lock(place.partition);
     let space = partition.space_mut(database);
     let number = same(space, (place.token, key), serial);
     if let Some(collection) = number.and_then(|number| space.collections.get_mut(number)) {
-        for (of, bytes) in read {
-            learn(collection, &of, bytes.as_deref(), &actors);
-        }
-        for stretch in &stretches {
-            learn_stretch(collection, stretch, &actors);
-        }
+        part.put_into(collection, &actors);
         let before = collection.settled_bytes() as isize;
         keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
     }

@@ -8,6 +8,7 @@
 //! What is always true: the new tree is whole, and that data is lacking is on disk, before the old one leaves its place.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -15,9 +16,11 @@ use super::storage::{NEW_TREE, TREE, open_tree};
 use super::{Durable, OpenError, Storage};
 use crate::env::files;
 use crate::node::Wholeness;
+use crate::record::collection::stored::Head;
 use crate::store::disk::Disk as _;
+use crate::store::key::{append_record_value, parse_record_key, parse_record_value};
 use crate::store::log::name_aside;
-use crate::store::tree::Readable;
+use crate::store::tree::{Readable, Tree, TreeError};
 
 /// The name of the note.
 const NOTE: &str = "unread";
@@ -72,12 +75,33 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     let place = directory.join(NEW_TREE);
     let made = open_tree(&place, &shown)?;
     let copied = readable.copy(&*storage.tree, &*made);
+    let copied = copied.and_then(|()| disown_indexes(&*made));
     drop(made);
     if copied.is_err() {
         // It may have failed for want of the room that it takes.
         std::fs::remove_dir_all(&place)?;
     }
     copied.map(|()| true).map_err(failed)
+}
+
+/// A gap may have taken entries of an index by score, whose members no range would show then. Sorted sets that have none
+/// are read whole, and get a new one.
+pub(super) fn disown_indexes(tree: &dyn Tree) -> Result<(), TreeError> {
+    let mut heads = Vec::new();
+    tree.visit(&[], None, &mut |name, value| {
+        let at = parse_record_key(name).filter(|at| at.rest.is_empty());
+        if let Some((key, bytes)) = at.and_then(|at| parse_record_value(at.name, value))
+            && let Some(mut head) = Head::decode(bytes).ok().filter(|head| head.is_indexed)
+        {
+            let mut value = Vec::new();
+            append_record_value(&mut value, key, &[]);
+            head.is_indexed = false;
+            head.encode(&mut value);
+            heads.push((name.to_vec(), Some(value)));
+        }
+        ControlFlow::Continue(())
+    })?;
+    tree.ingest(&mut heads.into_iter()).map(|_| ())
 }
 
 /// The new tree takes the place of the old one.

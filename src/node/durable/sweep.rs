@@ -12,7 +12,7 @@ use crate::coordinator::floor::Floors;
 use crate::record;
 use crate::record::collection::stored::Head;
 use crate::store::key::{
-    RecordKey, parse_cell_name, parse_record_key, parse_record_value, partition_of, partition_range,
+    RecordKey, generation_of, parse_record_key, parse_record_value, partition_of, partition_range,
 };
 use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::{Database, PartitionId, WallMs};
@@ -335,7 +335,7 @@ impl<'t> Heads<'t> {
         let Ok(generation) = self.last.1 else {
             return true;
         };
-        parse_cell_name(parsed.rest).is_none_or(|cell| Some(cell.generation) == generation)
+        generation_of(parsed.rest).is_none_or(|of| Some(of) == generation)
     }
 }
 

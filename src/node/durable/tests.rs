@@ -10,6 +10,7 @@ mod floors;
 mod given_up;
 mod handoff;
 mod hashes;
+mod index;
 mod ingestion;
 mod lagging;
 mod large;

@@ -2,9 +2,9 @@
 
 use super::Locked;
 use crate::node::keyspace::Place;
-use crate::node::partition::{Cells, Known, Wanted};
-use crate::record::Kind;
-use crate::record::collection::Reach;
+use crate::node::partition::{Cells, Known};
+use crate::record::collection::{Lack, Reach};
+use crate::record::{Collection, Kind};
 
 impl Locked<'_> {
     /// Are all these keys in the table, with all that they hold, or known to be missing?
@@ -63,39 +63,37 @@ impl Locked<'_> {
                 lacking
             }
         };
-        let wanted = Wanted {
-            cells,
-            ..Wanted::default()
-        };
-        self.want((place, key), wanted);
+        self.want((place, key), Lack::Cells(cells));
         true
     }
 
-    /// The same for whoever needs cells that stand together.
-    pub fn lacks_reach(&mut self, key: &[u8], reach: Reach) -> bool {
+    /// The same for whoever can say what it needs once the head of the collection is here.
+    pub fn lacks_reach(&mut self, key: &[u8], reach: impl FnOnce(&Collection) -> Reach) -> bool {
         let place = self.place(key);
         if self.lacks_cells_at((place, key), std::iter::empty()) {
             return true;
         }
-        let partition = self.partition(place.partition);
-        let Known::Partly(collection) = partition.look(self.database, place.token, key) else {
+        let partly = self.partly(key);
+        let Some(lack) = partly.and_then(|partly| partly.lacking(reach(partly))) else {
             return false;
         };
-        let stretches = collection.lacking(reach);
-        if stretches.is_empty() {
-            return false;
-        }
-        let wanted = Wanted {
-            stretches,
-            ..Wanted::default()
-        };
-        self.want((place, key), wanted);
+        self.want((place, key), lack);
         true
     }
 
-    fn want(&mut self, (place, key): (Place, &[u8]), wanted: Wanted) {
+    /// The collection of a key, if the table has it in part.
+    pub fn partly(&mut self, key: &[u8]) -> Option<&Collection> {
+        let place = self.place(key);
+        let partition = self.partition(place.partition);
+        match partition.look(self.database, place.token, key) {
+            Known::Partly(collection) => Some(collection),
+            _ => None,
+        }
+    }
+
+    fn want(&mut self, (place, key): (Place, &[u8]), lack: Lack) {
         let database = self.database;
         let space = self.partition_mut(place.partition).space_mut(database);
-        space.wanted.insert(key.into(), wanted);
+        space.wanted.insert(key.into(), lack);
     }
 }

@@ -1,6 +1,6 @@
 //! The bounds of ranges of a sorted set.
 
-use crate::record::collection::score_prefix;
+use crate::record::collection::{Mark, Span, score_prefix};
 
 /// A bound of scores: `5`, `(5`, `-inf`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -12,6 +12,20 @@ pub enum ScoreBound {
 }
 
 impl ScoreBound {
+    /// The members from this bound up to another.
+    pub fn up_to(self, greatest: Self) -> Span {
+        let mark = |score, is_behind| Mark::of_score(score_prefix(score) + u64::from(is_behind));
+        let from = match self {
+            Self::Included(score) => mark(score, false),
+            Self::Excluded(score) => mark(score, true),
+        };
+        let to = match greatest {
+            Self::Included(score) => mark(score, true),
+            Self::Excluded(score) => mark(score, false),
+        };
+        Span::between(from, to)
+    }
+
     /// As the least: does a score stand before the range?
     pub(super) fn is_above(self, prefix: u64) -> bool {
         match self {
@@ -43,6 +57,28 @@ pub enum LexBound<'b> {
 }
 
 impl LexBound<'_> {
+    /// Bytes of the member that it names.
+    pub(super) fn len(self) -> usize {
+        match self {
+            Self::Least | Self::Greatest => 0,
+            Self::Included(member) | Self::Excluded(member) => member.len(),
+        }
+    }
+
+    /// Where it stands among members of this score, as the least bound or as the greatest.
+    pub(super) fn mark(self, score: u64, is_greatest: bool) -> Mark {
+        match (self, is_greatest) {
+            (Self::Least, _) => Mark::FIRST,
+            (Self::Greatest, _) => Mark::END,
+            (Self::Included(member), false) | (Self::Excluded(member), true) => {
+                Mark::before(score, member)
+            }
+            (Self::Included(member), true) | (Self::Excluded(member), false) => {
+                Mark::behind(score, member)
+            }
+        }
+    }
+
     pub(super) fn is_above(self, member: &[u8]) -> bool {
         match self {
             Self::Least => false,

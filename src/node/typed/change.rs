@@ -105,7 +105,7 @@ impl Change<'_, '_> {
 
     /// Removes the element of an index; its value.
     pub fn remove_at(&mut self, index: usize) -> Option<Brief> {
-        let rank = self.collection().rank_here(index);
+        let rank = self.collection().rank_here(Kind::List, index);
         match self.remove_rank(rank, false)? {
             (_, Value::Bytes(value)) => Some(value),
             (_, Value::Score(_)) => None,
@@ -119,6 +119,7 @@ impl Change<'_, '_> {
 
     /// ZPOPMIN, ZPOPMAX: removes the member of a rank by score; its score beside it.
     pub fn remove_scored_member(&mut self, rank: usize) -> Option<(Brief, f64)> {
+        let rank = self.collection().rank_here(Kind::SortedSet, rank);
         let (member, score) = self.remove_rank(rank, true)?;
         Some((member, score.score()))
     }
@@ -126,7 +127,7 @@ impl Change<'_, '_> {
     /// Removes the elements of these indexes, or ranks of a hash or set in its own order.
     pub fn remove_range(&mut self, indexes: Range<usize>) {
         let ranks = match self.kind() {
-            Kind::List => self.collection().ranks_here(indexes),
+            Kind::List => self.collection().ranks_here(Kind::List, indexes),
             _ => indexes,
         };
         let elements = self.collection().elements(self.kind(), ranks);
@@ -138,6 +139,7 @@ impl Change<'_, '_> {
 
     /// Removes the members of these ranks by score; how many there were.
     pub fn remove_scored(&mut self, ranks: Range<usize>) -> usize {
+        let ranks = self.collection().ranks_here(Kind::SortedSet, ranks);
         let scored = self.collection().scored(ranks);
         let names: SmallVec<[Brief; 1]> = scored.map(|scored| scored.member().into()).collect();
         for name in &names {
@@ -147,7 +149,7 @@ impl Change<'_, '_> {
     }
 
     fn position(&self, index: usize) -> Option<Brief> {
-        let rank = self.collection().rank_here(index);
+        let rank = self.collection().rank_here(Kind::List, index);
         let element = self.collection().element_at(Kind::List, rank)?;
         Some(element.element().into())
     }

@@ -4,6 +4,7 @@
 use smallvec::SmallVec;
 
 use crate::record::codec::CodecError;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{Dot, Floor, History, Interval};
@@ -133,8 +134,10 @@ impl Digest {
     pub(super) fn value(&self, actors: &[Actor]) -> Option<u64> {
         let live = self.sums.iter().filter(|sum| sum.times != 0);
         let mut value = 0;
-        for Sum { actor, times, .. } in live {
-            let actor = actors.get(actor.0 as usize)?;
+        for sum in live {
+            let actor = actors.get(sum.actor.0 as usize)?;
+            let lacks_cells = is_planted(Wrong::LeavesLackCells);
+            let times = if lacks_cells { sum.last.0 } else { sum.times };
             value ^= mix(actor.0 ^ times.rotate_left(17));
         }
         Some(value | 1)

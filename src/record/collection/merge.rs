@@ -5,6 +5,7 @@
 use crate::record::collection::delta::Delta;
 use crate::record::merge::{Side, merge_versions};
 use crate::record::{Cell, Kind, Record};
+use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Interval};
 
 use super::{Collection, Element, Value, is_single};
@@ -78,6 +79,9 @@ impl Collection {
             mut cells,
             whole,
         } = arrival;
+        if is_planted(Wrong::ClockComesAlone) && !whole {
+            self.clock.join(&history);
+        }
         let clock = self.clock.clone();
         let here = Side::new(&clock, floor);
         let there = Side::new(&history, their_floor);
@@ -105,6 +109,7 @@ impl Collection {
             }
             if merged != ours {
                 changed = true;
+                self.miscount.note(merged.is_empty());
                 self.set_cell(kind, &name, merged, actors);
             }
         }

@@ -18,16 +18,18 @@ mod digest;
 mod element;
 mod end;
 mod kept;
+mod lots;
 mod merge;
 mod noted;
 mod part;
 mod partial;
 mod reach;
+mod scores;
 pub mod shown;
+mod single;
 pub mod stored;
 mod stretch;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::counter::Versions;
@@ -35,6 +37,7 @@ use super::{Cell, Kind, Record, Version};
 pub use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item as _;
 use crate::types::WallMs;
+use crate::types::planted::Miscount;
 use crate::version::{ActorTable, Dot, Floor, History, Mint};
 use digest::Digest;
 pub use element::{Element, Value};
@@ -43,7 +46,10 @@ pub use merge::Arrival;
 use part::Part;
 pub use part::{Scored, score_prefix};
 use partial::Rest;
-pub use reach::{Lacking, Reach, STEP_BITS};
+pub use reach::{LEAST_CELLS, Lack, Lacking, Reach, STEP_BITS};
+use scores::Index;
+pub use scores::{Indexed, MARK_BYTES, Mark, Span, marked};
+use single::is_single;
 pub use stretch::Places;
 
 /// The key of the hash by which elements are ordered: the cluster's own.
@@ -64,6 +70,8 @@ pub struct Collection {
     element_key: ElementKey,
     bytes: usize,
     unkept: Unkept,
+    /// What the tree has of a sorted set's order by score.
+    index: Index,
     /// Logical bytes that the table's sum has of it.
     settled: usize,
     /// Under which deadline its key stands in the index of its space.
@@ -72,6 +80,7 @@ pub struct Collection {
     dirty: usize,
     /// The digest under which its key stands in the hash tree of its space.
     hashed: u64,
+    miscount: Miscount,
 }
 
 /// Logical bytes of a collection without elements: itself, its box and its slot.
@@ -90,10 +99,12 @@ impl Collection {
             element_key,
             bytes: BASE_BYTES,
             unkept: Unkept::All,
+            index: Index::None,
             settled: 0,
             indexed: None,
             dirty: 0,
             hashed: 0,
+            miscount: Miscount::default(),
         }
     }
 
@@ -162,8 +173,18 @@ impl Collection {
 
     /// How many cells of a kind there are.
     pub fn count(&self, kind: Kind) -> usize {
-        let here = self.part(kind).map_or(0, |part| part.elements.len());
-        here + self.elsewhere(kind)
+        self.here(kind) + self.elsewhere(kind)
+    }
+
+    /// The same, as clients are told it.
+    pub fn cardinality(&self, kind: Kind) -> usize {
+        self.count(kind) + self.miscount.get()
+    }
+
+    /// How many of them are in memory.
+    #[inline]
+    fn here(&self, kind: Kind) -> usize {
+        self.part(kind).map_or(0, |part| part.elements.len())
     }
 
     /// The kinds of which there are any, but for those that have one cell, in their order.
@@ -275,7 +296,13 @@ impl Collection {
         if let Some(rest) = &mut self.rest {
             self.bytes -= rest.came(kind, element.element());
         }
+        let is_indexed = kind == Kind::SortedSet && self.index.is_kept();
+        let member = is_indexed.then(|| element.shared_name());
         let old = self.part_mut(kind).insert(element, is_last);
+        if let Some(member) = member {
+            let before = old.as_ref().map(|old| old.value().score());
+            self.index.note(&member, before);
+        }
         self.forget(old.as_ref(), gone);
         old
     }
@@ -306,6 +333,9 @@ impl Collection {
 
     fn taken(&mut self, kind: Kind, old: Element, gone: impl FnMut(Dot)) -> Element {
         self.unkept.note(kind, old.shared());
+        if kind == Kind::SortedSet {
+            self.index.note(old.shared(), Some(old.value().score()));
+        }
         self.drop_empty(kind);
         if let Some(rest) = &mut self.rest {
             self.bytes += rest.gone(kind, old.prefix(), old.element());
@@ -320,18 +350,6 @@ impl Collection {
             for dot in old.dots() {
                 self.digest.toggle(dot);
                 gone(dot);
-            }
-        }
-    }
-
-    /// Takes away the cells that are one to a kind: a write that has seen them. What a deleted counter notes of
-    /// increments that may go on unseen stays.
-    pub fn take_single(&mut self, mut gone: impl FnMut(Kind, Dot)) {
-        for cell in self.single.extract_if(.., |cell| !cell.is_note()) {
-            self.bytes -= single_bytes(&cell);
-            for version in &cell.versions {
-                self.digest.toggle(version.dot);
-                gone(cell.kind, version.dot);
             }
         }
     }
@@ -363,38 +381,6 @@ impl Collection {
             }
         }
     }
-
-    fn set_single(&mut self, kind: Kind, versions: SmallVec<[Version; 1]>) {
-        if let Some(at) = self.single.iter().position(|cell| cell.kind == kind) {
-            let old = self.single.remove(at);
-            self.bytes -= single_bytes(&old);
-            let dots = old.versions.iter();
-            dots.for_each(|version| self.digest.toggle(version.dot));
-        }
-        if versions.is_empty() {
-            return;
-        }
-        let dots = versions.iter();
-        dots.for_each(|version| self.digest.toggle(version.dot));
-        let cell = Cell {
-            kind,
-            element: Bytes::new(),
-            versions,
-        };
-        self.bytes += single_bytes(&cell);
-        let at = self.single.partition_point(|cell| cell.kind < kind);
-        self.single.insert(at, cell);
-    }
-}
-
-/// Is a cell of this kind the only one?
-fn is_single(kind: Kind) -> bool {
-    matches!(kind, Kind::String | Kind::HyperLogLog | Kind::Deadline)
-}
-
-fn single_bytes(cell: &Cell) -> usize {
-    let of = |version: &Version| 64 + version.value.as_ref().map_or(0, Bytes::len);
-    48 + cell.versions.iter().map(of).sum::<usize>()
 }
 
 #[cfg(test)]

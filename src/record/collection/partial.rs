@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use super::lots::Deck;
 use super::reach::Known;
+use super::scores::KnownScores;
 use super::stored::{Head, decode_versions};
 use super::{Collection, Element, ElementKey, is_single};
 use crate::record::Kind;
@@ -24,7 +26,11 @@ pub(super) struct Rest {
     absent: BTreeSet<(Kind, Box<[u8]>)>,
     /// Where no cell is that only the tree has.
     pub(super) known: Known,
-    /// Which coming into the table this is.
+    /// The same by score.
+    pub(super) scores: KnownScores,
+    /// Which elements are drawn next.
+    pub(super) deck: Deck,
+    /// Which coming into the table this is: a number by chance.
     serial: u64,
     /// A flush has killed some of the others, or they do not decode: nothing can be said before all of
     /// them were read.
@@ -81,6 +87,8 @@ impl Collection {
             counts,
             absent: BTreeSet::new(),
             known: Known::default(),
+            scores: KnownScores::default(),
+            deck: Deck::new(serial),
             serial,
             is_doubtful: false,
         }));
@@ -111,6 +119,7 @@ impl Collection {
     }
 
     /// Cells of a kind that only the tree has.
+    #[inline]
     pub(super) fn elsewhere(&self, kind: Kind) -> usize {
         self.rest.as_ref().map_or(0, |rest| rest.count(kind)) as usize
     }

@@ -10,14 +10,15 @@
 //! History, cells and versions are written as in the general form of a record, whose own first byte is
 //! 1 or 3: a head cannot be taken for one. A cell that counts has format 2, a head with such a cell the flag 1;
 //! others have neither. The head of a large collection has the flag 2 and the digest of all its live dots,
-//! by which it serves without its cells. Frozen: `tests/fixtures/collection_v2_*.hex` must open for ever.
+//! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`).
+//! Frozen: `tests/fixtures/collection_v2_*.hex` must open for ever.
 //! A cell of another generation than the head's is of a former life of the key, and waits for the
 //! sweep.
 
 use smallvec::SmallVec;
 
 use super::digest::Digest;
-use super::{Collection, ElementKey, Unkept};
+use super::{Collection, ElementKey, Index, Unkept};
 use crate::record::codec::{CodecError, general};
 use crate::record::{Cell, Kind, Version};
 use crate::types::Actor;
@@ -33,8 +34,11 @@ const COUNTING: u8 = 1;
 /// The flag of a head with a digest.
 const DIGESTED: u8 = 2;
 
-/// From so many cells on it has one: fewer are read together.
-const DIGESTED_CELLS: usize = 1_024;
+/// The flag of a head with an index by score.
+const INDEXED: u8 = 4;
+
+/// From so many cells on it has a digest, and an index: fewer are read together.
+pub(super) const DIGESTED_CELLS: usize = 1_024;
 
 /// The first byte of a cell that does not count.
 const CELL_FORMAT: u8 = 1;
@@ -53,6 +57,8 @@ pub struct Head {
     pub counts: SmallVec<[(Kind, u64); 1]>,
     /// Cells that are one to a kind.
     pub single: Vec<Cell>,
+    /// The tree has the members of its sorted set by score, too.
+    pub is_indexed: bool,
     /// Of all live dots.
     pub(super) digest: Option<Digest>,
 }
@@ -73,7 +79,8 @@ impl Head {
         let counting = self.single.iter().any(Cell::is_counted);
         let counting = if counting { COUNTING } else { 0 };
         let digested = self.digest.as_ref().map_or(0, |_| DIGESTED);
-        out.extend_from_slice(&[HEAD_FORMAT, counting | digested]);
+        let indexed = if self.is_indexed { INDEXED } else { 0 };
+        out.extend_from_slice(&[HEAD_FORMAT, counting | digested | indexed]);
         out.extend_from_slice(&self.generation.to_le_bytes());
         general::encode_history(&self.clock, out);
         put_varint(out, self.counts.len() as u64);
@@ -94,7 +101,7 @@ impl Head {
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let flags = match (reader.byte()?, reader.byte()?) {
-            (HEAD_FORMAT, flags) if flags & !(COUNTING | DIGESTED) == 0 => flags,
+            (HEAD_FORMAT, flags) if flags & !(COUNTING | DIGESTED | INDEXED) == 0 => flags,
             (HEAD_FORMAT, _) => return Err(CodecError::Unknown),
             (format, _) => return Err(CodecError::UnknownFormat(format)),
         };
@@ -128,6 +135,7 @@ impl Head {
             clock,
             counts,
             single,
+            is_indexed: flags & INDEXED != 0,
             digest,
         })
     }
@@ -203,6 +211,7 @@ impl Collection {
                 .map(|kind| (kind, self.count(kind) as u64))
                 .collect(),
             single: self.single.clone(),
+            is_indexed: self.index.is_kept(),
             digest: (self.len() >= DIGESTED_CELLS).then(|| self.digest.clone()),
         }
     }
@@ -214,6 +223,9 @@ impl Collection {
             collection.set_single(cell.kind, cell.versions);
         }
         collection.unkept = Unkept::Some(Vec::new());
+        if head.is_indexed {
+            collection.index = Index::Kept(Vec::new());
+        }
         collection
     }
 
@@ -226,7 +238,10 @@ impl Collection {
         actors: &ActorTable,
     ) -> Result<(), CodecError> {
         let versions = decode_versions(bytes)?;
+        // The tree has it as it is.
+        let index = std::mem::replace(&mut self.index, Index::None);
         self.set_cell(kind, element, versions, actors);
+        self.index = index;
         self.unkept = Unkept::Some(Vec::new());
         Ok(())
     }

@@ -19,6 +19,7 @@ use super::settle::request_of;
 use super::split::IN_PART;
 use super::units::{Unit, refused};
 use crate::commands::Command;
+use crate::commands::scratch::narrow::{replaced, stand_in};
 use crate::commands::scratch::{Held, Made, Scratch, Touched, amends, keys_of};
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::Watched;
@@ -42,12 +43,15 @@ struct Wanted {
     key: Box<[u8]>,
     /// What it must be then, and when it is written; `None`: whatever it is.
     watched: Option<Watched>,
+    /// Nobody looks at its value.
+    is_replaced: bool,
 }
 
 impl Wanted {
     /// Reads all of it at one moment: its value, its deadline, its context.
     fn unit(&self) -> Unit {
-        let names: [&[u8]; 3] = [b"DUMP", b"PEXPIRETIME", b"GETVERSIONS"];
+        let value: &[u8] = if self.is_replaced { b"EXISTS" } else { b"DUMP" };
+        let names: [&[u8]; 3] = [value, b"PEXPIRETIME", b"GETVERSIONS"];
         Unit {
             database: self.database,
             commands: names.map(|name| request(&[name, &self.key])).into(),
@@ -58,18 +62,17 @@ impl Wanted {
 
     /// From what its commands have answered.
     fn copied(self, read: Vec<Told>) -> Result<Copied, Failed> {
-        let Ok(
-            [
-                Told::Bulk(payload),
-                Told::Integer(deadline),
-                Told::Array(versions),
-            ],
-        ) = <[Told; 3]>::try_from(read)
+        let Ok([value, Told::Integer(deadline), Told::Array(versions)]) =
+            <[Told; 3]>::try_from(read)
         else {
             return Err(lost().into());
         };
         let Some(Told::Bulk(Some(context))) = versions.into_iter().next() else {
             return Err(lost().into());
+        };
+        let payload = match value {
+            Told::Bulk(payload) => payload,
+            exists => (exists == Told::Integer(1)).then(stand_in),
         };
         let held = Held {
             database: self.database,
@@ -192,13 +195,15 @@ impl Connection {
         command: &'static Command,
         argv: Argv<'_>,
     ) -> Result<Vec<u8>, Failed> {
-        let copies = self.read_keys(command, argv).await?;
-        let held: Vec<Held> = copies.iter().map(|copy| copy.held.clone()).collect();
+        let narrow = self.narrow(command, argv).await?;
+        let copies = self.read_keys(command, argv, &narrow.copies).await?;
+        let mut held = narrow.copies;
+        held.extend(copies.iter().map(|copy| copy.held.clone()));
         let worker = Rc::clone(&self.worker);
         let made = Scratch::run(
             (&worker.node, &worker.stats),
             &mut self.session,
-            (command, argv),
+            (command, narrow.call.as_ref().map_or(argv, OwnedArgv::argv)),
             &held,
         );
         let Made {
@@ -230,15 +235,20 @@ impl Connection {
         Ok(reply)
     }
 
-    /// Reads the keys of a command with R, in the order of their names.
+    /// Reads the keys of a command with R, in the order of their names; not those of which there are copies.
     async fn read_keys(
         &mut self,
         command: &Command,
         argv: Argv<'_>,
+        there: &[Held],
     ) -> Result<Vec<Copied>, Failed> {
-        let watches = amends(command, argv);
-        let keys = keys_of(command, argv, self.session.database);
+        let (watches, replaced) = (amends(command, argv), replaced(command, argv));
+        let mut keys = keys_of(command, argv, self.session.database);
+        for held in there {
+            keys.remove(&(held.database, held.key.clone()));
+        }
         let mut wanted = keys.into_iter().map(|(database, key)| Wanted {
+            is_replaced: replaced == Some(&key),
             database,
             key,
             watched: None,
@@ -366,6 +376,7 @@ mod tests {
     /// Reads keys that were so when they were watched.
     async fn read_watched(connection: &mut Connection, then: &[Watched]) -> Vec<Copied> {
         let wanted = then.iter().map(|one| Wanted {
+            is_replaced: false,
             database: one.database,
             key: one.key.clone(),
             watched: Some(one.clone()),

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use super::Client;
 use crate::env::clock::simulated_ms;
 use crate::sim::history::{Ended, What};
-use crate::sim::link::ended;
+use crate::sim::link::{Link, ended};
 use crate::sim::parts::{listed, listing, part, putting, taking};
-use crate::sim::reply::Reply;
+use crate::sim::reply::{Reply, words};
 
 impl Client {
     pub(super) async fn in_a_collection(&mut self, name: &str) {
@@ -33,6 +33,47 @@ impl Client {
             };
             self.note(&part(name, value), from, what, ended);
         }
+    }
+
+    /// The same at this node.
+    pub(in crate::sim) async fn put_in_at(&mut self, node: u8, name: &str) {
+        self.link = Link::to(node);
+        self.put_in(name).await;
+    }
+
+    /// What one owner has of a set. The connection asks nobody else from now on, and waits for nobody.
+    pub(in crate::sim) async fn held_by(&mut self, owner: u8, name: &str) -> Vec<String> {
+        self.link = Link::to(owner);
+        let requests = ["QUORUM R 1 W 1", &format!("SMEMBERS {name}")].map(words);
+        let replies = self.ask(&requests).await.unwrap_or_default();
+        let Some(Reply::Array(members)) = replies.last() else {
+            return Vec::new();
+        };
+        listed(name, members)
+            .into_iter()
+            .map(|(member, _)| member)
+            .collect()
+    }
+
+    /// Deletes a set at an owner that hears nobody: so what that has seen is known.
+    pub(in crate::sim) async fn clear_alone(&mut self, owner: u8, name: &str) {
+        let (from, held) = (simulated_ms(), self.held_by(owner, name).await);
+        if held.is_empty() {
+            return;
+        }
+        drop(self.command(&["DEL", name]).await);
+        for gone in held {
+            let (key, seen) = (part(name, &gone), Some(BTreeSet::from([gone])));
+            let name = self.name();
+            self.note(&key, from, What::Delete { name, seen }, Ended::Unknown);
+        }
+    }
+
+    /// The keys under which all is judged that was ever put into a collection.
+    pub(in crate::sim) fn parts_of(&self, name: &str) -> Vec<String> {
+        self.members(name, |known| {
+            known.iter().map(|one| part(name, one)).collect()
+        })
     }
 
     /// Takes out what somebody has put in.

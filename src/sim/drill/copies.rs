@@ -1,15 +1,12 @@
-//! Drills after which what was acknowledged must be there, and what was superseded must not: W copies were W copies,
-//! and nobody takes a write for dead that it has never seen.
+//! Drills after which what was acknowledged must be there, and what was superseded must not: W copies were W copies.
 
 use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
+use crate::node::Node;
 use crate::sim::client::{Each, Quorum};
 use crate::sim::link::Link;
 use crate::sim::machine::Machine;
 use crate::sim::plan::Fault;
 use crate::sim::reply::words;
-
-/// Long enough for floors to rise, and for what is dead to be forgotten.
-const FORGOTTEN_MS: u64 = 15_000;
 
 impl Drill<'_> {
     /// The first node writes before it has noticed a cut, and afterwards. Then it is lost, and the second one's memory.
@@ -44,26 +41,38 @@ impl Drill<'_> {
     }
 
     /// The first two against the rest.
-    fn pair(&self) -> Fault {
+    pub(super) fn pair(&self) -> Fault {
         Fault::Split(vec![self.first, self.second])
     }
 
-    /// The first node reaches the second alone, which slowly reaches all: what that keeps for others is on its way to them
-    /// while it is written anew (counterexample F8). Each key is written last at another moment.
+    /// The first node reaches one other alone, which slowly reaches all: what that keeps for an owner is on its way there
+    /// while it is written anew (counterexample F8). The first node is lost as soon as nothing is kept any more.
     pub(super) async fn bridge(&mut self) {
-        let keys = self.fresh("p");
-        for other in self.others.clone() {
-            self.strike(&Fault::OneWay(self.first, other));
-            self.strike(&Fault::OneWay(other, self.first));
-            self.strike(&Fault::Slow(self.second, other, 60));
+        let Some(cast) = self.cast() else { return };
+        let key = self.key(&cast, "p");
+        let bridge = cast.outsiders.first().copied().unwrap_or(cast.kept);
+        for other in self.director.staying() {
+            if other != self.first && other != bridge {
+                self.cut(self.first, other);
+                self.strike(&Fault::Slow(bridge, other, 60));
+            }
         }
         wait_ms(NOTICED_MS).await;
-        for done in 0..keys.len() {
-            let left = keys.get(done..).unwrap_or_default();
-            self.burst(self.first, Each::Set, left).await;
-            wait_ms(1 + self.chance.below(100) as u64).await;
+        let keeps = |node: &Node| {
+            node.keyspace
+                .handoff
+                .kept()
+                .iter()
+                .any(|(_, kept)| kept.hints > 0)
+        };
+        // Longer than hints rest between two looks.
+        for _ in 0..12_000 / 100 {
+            self.burst(self.first, Each::Set, &key).await;
+            wait_ms(100).await;
+            if self.at(bridge, keeps) != Some(true) {
+                break;
+            }
         }
-        wait_ms(1_000).await;
         self.lose_first();
     }
 
@@ -80,19 +89,6 @@ impl Drill<'_> {
         self.client.burst(alone, Each::Sibling, &keys).await;
     }
 
-    /// What two write stays away from the others for as long as those need to forget what they delete (G2).
-    pub(super) async fn long_cut(&mut self) {
-        let (keys, dead) = (self.fresh("p"), self.fresh("c"));
-        self.strike(&self.pair());
-        self.strike(&Fault::Clock(self.third(), FAR_AHEAD_MS));
-        wait_ms(NOTICED_MS).await;
-        self.burst(self.first, Each::Set, &keys).await;
-        for each in [Each::Sibling, Each::Delete] {
-            self.burst(self.third(), each, &dead).await;
-        }
-        wait_ms(FORGOTTEN_MS).await;
-    }
-
     /// Two write after the others have flushed, by clocks that are behind (F7).
     pub(super) async fn flush_beside_cut(&mut self) {
         let keys = self.fresh("f");
@@ -105,17 +101,5 @@ impl Drill<'_> {
                 .await,
         );
         self.burst(self.first, Each::Set, &keys).await;
-    }
-
-    /// What the first node has just written is deleted, or overwritten by what expires, while it is away for long (F3).
-    pub(super) async fn absence(&mut self) {
-        let (deleted, passed) = (self.fresh("c"), self.fresh("c"));
-        let both = [deleted.as_slice(), &passed].concat();
-        self.burst(self.first, Each::Sibling, &both).await;
-        self.strike(&Fault::Split(vec![self.first]));
-        wait_ms(NOTICED_MS).await;
-        self.burst(self.second, Each::Delete, &deleted).await;
-        self.burst(self.second, Each::Pass, &passed).await;
-        wait_ms(FORGOTTEN_MS).await;
     }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, tell, wait_ms};
+use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::sim::client::{Client, Each, Quorum};
@@ -40,9 +40,21 @@ impl Drill<'_> {
         }
     }
 
-    /// Beside whatever else goes on: one burst after the other, so far apart and whether or not the last is answered, at
+    /// Beside whatever else goes on: one burst.
+    pub(super) fn beside(
+        &mut self,
+        at: (Host, Quorum),
+        each: Each,
+        keys: Vec<String>,
+    ) -> JoinHandle<()> {
+        let notes = Rc::clone(&self.director.notes);
+        let mut client = Client::new(104, at.0, self.chance.bits(), notes);
+        spawn_local(async move { client.burst(at, each, &keys).await })
+    }
+
+    /// The same, one after the other, so far apart and whether or not the last is answered, at
     /// these nodes in turn. Ends when all are.
-    fn meanwhile(
+    pub(super) fn meanwhile(
         &mut self,
         (nodes, quorum): (Vec<Host>, Quorum),
         each: Each,
@@ -128,48 +140,9 @@ impl Drill<'_> {
             self.client.burst(at, Each::Get, &keys).await;
         }
     }
-
-    /// The first node gives most of its partitions away, and hears late of each step. Some keys are written all the while,
-    /// and read there; others are only read, at those who get them (F11).
-    pub(super) async fn moving(&mut self) {
-        let (resting, written) = (self.fresh("p"), self.fresh("p"));
-        let (first, second) = (self.first, self.second);
-        let at = (second, Quorum::Uneven);
-        self.client.burst(at, Each::Set, &resting).await;
-        let mut others = self.others.clone();
-        others.push(second);
-        for other in &others {
-            self.strike(&Fault::Slow(first, *other, 80));
-        }
-        let readers = [
-            self.meanwhile((others, Quorum::Uneven), Each::Get, resting, 30),
-            self.meanwhile(
-                (vec![first], Quorum::Uneven),
-                Each::Get,
-                written.clone(),
-                50,
-            ),
-        ];
-        tell(second, &format!("RING STAGE WEIGHT n{first} 0.1 NOW")).await;
-        while !readers.iter().all(JoinHandle::is_finished) {
-            self.client.burst(at, Each::Set, &written).await;
-            wait_ms(20).await;
-        }
-    }
-
-    /// Both sides of a cut commit a layout.
-    pub(super) async fn dispute(&mut self) {
-        let keys = self.fresh("p");
-        self.burst(self.first, Each::Set, &keys).await;
-        self.strike(&Fault::Split(vec![self.first, self.second]));
-        for node in [self.first, self.third()] {
-            tell(node, &format!("RING STAGE WEIGHT n{node} 0.4 NOW")).await;
-        }
-        wait_ms(1_000).await;
-    }
 }
 
-async fn finish(client: JoinHandle<()>) {
+pub(super) async fn finish(client: JoinHandle<()>) {
     // A client does not panic; if it does the run fails with it.
     let _ = client.await;
 }

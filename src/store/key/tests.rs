@@ -97,3 +97,26 @@ fn a_name_is_frozen() {
     let hash = u128::from_be_bytes(long[13..].try_into().unwrap());
     assert_eq!(format!("{hash:032x}"), "9b45bb6c03e69122d337139e74c69aaf");
 }
+
+/// Frozen: trees that were written so are read for ever.
+#[test]
+fn entries_of_the_index_stand_behind_the_cells_and_are_none() {
+    let place = (7, 0x8000_0000_0000_0001);
+    let (short, nothing) = score_entry(b"k", place, (b"m", b"m"), &[3; 16]);
+    let frozen = "6b00000000000000078080000000000000016d";
+    assert_eq!(
+        (crate::types::hex(&short), nothing.len()),
+        (frozen.to_owned(), 0)
+    );
+    let (long, value) = score_entry(b"k", place, (b"more", b"m"), &[3; 16]);
+    assert!(long.starts_with(&short) && long.len() == short.len() + 16);
+    assert!(cells_range(b"k", 7).1 <= short);
+    for (name, value, member) in [(short, nothing, &b"m"[..]), (long, value, b"more")] {
+        let rest = name.strip_prefix(b"k").expect("it is behind the key");
+        assert_eq!(parse_score_entry(rest, &value), Some((place.1, member)));
+        assert_eq!(
+            (parse_cell_name(rest), generation_of(rest)),
+            (None, Some(7))
+        );
+    }
+}

@@ -203,7 +203,10 @@ fn chance_shows_members_only_once_or_again() {
             "ZRANDMEMBER z 9223372036854775807 WITHSCORES",
             "-ERR value is out of range",
         ),
-        ("ZRANDMEMBER z -9000000000", "-ERR value is out of range"),
+        (
+            "ZRANDMEMBER z -9000000000",
+            "-ERR value is out of range, at most 1048576 elements are drawn with repetition",
+        ),
     ]);
     for member in 0..50 {
         bench.run(&format!("ZADD many {member} m{member}"));

@@ -12,8 +12,8 @@ const KEY: &str = "l";
 
 impl Store {
     fn on_ends<T>(&self, cells: usize, act: impl FnOnce(&mut Locked<'_>) -> T) -> T {
-        let lacks =
-            |locked: &mut Locked<'_>| locked.lacks_reach(KEY.as_bytes(), Reach::Ends(cells));
+        let reach = |_: &_| Reach::Ends(Kind::List, cells + 1, cells + 1);
+        let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(KEY.as_bytes(), reach);
         self.on_what_is_here(KEY, lacks, act)
     }
 
@@ -200,7 +200,7 @@ fn a_scan_reads_step_by_step() {
     let (store, hold, whole) = on_disk(directory.path(), |store| store.add("s", 0..LARGE * 3));
     let (mut cursor, mut steps, mut seen) = (0, 0, BTreeSet::new());
     loop {
-        let reach = scan_reach(Kind::Set, cursor, 10);
+        let reach = |_: &_| scan_reach(Kind::Set, cursor, 10);
         let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(b"s", reach);
         cursor = store.on_what_is_here("s", lacks, |l| {
             let set = l.members(b"s").expect("a set").expect("it is there");

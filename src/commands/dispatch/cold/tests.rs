@@ -1,0 +1,312 @@
+//! Commands on large collections that are on the disk: they answer as a node does that has all in memory, and read
+//! little more than they show.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::commands::dispatch::Ended;
+use crate::commands::testing::{Bench, render};
+use crate::config::{Config, Durability};
+use crate::env::rng::Sampler;
+use crate::node::Durable;
+
+const LARGE: usize = 6_000;
+
+/// A node whose table keeps nothing when it is cooled, and everything in between.
+struct OnDisk {
+    bench: Bench,
+    durable: Arc<Durable>,
+    runtime: tokio::runtime::Runtime,
+    hold: Option<Box<dyn Any>>,
+    _directory: tempfile::TempDir,
+}
+
+impl OnDisk {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut config = Config::default();
+        config.node.data_dir = directory.path().display().to_string();
+        config.storage.durability = Durability::Os;
+        (config.storage.cache_bytes, config.storage.reserve_bytes) = (0, 0);
+        let mut bench = Bench::of(config);
+        bench.stage = bench.node.keyspace.stage(true);
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let mut opened = Self {
+            durable: bench.node.durable.clone().expect("it is durable"),
+            bench,
+            runtime: runtime.enable_all().build().expect("a runtime"),
+            hold: None,
+            _directory: directory,
+        };
+        opened.cool();
+        opened
+    }
+
+    fn run(&mut self, line: &str) -> String {
+        let words: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
+        let out = loop {
+            match self.bench.end(&words) {
+                (Ended::Load(database, key), _) => {
+                    self.runtime.block_on(self.durable.load(database, &key));
+                }
+                (_, out) => break out,
+            }
+        };
+        let stage = &mut self.bench.stage;
+        let sums = [&mut stage.table_bytes, &mut stage.dirty_bytes].map(std::mem::take);
+        self.bench.node.keyspace.add_sums(sums[0], sums[1]);
+        self.runtime.block_on(self.bench.node.commit(stage));
+        render(&out).0
+    }
+
+    fn cool(&mut self) {
+        let drained = self.runtime.block_on(self.durable.drain());
+        drained.expect("the tree takes it");
+        loop {
+            self.hold = None;
+            self.hold = Some(Box::new(self.runtime.block_on(self.durable.hold_cache())));
+            if self.bytes() <= 0 {
+                return;
+            }
+        }
+    }
+
+    fn bytes(&self) -> i64 {
+        let sums = &self.bench.node.keyspace.sums;
+        sums.table_bytes.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for OnDisk {
+    fn drop(&mut self) {
+        self.durable.stop();
+    }
+}
+
+/// Such a node, and one that has all in memory.
+struct Pair(OnDisk, Bench);
+
+impl Pair {
+    /// Both have a large collection under each of these keys. Bytes of the smallest.
+    fn filled(keys: &str) -> (Self, i64) {
+        let (mut pair, mut least) = (Self(OnDisk::new(), Bench::new()), i64::MAX);
+        for key in keys.split(' ') {
+            let words = (0..LARGE).map(|n| match key {
+                "l" => format!("e{}", n % 2_000),
+                "s" => format!("m{n}"),
+                "h" => format!("f{n} {n}"),
+                "z" => format!("{} {}", n / 3, member(n)),
+                "x" => format!("0 {}", member(n)),
+                _ => format!("{} {} p{n}", n % 100, n / 100),
+            });
+            let command = match key {
+                "l" => "RPUSH",
+                "s" => "SADD",
+                "h" => "HSET",
+                "g" => "GEOADD",
+                _ => "ZADD",
+            };
+            let words: Vec<String> = words.collect();
+            pair.run(&format!("{command} {key} {}", words.join(" ")));
+            least = least.min(pair.0.bytes());
+            pair.0.cool();
+        }
+        (pair, least)
+    }
+
+    /// Runs commands, which stand apart by semicolons, on both.
+    fn run(&mut self, lines: &str) {
+        for line in lines.split(';') {
+            let (mut cold, mut hot) = (self.0.run(line), self.1.run(line));
+            if line.starts_with(['S', 'H']) {
+                // Each node has an order of its own.
+                (cold, hot) = (sorted(&cold), sorted(&hot));
+            }
+            assert!(!hot.starts_with("-ERR"), "{line}: {hot}");
+            assert!(cold == hot, "{lines}: {cold:.400} is not {hot:.400}");
+        }
+    }
+}
+
+fn elements(reply: &str) -> impl Iterator<Item = &str> {
+    reply.trim_matches(['[', ']']).split(", ")
+}
+
+fn sorted(reply: &str) -> String {
+    let mut all: Vec<&str> = elements(reply).collect();
+    all.sort_unstable();
+    all.join(" ")
+}
+
+/// Some are longer than what the index tells apart, and share all of that.
+fn member(n: usize) -> String {
+    match n % 50 {
+        0..3 => format!("m{:05}{}{n}", n / 50 * 50, "-".repeat(300)),
+        _ => format!("m{n:05}"),
+    }
+}
+
+const NEED_LITTLE: &str = "\
+    LPUSH l a|RPOP l 3|BLPOP none l 0|BRPOPLPUSH l l 0|BLMOVE l other LEFT RIGHT 0|LMPOP 1 l RIGHT COUNT 2|\
+    LINDEX l 5990|LINDEX l -5990|LSET l 200 b|LRANGE l 5900 -1|LRANGE l 0 9|LTRIM l 2 5980|LREM l 1 e150|\
+    LREM l -1 e1900|LPOS l e300|LPOS l none MAXLEN 50|LPOS l e1800 RANK -1|LINSERT l AFTER e129 c|\
+    ZRANGE z 0 9 WITHSCORES|ZREVRANGE z 0 9|ZRANGE z 5990 -1|ZRANGE z 2 5 REV|ZRANGEBYSCORE z 700 (710|\
+    ZREVRANGEBYSCORE z 1200 -inf LIMIT 5 200|ZRANGEBYSCORE z -inf +inf LIMIT 0 1|ZCOUNT z (900 950|\
+    ZRANK z m00210|ZREVRANK z m05790 WITHSCORE|ZRANK z none|ZPOPMIN z|ZPOPMAX z 5|BZPOPMIN z 0|\
+    ZMPOP 1 z MAX COUNT 2|ZREMRANGEBYRANK z 0 -5981|ZREMRANGEBYSCORE z 1000 1010|ZRANGESTORE few z 0 4|\
+    ZRANGEBYLEX x [m03000 (m03100|ZREVRANGEBYLEX x (m04000 - LIMIT 0 9|ZLEXCOUNT x (m05900 +|\
+    ZREMRANGEBYLEX x [m01000 [m01010|GEOADD g NX 3 3 new|GEOPOS g p7|GEODIST g p7 p9|GEOHASH g p8|\
+    GEOSEARCH g FROMMEMBER p3050 BYRADIUS 120 km ASC|GEORADIUS g 20 20 120 km|GEORADIUSBYMEMBER g p707 1 km|\
+    SADD small m1 m2 none;SINTER s small|SDIFF small s|SINTERCARD 2 s small|SINTERSTORE both s small|\
+    SMOVE s small m9|ZINTER 2 z few WITHSCORES|ZDIFFSTORE left 2 small z|ZINTERCARD 2 s small|\
+    OBJECT ENCODING l|OBJECT ENCODING z|OBJECT ENCODING h|WATCH h;MULTI;HSET h f1 x;EXEC|\
+    MULTI;LPUSH l a b c;LTRIM l 0 5950;LPOP l 100;LPOP l 40;LRANGE l -3 -1;EXEC|\
+    MULTI;ZADD z 5000 top;ZREMRANGEBYRANK z 0 -5900;ZREVRANGE z 0 9;EXEC|SET h over|MSET s over|GET h|\
+    RENAME h x|GET x|SUNIONSTORE g small both|SMEMBERS g|COPY few z REPLACE";
+
+#[test]
+fn who_needs_little_reads_little() {
+    let (mut pair, whole) = Pair::filled("l s h z x g");
+    let context = pair.0.run("GETVERSIONS z");
+    assert!(pair.0.bytes() * 5 < whole);
+    pair.run("ZRANGE z 0 -1");
+    assert_eq!(pair.0.run("GETVERSIONS z"), context);
+    pair.0.cool();
+    for lines in NEED_LITTLE.split('|') {
+        pair.run(lines);
+        let bytes = pair.0.bytes();
+        assert!(bytes * 5 < whole, "{lines}: {bytes} of {whole} bytes");
+        pair.0.cool();
+    }
+    pair.run("LRANGE l 0 -1;ZRANGE z 0 -1 WITHSCORES;TYPE s");
+}
+
+/// A command by chance on the list, or on one of the sorted sets.
+fn by_chance(key: &str, chance: &mut Sampler) -> String {
+    let [near, few] = [300, 6].map(|below| chance.below(below));
+    let (any, name) = (chance.below(LARGE), member(chance.below(LARGE)));
+    let mut index = || match chance.below(3) {
+        0 => chance.below(300) as i64,
+        1 => -(chance.below(300) as i64) - 1,
+        _ => (LARGE - chance.below(900)) as i64,
+    };
+    let (at, score) = (index(), any / 3);
+    let (from, to) = (format!("m{any:05}"), format!("m{:05}", any + near));
+    let all = match key {
+        "l" => format!(
+            "LPUSH l a e{near}|RPUSH l b|LPOP l {few}|RPOP l {near}|LMOVE l l RIGHT RIGHT|RPOPLPUSH l l|\
+             LINDEX l {at}|LRANGE l {at} {}|LTRIM l {few} -{}|LREM l 1 e{near}|LREM l -1 e{}|\
+             LINSERT l BEFORE e{near} c|LPOS l e{near}|LPOS l e{any} RANK -2 MAXLEN {near}",
+            at + 9,
+            few + 1,
+            1_999 - near,
+        ),
+        "z" => format!(
+            "ZADD z {score} {name}|ZADD z {few} {name}|ZINCRBY z 0.5 {name}|ZREM z {name}|ZPOPMIN z {few}|\
+             ZPOPMAX z {few}|ZRANGE z {at} {at} WITHSCORES|ZREVRANGE z {at} {}|ZCOUNT z ({score} {}|\
+             ZRANGE z {score} +inf BYSCORE LIMIT {few} {near}|ZRANGE z ({score} 0 BYSCORE REV LIMIT {near} {few}|\
+             ZREMRANGEBYSCORE z {score} {}|ZREMRANGEBYRANK z {at} {at}|ZRANK z {}|ZREVRANK z {}",
+            at + 9,
+            score + near / 3,
+            score + few,
+            member(near),
+            member(LARGE - near),
+        ),
+        _ => format!(
+            "ZADD x 0 {name}+|ZREM x {name}|ZRANGEBYLEX x [{from} ({to}|ZLEXCOUNT x ({from} [{to}|\
+             ZRANGEBYLEX x ({from} + LIMIT {few} {near}|ZREVRANGEBYLEX x [{to} - LIMIT {near} {few}|\
+             ZREMRANGEBYLEX x [{from} [m{:05}|ZPOPMAX x {few}|ZRANGE x {at} {at}",
+            any + few,
+        ),
+    };
+    let all: Vec<&str> = all.split('|').collect();
+    let one = all.get(chance.below(all.len()));
+    one.map(ToString::to_string).unwrap_or_default()
+}
+
+#[test]
+fn whatever_is_done_to_a_part_is_done_to_the_whole() {
+    for (seed, key) in [(1, "l"), (2, "z"), (3, "x")] {
+        let (mut pair, whole) = Pair::filled(key);
+        let (mut chance, mut in_part) = (Sampler::seeded(seed), 0);
+        for step in 0..500 {
+            let mut one = || by_chance(key, &mut chance);
+            match step % 5 {
+                0 => pair.run(&format!("MULTI;{};{};{};EXEC", one(), one(), one())),
+                _ => pair.run(&one()),
+            }
+            in_part += usize::from(pair.0.bytes() * 2 < whole);
+            if step % 14 == 0 {
+                pair.0.cool();
+            }
+        }
+        assert!(in_part > 100, "{key} was here in part {in_part} times");
+        // By the index alone: it has what the cells have.
+        pair.0.cool();
+        for from in (0..LARGE).step_by(600).filter(|_| key != "l") {
+            let (score, name) = (from / 3, member(from + 3));
+            pair.run(&match key {
+                "z" => format!("ZRANGEBYSCORE z {score} +inf WITHSCORES LIMIT 0 700"),
+                _ => format!("ZRANGEBYLEX x [{name} + LIMIT 0 700"),
+            });
+            pair.0.cool();
+        }
+        let all = if key == "l" { "LRANGE" } else { "ZRANGE" };
+        pair.run(&format!("{all} {key} 0 -1"));
+    }
+}
+
+#[test]
+fn each_member_is_popped_once() {
+    let (Pair(mut cold, _), whole) = Pair::filled("s");
+    let mut seen = BTreeSet::new();
+    for round in 0.. {
+        let popped = cold.run(if round % 2 == 0 {
+            "SPOP s"
+        } else {
+            "SPOP s 99"
+        });
+        if popped == "nil" {
+            break;
+        }
+        assert!(elements(&popped).all(|member| seen.insert(member.to_owned())));
+        assert_eq!(seen.len(), round / 2 * 100 + [1, 100][round % 2]);
+        if round % 20 == 5 && round < 80 {
+            assert!(cold.bytes() * 2 < whole, "round {round}");
+            cold.cool();
+        }
+    }
+    assert_eq!(seen.len(), LARGE);
+}
+
+/// Neither those that were read first nor those that somebody has named come more often than others.
+#[test]
+fn any_element_is_drawn_as_often_as_any_other() {
+    let (Pair(mut cold, _), whole) = Pair::filled("s h z");
+    for (draw, name) in [
+        ("SRANDMEMBER s", "SISMEMBER s m"),
+        ("HRANDFIELD h", "HGET h f"),
+        ("ZRANDMEMBER z", "ZSCORE z m00"),
+    ] {
+        for n in 100..300 {
+            cold.run(&format!("{name}{n}"));
+        }
+        let mut times: BTreeMap<String, usize> = BTreeMap::new();
+        for count in ["", "-9"].repeat(100) {
+            for one in elements(&cold.run(&format!("{draw} {count}"))) {
+                *times.entry(one.to_owned()).or_default() += 1;
+            }
+        }
+        // Of 1,000 draws among 6,000 some 921 differ, give or take 8, and 33 are among those 200.
+        assert!((870..970).contains(&times.len()), "{draw}: {}", times.len());
+        let number = |one: &str| one.get(1..one.len().min(6))?.parse::<usize>().ok();
+        let is_named = |one: &&String| number(one).is_some_and(|n| (100..300).contains(&n));
+        assert!(times.keys().filter(is_named).count() < 70, "{draw}");
+        let distinct = cold.run(&format!("{draw} 300"));
+        assert_eq!(elements(&distinct).collect::<BTreeSet<_>>().len(), 300);
+        assert!(cold.bytes() < whole, "{draw}");
+        cold.cool();
+    }
+}

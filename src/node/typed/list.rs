@@ -1,0 +1,70 @@
+//! A list as commands see it.
+
+use std::ops::Range;
+
+use crate::record::{Collection, Kind};
+
+/// A list.
+#[derive(Clone, Copy, Debug)]
+pub struct ListView<'v>(pub &'v Collection);
+
+impl<'v> ListView<'v> {
+    /// How many elements there are.
+    pub fn len(&self) -> usize {
+        self.0.count(Kind::List)
+    }
+
+    /// Is there none?
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The element of an index.
+    pub fn at(&self, index: usize) -> Option<&'v [u8]> {
+        let rank = self.0.rank_here(Kind::List, index);
+        Some(self.0.element_at(Kind::List, rank)?.value().bytes())
+    }
+
+    /// Elements of these indexes; from the tail, by `rev()`.
+    pub fn range(
+        &self,
+        indexes: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = &'v [u8]> + ExactSizeIterator + Clone + use<'v> {
+        let ranks = self.0.ranks_here(Kind::List, indexes);
+        let elements = self.0.elements(Kind::List, ranks);
+        elements.map(|element| element.value().bytes())
+    }
+
+    /// How many elements can be walked from its front, or from its back: all, unless some are on the disk alone.
+    pub fn known(&self, is_back: bool) -> usize {
+        self.0.known_at_end(is_back)
+    }
+
+    /// The indexes of the elements that are `wanted`, as they are met from the front or from the back, among the first
+    /// so many there.
+    pub fn find<'w>(
+        &self,
+        wanted: &'w [u8],
+        is_back: bool,
+        at_most: usize,
+    ) -> impl Iterator<Item = usize> + use<'v, 'w> {
+        let (len, far) = (self.len(), self.known(is_back).min(at_most));
+        let indexes = if is_back { len - far..len } else { 0..far };
+        let mut elements = indexes.clone().zip(self.range(indexes));
+        let met = std::iter::from_fn(move || {
+            if is_back {
+                elements.next_back()
+            } else {
+                elements.next()
+            }
+        });
+        met.filter_map(move |(index, element)| (element == wanted).then_some(index))
+    }
+
+    /// All elements.
+    pub fn iter(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = &'v [u8]> + ExactSizeIterator + Clone + use<'v> {
+        self.range(0..self.len())
+    }
+}

@@ -1,0 +1,123 @@
+//! A sorted set as commands see it.
+
+use std::ops::Range;
+
+use super::{LexBound, Scan, ScoreBound, scan};
+use crate::record::collection::{MARK_BYTES, Mark, Reach, Span, score_prefix};
+use crate::record::{Collection, Kind};
+
+/// A sorted set. Ranks are by (score, member), the least first.
+#[derive(Clone, Copy, Debug)]
+pub struct SortedSetView<'v>(pub &'v Collection);
+
+impl<'v> SortedSetView<'v> {
+    /// A member's score.
+    pub fn score(&self, member: &[u8]) -> Option<f64> {
+        Some(self.0.element(Kind::SortedSet, member)?.value().score())
+    }
+
+    /// A member's rank; ZREVRANK is `len() - 1 - rank`.
+    pub fn rank(&self, member: &[u8]) -> Option<usize> {
+        let prefix = score_prefix(self.score(member)?);
+        let here = self.0.scored_before(|p, m| (p, m) < (prefix, member));
+        Some(self.of_all(here..here + 1).start)
+    }
+
+    fn of_all(self, here: Range<usize>) -> Range<usize> {
+        self.0.ranks_of_all(Kind::SortedSet, here)
+    }
+
+    /// What must be here for a member's rank to be known, counted from the least or from the greatest.
+    pub fn reach_of_rank(&self, member: &[u8], is_back: bool) -> Reach {
+        let Some(score) = self.score(member).map(score_prefix) else {
+            return Reach::Named(Kind::SortedSet, vec![member.into()]);
+        };
+        let span = if is_back {
+            Span::between(Mark::before(score, member), Mark::END)
+        } else {
+            Span::between(Mark::FIRST, Mark::behind(score, member))
+        };
+        Reach::Scores(vec![span.limited(is_back, usize::MAX)])
+    }
+
+    /// What must be here for so many members between these bounds to be known, from the least or from the greatest.
+    pub fn reach_by_lex(&self, bounds: [LexBound<'_>; 2], is_back: bool, most: usize) -> Reach {
+        let ends = Reach::Ends(Kind::SortedSet, 1, 1);
+        if self.0.lacking(ends.clone()).is_some() {
+            return ends;
+        }
+        let score_at = |rank| self.at(rank).map(|(_, score)| score_prefix(score));
+        let score = score_at(0).filter(|first| score_at(self.len() - 1) == Some(*first));
+        // Among several scores, or within what marks do not tell apart, bounds stand nowhere in the index.
+        match score.filter(|_| bounds.iter().all(|bound| bound.len() < MARK_BYTES)) {
+            Some(score) => {
+                let [least, greatest] = bounds;
+                let span = Span::between(least.mark(score, false), greatest.mark(score, true));
+                Reach::Scores(vec![span.limited(is_back, most)])
+            }
+            None => Reach::All,
+        }
+    }
+
+    /// How many members there are.
+    pub fn len(&self) -> usize {
+        self.0.count(Kind::SortedSet)
+    }
+
+    /// Is there none?
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The member of a rank, and its score.
+    pub fn at(&self, rank: usize) -> Option<(&'v [u8], f64)> {
+        self.range(rank..rank.saturating_add(1)).next()
+    }
+
+    /// Members and scores of these ranks; reversed, by `rev()`.
+    pub fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
+    {
+        let scored = self.0.scored(self.0.ranks_here(Kind::SortedSet, ranks));
+        scored.map(|scored| (scored.member(), scored.score()))
+    }
+
+    /// All members and scores.
+    pub fn iter(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
+    {
+        self.range(0..self.len())
+    }
+
+    /// The ranks of the members with scores in these bounds.
+    pub fn by_score(&self, least: ScoreBound, greatest: ScoreBound) -> Range<usize> {
+        let from = self.0.scored_before(|prefix, _| least.is_above(prefix));
+        let to = self.0.scored_before(|prefix, _| !greatest.is_below(prefix));
+        self.of_all(from..to)
+    }
+
+    /// The ranks of the members between these bounds, where all scores are alike.
+    pub fn by_lex(&self, least: LexBound<'_>, greatest: LexBound<'_>) -> Range<usize> {
+        let from = self.0.scored_before(|_, member| least.is_above(member));
+        let to = self.0.scored_before(|_, member| !greatest.is_below(member));
+        self.of_all(from..to)
+    }
+
+    /// One step of ZSCAN: about `count` members; show them with [`Self::scanned`].
+    pub fn scan(&self, cursor: u64, count: usize) -> Scan {
+        scan(self.0, Kind::SortedSet, cursor, count)
+    }
+
+    /// Members and scores of a step of ZSCAN, whose ranks are by hash.
+    pub fn scanned(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
+    {
+        let elements = self.0.elements(Kind::SortedSet, ranks);
+        elements.map(|element| (element.element(), element.value().score()))
+    }
+}

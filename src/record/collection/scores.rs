@@ -1,0 +1,245 @@
+//! The order by score of a sorted set that is here in part. A large one has an index in the tree beside its cells: an
+//! entry for each member, in the order of their scores. Stretches of that are read as those of cells are.
+//!
+//! Always: the index names each member under the score that its cell in the tree shows. It is only asked which cells to
+//! read, so an entry too many does no harm.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::reach::{LEAST_CELLS, Lack, MOST_CELLS};
+use super::stored::DIGESTED_CELLS;
+use super::{Brief, Collection, score_prefix};
+use crate::datatypes::ordered::Item as _;
+use crate::record::Kind;
+
+/// Members of one score are told apart by so many bytes. Those that share them are read together.
+pub const MARK_BYTES: usize = 256;
+
+/// A place between members, in the order of their scores.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark {
+    /// See [`score_prefix`].
+    pub score: u64,
+    /// It stands before the members of that score that begin with these bytes.
+    pub member: Vec<u8>,
+}
+
+impl Mark {
+    /// Before all members.
+    pub const FIRST: Self = Self::of_score(0);
+    /// Behind all members: no score is so great.
+    pub const END: Self = Self::of_score(u64::MAX);
+
+    /// Before all members of a score.
+    pub const fn of_score(score: u64) -> Self {
+        let member = Vec::new();
+        Self { score, member }
+    }
+
+    /// Before a member.
+    pub fn before(score: u64, member: &[u8]) -> Self {
+        let member = marked(member).to_vec();
+        Self { score, member }
+    }
+
+    /// Behind a member.
+    pub fn behind(score: u64, member: &[u8]) -> Self {
+        let mut mark = Self::before(score, member);
+        if member.len() < MARK_BYTES {
+            mark.member.push(0);
+        } else {
+            // In the index a hash of 16 bytes stands for the rest of a long one.
+            mark.member.extend([u8::MAX; 17]);
+        }
+        mark
+    }
+}
+
+/// What counts of a member for its place.
+pub fn marked(member: &[u8]) -> &[u8] {
+    member.get(..MARK_BYTES).unwrap_or(member)
+}
+
+/// Members that stand together by their scores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// Those behind this.
+    pub from: Mark,
+    /// And before this.
+    pub to: Mark,
+    /// They are counted from the last one.
+    pub is_back: bool,
+    /// No more than so many.
+    pub most: usize,
+}
+
+impl Span {
+    /// All between two marks.
+    pub fn between(from: Mark, to: Mark) -> Self {
+        Self {
+            from,
+            to,
+            is_back: false,
+            most: usize::MAX,
+        }
+    }
+
+    /// So many of them, counted from the first or from the last.
+    #[must_use]
+    pub fn limited(self, is_back: bool, most: usize) -> Self {
+        Self {
+            is_back,
+            most,
+            ..self
+        }
+    }
+}
+
+/// Stretches of which every member is here: where each begins, and where it ends. No two touch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KnownScores(BTreeMap<Mark, Mark>);
+
+impl KnownScores {
+    /// The stretch that a mark stands in, or at an end of.
+    fn around(&self, mark: &Mark) -> Option<(&Mark, &Mark)> {
+        let mut before = self.0.range((Bound::Unbounded, Bound::Included(mark)));
+        before.next_back().filter(|(_, to)| mark <= *to)
+    }
+
+    fn add(&mut self, mut from: Mark, mut to: Mark) {
+        if let Some((first, _)) = self.around(&from) {
+            from = first.clone();
+        }
+        if let Some((_, last)) = self.around(&to) {
+            to = last.clone();
+        }
+        self.0.retain(|first, _| *first < from || to < *first);
+        self.0.insert(from, to);
+    }
+}
+
+/// What the tree has of the order by score.
+#[derive(Clone, Debug)]
+pub(super) enum Index {
+    /// Nothing.
+    None,
+    /// All but that these members have moved since, some perhaps more than once: and where each stood before.
+    Kept(Vec<(Brief, Option<u64>)>),
+}
+
+impl Index {
+    /// A member has come, gone, or got another score.
+    #[inline]
+    pub(super) fn note(&mut self, member: &Brief, before: Option<f64>) {
+        if let Self::Kept(moved) = self {
+            moved.push((member.clone(), before.map(score_prefix)));
+        }
+    }
+
+    pub(super) fn is_kept(&self) -> bool {
+        matches!(self, Self::Kept(_))
+    }
+}
+
+/// An entry that the index is to have, or to have no more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Indexed {
+    /// See [`score_prefix`].
+    pub score: u64,
+    /// The member.
+    pub member: Brief,
+    /// It stands there now.
+    pub is_here: bool,
+}
+
+impl Collection {
+    /// What the tree lacks of the index, which begins when the set is large; from now on it counts as kept. Before
+    /// [`Self::head`], which says whether there is one.
+    pub fn take_indexed(&mut self) -> Vec<Indexed> {
+        let entry = |score, member: &Brief, is_here| Indexed {
+            score,
+            member: member.clone(),
+            is_here,
+        };
+        let Index::Kept(moved) = &mut self.index else {
+            let count = self.count(Kind::SortedSet);
+            if count < DIGESTED_CELLS || self.is_partial() {
+                return Vec::new();
+            }
+            self.index = Index::Kept(Vec::new());
+            let all = self.scored(0..count);
+            let all = all.map(|one| entry(one.prefix(), &one.shared_name(), true));
+            return all.collect();
+        };
+        let mut moved = std::mem::take(moved);
+        // The first move of each says where the tree has it.
+        moved.sort_by(|a, b| a.0.cmp(&b.0));
+        moved.dedup_by(|later, first| later.0 == first.0);
+        let mut entries = Vec::with_capacity(moved.len());
+        for (member, before) in &moved {
+            let element = self.element(Kind::SortedSet, member);
+            let now = element.map(|element| score_prefix(element.value().score()));
+            if now != *before {
+                entries.extend(before.map(|score| entry(score, member, false)));
+                entries.extend(now.map(|score| entry(score, member, true)));
+            }
+        }
+        entries
+    }
+
+    /// What must be read for the members of a span to be here.
+    pub(super) fn lacking_scores(&self, span: Span) -> Option<Lack> {
+        let elsewhere = self.elsewhere(Kind::SortedSet);
+        let rest = self.rest.as_ref().filter(|_| elsewhere > 0)?;
+        let Span {
+            mut from,
+            mut to,
+            is_back,
+            most,
+        } = span;
+        let mut known = 0;
+        if is_back && let Some((first, _)) = rest.scores.around(&to) {
+            known = self.before_mark(&to) - self.before_mark(first);
+            to = first.clone();
+        } else if !is_back && let Some((_, last)) = rest.scores.around(&from) {
+            known = self.before_mark(last) - self.before_mark(&from);
+            from = last.clone();
+        }
+        let more = most.saturating_sub(known);
+        if more == 0 || from >= to {
+            return None;
+        }
+        // By the index each cell is looked up by itself: side by side they come several times as fast.
+        let count = self.count(Kind::SortedSet);
+        if !self.index.is_kept() || count - elsewhere > count / 4 {
+            return Some(Lack::All);
+        }
+        let most = more.clamp(LEAST_CELLS, MOST_CELLS);
+        Some(Lack::Scores(Span::between(from, to).limited(is_back, most)))
+    }
+
+    /// All members that the index has between two marks were given to [`Self::learn`].
+    pub fn learned_scores(&mut self, from: Mark, to: Mark) {
+        let Some(rest) = &mut self.rest else {
+            return;
+        };
+        rest.scores.add(from, to);
+        let is_all = rest.scores.around(&Mark::FIRST) == Some((&Mark::FIRST, &Mark::END));
+        if is_all && rest.count(Kind::SortedSet) > 0 {
+            self.doubt();
+        }
+    }
+
+    /// How many members are here, from the first one on without a gap.
+    pub(super) fn first_scored(&self) -> usize {
+        let known = self.rest.as_ref().map(|rest| &rest.scores);
+        let front = known.and_then(|known| known.around(&Mark::FIRST));
+        front.map_or(0, |(_, to)| self.before_mark(to))
+    }
+
+    fn before_mark(&self, mark: &Mark) -> usize {
+        let mark = (mark.score, mark.member.as_slice());
+        self.scored_before(|score, member| (score, marked(member)) < mark)
+    }
+}

@@ -1,0 +1,54 @@
+//! The cells of a collection that are one to a kind: its deadline, and a string or a `HyperLogLog` in conflict with it.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::Collection;
+use crate::record::{Cell, Kind, Version};
+use crate::version::Dot;
+
+impl Collection {
+    /// Takes away the cells that are one to a kind: a write that has seen them. What a deleted counter notes of
+    /// increments that may go on unseen stays.
+    pub fn take_single(&mut self, mut gone: impl FnMut(Kind, Dot)) {
+        for cell in self.single.extract_if(.., |cell| !cell.is_note()) {
+            self.bytes -= single_bytes(&cell);
+            for version in &cell.versions {
+                self.digest.toggle(version.dot);
+                gone(cell.kind, version.dot);
+            }
+        }
+    }
+
+    pub(super) fn set_single(&mut self, kind: Kind, versions: SmallVec<[Version; 1]>) {
+        if let Some(at) = self.single.iter().position(|cell| cell.kind == kind) {
+            let old = self.single.remove(at);
+            self.bytes -= single_bytes(&old);
+            let dots = old.versions.iter();
+            dots.for_each(|version| self.digest.toggle(version.dot));
+        }
+        if versions.is_empty() {
+            return;
+        }
+        let dots = versions.iter();
+        dots.for_each(|version| self.digest.toggle(version.dot));
+        let cell = Cell {
+            kind,
+            element: Bytes::new(),
+            versions,
+        };
+        self.bytes += single_bytes(&cell);
+        let at = self.single.partition_point(|cell| cell.kind < kind);
+        self.single.insert(at, cell);
+    }
+}
+
+/// Is a cell of this kind the only one?
+pub(super) fn is_single(kind: Kind) -> bool {
+    matches!(kind, Kind::String | Kind::HyperLogLog | Kind::Deadline)
+}
+
+fn single_bytes(cell: &Cell) -> usize {
+    let of = |version: &Version| 64 + version.value.as_ref().map_or(0, Bytes::len);
+    48 + cell.versions.iter().map(of).sum::<usize>()
+}

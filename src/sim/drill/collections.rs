@@ -1,0 +1,85 @@
+//! Drills of collections and counters: a removal takes what it has seen, and is itself seen; an increment counts once.
+
+use super::layouts::STEP_MS;
+use super::{Drill, NOTICED_MS, wait_ms};
+use crate::node::Node;
+use crate::sim::client::Each;
+use crate::sim::link::Link;
+use crate::sim::machine::Machine;
+use crate::sim::plan::Fault;
+use crate::sim::reply::{Reply, words};
+
+impl Drill<'_> {
+    /// An owner misses an add to each of two sets, and has the next ones. It deletes one of the sets (counterexample F2).
+    /// Who kept the first adds for it is lost: of the other set only a comparison tells (F4).
+    pub(super) async fn gap(&mut self) {
+        let Some(cast) = self.cast() else { return };
+        let sets = [0, 1].map(|number| cast.key("s", number));
+        let [deleted, _] = &sets;
+        self.strike(&Fault::Split(vec![cast.last]));
+        wait_ms(NOTICED_MS).await;
+        for round in 0..STEP_MS / 200 {
+            for set in &sets {
+                self.client.put_in_at(self.first, set).await;
+            }
+            if round == 0 {
+                self.join(cast.last, self.first);
+            }
+            wait_ms(200).await;
+            if !self.client.held_by(cast.last, deleted).await.is_empty() {
+                break;
+            }
+        }
+        self.cut(cast.last, self.first);
+        wait_ms(NOTICED_MS).await;
+        self.client.clear_alone(cast.last, deleted).await;
+        for set in &sets {
+            self.keys.extend(self.client.parts_of(set));
+        }
+        let keeps = |node: &Node| !node.keyspace.handoff.is_empty();
+        let mut outsiders = cast.outsiders.iter().copied();
+        if let Some(holder) = outsiders.find(|host| self.at(*host, keeps) == Some(true)) {
+            self.strike(&Fault::Wipe(holder));
+        }
+    }
+
+    /// The first node counts and starts anew. Then it counts on, and so do the others beyond a cut (F12).
+    pub(super) async fn both_count(&mut self) {
+        let keys = self.fresh("n");
+        for _ in 0..3 {
+            self.burst(self.first, Each::Count, &keys).await;
+        }
+        self.strike(&Fault::Kill(self.first));
+        self.director.machine(self.first, Machine::restart);
+        self.strike(&self.pair());
+        wait_ms(2 * NOTICED_MS).await;
+        for node in [self.first, self.third()] {
+            self.burst(node, Each::Count, &keys).await;
+        }
+    }
+
+    /// Nothing fails. One client watches a key, and another one changes it, be it only by taking something away (G1).
+    pub(super) async fn watched(&mut self) {
+        let (mut watcher, mut writer) = (Link::to(self.first), Link::to(self.second));
+        for (made, changed) in [
+            ("SADD w:s a b", "SREM w:s a"),
+            ("RPUSH w:l a b", "LPOP w:l"),
+            ("HSET w:h a 1 b 2", "HDEL w:h a"),
+            ("ZADD w:z 1 a 2 b", "ZINCRBY w:z 1 a"),
+            ("SET w:p a", "DEL w:p"),
+        ] {
+            let key = made.split(' ').nth(1).unwrap_or_default();
+            drop(writer.ask(&[words(made)]).await);
+            drop(watcher.ask(&[words(&format!("WATCH {key}"))]).await);
+            let change = writer.ask(&[words(changed)]).await.unwrap_or_default();
+            let transaction = ["MULTI", &format!("DEL {key}"), "EXEC"].map(words);
+            let replies = watcher.ask(&transaction).await.unwrap_or_default();
+            let is_changed = matches!(change.first(), Some(Reply::Integer(1) | Reply::Bulk(_)));
+            if is_changed && matches!(replies.last(), Some(Reply::Array(_))) {
+                let text = format!("EXEC ran after {changed}");
+                self.director
+                    .violate("a watched key that changes is noticed", text);
+            }
+        }
+    }
+}

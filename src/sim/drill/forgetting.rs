@@ -1,0 +1,105 @@
+//! Drills in which nodes have time to forget: nothing that was deleted returns, and nobody takes a write for dead that it
+//! has never seen.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::cast::Cast;
+use super::layouts::{STEP_MS, lighten};
+use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
+use crate::env::clock::simulated_ms;
+use crate::env::net::simulated::Host;
+use crate::node::Node;
+use crate::sim::client::{Each, Quorum};
+use crate::sim::link::Link;
+use crate::sim::machine::Machine;
+use crate::sim::plan::Fault;
+use crate::sim::reply::words;
+
+/// Long enough for floors to rise, and for what is dead to be forgotten.
+const FORGOTTEN_MS: u64 = 15_000;
+
+impl Drill<'_> {
+    /// What two write stays away from the others for as long as those need to forget what they delete (G2).
+    pub(super) async fn long_cut(&mut self) {
+        let (keys, dead) = (self.fresh("p"), self.fresh("c"));
+        self.strike(&self.pair());
+        self.strike(&Fault::Clock(self.third(), FAR_AHEAD_MS));
+        wait_ms(NOTICED_MS).await;
+        self.burst(self.first, Each::Set, &keys).await;
+        for each in [Each::Sibling, Each::Delete] {
+            self.burst(self.third(), each, &dead).await;
+        }
+        wait_ms(FORGOTTEN_MS).await;
+    }
+
+    /// What the first node has just written is deleted, or overwritten by what expires, while it is away for long (F3).
+    pub(super) async fn absence(&mut self) {
+        let (deleted, passed) = (self.fresh("c"), self.fresh("c"));
+        let both = [deleted.as_slice(), &passed].concat();
+        self.burst(self.first, Each::Sibling, &both).await;
+        self.strike(&Fault::Split(vec![self.first]));
+        wait_ms(NOTICED_MS).await;
+        self.burst(self.second, Each::Delete, &deleted).await;
+        self.burst(self.second, Each::Pass, &passed).await;
+        wait_ms(FORGOTTEN_MS).await;
+    }
+
+    /// All owners have a delete, and forget it. Then one of them is back on a disk from before (F3).
+    pub(super) async fn old_disk(&mut self) {
+        let keys = self.fresh("c");
+        self.burst(self.second, Each::Sibling, &keys).await;
+        self.strike(&Fault::OldCopy(self.first));
+        self.burst(self.second, Each::Delete, &keys).await;
+        wait_ms(FORGOTTEN_MS).await;
+        self.director.machine(self.first, Machine::put_back);
+    }
+
+    /// The first node writes and counts, gives its partitions away, and lets go of them. Cut off, it stands in for their
+    /// owners, and writes and counts on nothing (F1b, G3).
+    pub(super) async fn stand_in(&mut self) {
+        let (keys, counters) = (self.fresh("c"), self.fresh("n"));
+        self.burst(self.first, Each::Sibling, &keys).await;
+        for _ in 0..3 {
+            self.burst(self.first, Each::Count, &counters).await;
+        }
+        lighten(self.second, self.first).await;
+        wait_ms(FORGOTTEN_MS + NOTICED_MS).await;
+        self.strike(&Fault::Split(vec![self.first]));
+        wait_ms(NOTICED_MS).await;
+        let alone = (self.first, Quorum::Alone);
+        self.client.burst(alone, Each::Sibling, &keys).await;
+        self.client.burst(alone, Each::Count, &counters).await;
+    }
+
+    /// An owner that has missed a write finds that another one differs, and is cut off again before it has the write (G2).
+    pub(super) async fn interrupted(&mut self) {
+        let Some(cast) = self.cast() else { return };
+        let key = self.key(&cast, "p");
+        self.strike(&Fault::Split(vec![cast.last]));
+        wait_ms(NOTICED_MS).await;
+        self.burst(self.first, Each::Set, &key).await;
+        delete_for(self.first, &cast, STEP_MS).await;
+        self.strike(&Fault::Slow(cast.last, cast.kept, 40));
+        self.join(cast.last, cast.kept);
+        let repairs = |node: &Node| node.repairs.running.load(Relaxed) > 0;
+        self.until(STEP_MS, |drill| drill.at(cast.last, repairs) == Some(true))
+            .await;
+        self.cut(cast.last, cast.kept);
+        delete_for(cast.last, &cast, STEP_MS).await;
+    }
+}
+
+/// Floors rise only while something dead waits: a client makes that, which nobody judges.
+async fn delete_for(node: Host, cast: &Cast, ms: u64) {
+    let until = simulated_ms() + ms;
+    while simulated_ms() < until {
+        let key = cast.key("x", simulated_ms() as usize);
+        let lines = [
+            "QUORUM R 1 W 1",
+            &format!("SET {key} v"),
+            &format!("DEL {key}"),
+        ];
+        drop(Link::to(node).ask(&lines.map(words)).await);
+        wait_ms(500).await;
+    }
+}

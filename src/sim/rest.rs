@@ -1,0 +1,79 @@
+//! A cluster that is left alone comes to rest: owners that compare their copies again and again find them equal some time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::direct::Director;
+use super::link::Link;
+use super::parts::{database_of, part_of};
+use super::verdict::around;
+use crate::env::clock::{simulated_ms, sleep};
+use crate::types::Database;
+
+/// So many comparisons in a row find a difference only if repairs do not mend it.
+const IN_VAIN: usize = 3;
+
+impl Director {
+    /// Nobody writes until then.
+    pub(super) async fn rest(&mut self, until_ms: u64) {
+        // By node and partner: the comparisons in a row, each by its time, that have found a difference.
+        let mut differing: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        while simulated_ms() < until_ms {
+            sleep(Duration::from_millis(
+                (until_ms - simulated_ms()).min(1_000),
+            ))
+            .await;
+            for (host, node) in self.nodes() {
+                for (with, compared) in node.repairs.last() {
+                    let times = differing.entry((host, with)).or_default();
+                    if compared.leaves == 0 {
+                        times.clear();
+                    } else {
+                        times.insert(compared.at);
+                    }
+                }
+            }
+        }
+        let mut endless = differing.iter().filter(|(_, times)| times.len() >= IN_VAIN);
+        if let Some(((host, with), times)) = endless.next() {
+            let text = format!(
+                "node {host} differs from {with} {} times in a row",
+                times.len()
+            );
+            self.violate("repairs come to an end", text);
+            self.log_differences().await;
+        }
+    }
+
+    /// For whoever looks into it: what owners show of the keys that they take for different.
+    async fn log_differences(&mut self) {
+        let real = |key: String| part_of(&key).map_or(key.clone(), |(name, _)| name.to_owned());
+        for key in self.keys().into_iter().map(real).collect::<BTreeSet<_>>() {
+            let mut digests = BTreeMap::new();
+            for (host, node) in self.nodes() {
+                let (keyspace, database) = (&node.keyspace, Database(database_of(&key)));
+                let (place, actors) = (
+                    keyspace.place(key.as_bytes()),
+                    keyspace.actors.lock().clone(),
+                );
+                if node.view.load().route(place.partition).mine {
+                    digests.insert(
+                        host,
+                        keyspace.digest(database, place, key.as_bytes(), actors.entries()),
+                    );
+                }
+            }
+            if digests.values().collect::<BTreeSet<_>>().len() > 1 {
+                for (host, digest) in digests {
+                    let asked = around(&key, &["GETVERSIONS", &key, "WITHMETA", "LOCAL"]);
+                    let shown = Link::to(host).ask(&asked).await.unwrap_or_default().pop();
+                    let line = format!(
+                        "{:>7} ms: {key} at {host}: {digest:x?}, {shown:?}",
+                        simulated_ms()
+                    );
+                    self.outcome.log.push(line);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Commands on a large set and a small one of other nodes: they answer as where both have one seat, and no node is asked
+//! for all of the large one.
+
+use super::nodes::{Cluster, Engine, texts};
+use crate::common::wire::{Reply, Wire};
+
+const LARGE: usize = 20_000;
+
+/// `@` stands before the name of a key.
+const COMMANDS: &[&str] = &[
+    "SINTERCARD 2 @set @few",
+    "SDIFF @few @set",
+    "SINTERSTORE @to @set @few",
+    "SINTERSTORE @to @set @none",
+    "ZINTER 3 @sorted @few @set WEIGHTS 2 3 4 WITHSCORES",
+    "ZDIFFSTORE @to 2 @few @sorted",
+    "ZRANGESTORE @to @sorted 5 9 REV",
+    "ZRANGESTORE @to @sorted (10 +inf BYSCORE LIMIT 2 3",
+    "ZRANGESTORE @to @same [m100 + BYLEX LIMIT 1 4",
+    "ZRANGESTORE @to @sorted 9 5",
+    "GEOSEARCHSTORE @to @places FROMMEMBER m5050 BYRADIUS 30 km DESC COUNT 3 STOREDIST",
+    "GEORADIUS @places 5 5 20 km STORE @to ASC",
+    "GEORADIUSBYMEMBER @places m707 12 km STOREDIST @to",
+    "SUNIONSTORE @set @few @none",
+    "COPY @few @sorted REPLACE",
+];
+
+/// What a command answers and stores, where the names of its keys begin so.
+fn outcome(wire: &mut Wire, command: &str, begin: &str) -> [Reply; 2] {
+    let stored = "ZUNION 1 @to WITHSCORES";
+    [command, stored].map(|command| wire.ask(&command.replace('@', begin)).unwrap())
+}
+
+/// The keys of which any node has made a copy.
+fn dumped(wires: &mut [Wire]) -> Vec<String> {
+    let mut keys = Vec::new();
+    for wire in wires {
+        let Reply::Array(entries) = wire.ask("SLOWLOG GET -1").unwrap() else {
+            panic!("no slow log");
+        };
+        for entry in entries {
+            if let Reply::Array(mut fields) = entry
+                && let [name, key] = texts(fields.swap_remove(3)).as_slice()
+                && name == "DUMP"
+            {
+                keys.push(key.clone());
+            }
+        }
+    }
+    keys
+}
+
+#[test]
+fn of_a_large_set_no_more_is_copied_than_matters() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 3, Engine::Memory);
+    cluster.until_settled();
+    let mut wires = cluster.wires();
+    let beginnings = ["{one}", "a:", "b:", "c:"];
+    for begin in beginnings {
+        let all = |of: fn(usize) -> String| (0..LARGE).map(of).collect::<Vec<_>>().join(" ");
+        let place = |n| {
+            format!(
+                "{} {} m{n}",
+                (n % 100) as f64 / 10.0,
+                (n / 100) as f64 / 10.0
+            )
+        };
+        for command in [
+            format!("SADD @set {}", all(|n| format!("m{n}"))),
+            format!("ZADD @sorted {}", all(|n| format!("{n}.5 m{n}"))),
+            format!("ZADD @same {}", all(|n| format!("0 m{n}"))),
+            format!("GEOADD @places {}", all(place)),
+            "SADD @few m1 m2 other".to_owned(),
+        ] {
+            let reply = wires[0].ask(&command.replace('@', begin)).unwrap();
+            assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
+        }
+    }
+    for wire in &mut wires {
+        let all = "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 10000";
+        assert_eq!(wire.ask(all).unwrap(), Reply::ok());
+    }
+    for command in COMMANDS {
+        let together = outcome(&mut wires[0], command, beginnings[0]);
+        assert!(
+            !matches!(together[0], Reply::Error(_)),
+            "{command}: {together:?}"
+        );
+        for (wire, begin) in wires.iter_mut().zip(&beginnings[1..]) {
+            assert_eq!(
+                outcome(wire, command, begin),
+                together,
+                "{command}, {begin}"
+            );
+        }
+    }
+    let dumped = dumped(&mut wires);
+    let is_small = |key: &String| key.ends_with(":few") || key.ends_with(":none");
+    assert!(
+        !dumped.is_empty() && dumped.iter().all(is_small),
+        "{dumped:?}"
+    );
+}
