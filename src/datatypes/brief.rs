@@ -22,6 +22,14 @@ enum Form {
 }
 
 impl Brief {
+    /// The first bytes of some words, each with its greatest byte first: 22 at most, and the others are zeros.
+    #[inline]
+    pub(super) fn of_words(words: [u64; 3], len: usize) -> Self {
+        let (bytes, mut within) = (words.map(u64::to_be_bytes), [0; WITHIN]);
+        within.copy_from_slice(bytes.as_flattened().split_at(WITHIN).0);
+        Self(Form::Within(len as u8, within))
+    }
+
     /// What it takes in memory beside itself.
     pub fn apart_bytes(&self) -> usize {
         match &self.0 {

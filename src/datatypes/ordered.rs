@@ -66,6 +66,11 @@ impl<T: Item> Ordered<T> {
         }
     }
 
+    /// Reads what a search for items of these prefixes will. What comes out means nothing.
+    pub fn glance(&self, prefixes: impl Iterator<Item = u64>) -> u64 {
+        search::glance(&self.root, prefixes)
+    }
+
     /// Puts an item in its place; gives back the one of the same name that stood there.
     #[inline]
     pub fn insert(&mut self, item: T) -> Option<T> {
@@ -78,6 +83,15 @@ impl<T: Item> Ordered<T> {
     pub fn push(&mut self, item: T) -> Option<T> {
         let spot = Sought::at_end(item.prefix(), item.name()).spot(&self.root);
         self.put(&spot, item)
+    }
+
+    /// The same of a new one that surely is the last, or the first.
+    #[inline]
+    pub fn push_beyond(&mut self, item: T, is_last: bool) {
+        match self.root.end_with_room(is_last) {
+            Some(items) => leaf::put(items, if is_last { items.len() } else { 0 }, item),
+            None => drop(self.push(item)),
+        }
     }
 
     /// An item is moved once, to where it stays; only a full leaf has anything to tell those above it.

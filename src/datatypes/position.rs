@@ -11,6 +11,8 @@
 
 use smallvec::SmallVec;
 
+use super::brief::Brief;
+
 /// A position; most are this short.
 pub type Position = SmallVec<[u8; 32]>;
 
@@ -27,14 +29,37 @@ pub fn before(first: Option<&[u8]>, dot: (u64, u64)) -> Position {
     beside(first, false, dot)
 }
 
-#[inline]
-fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
+/// The one, or the other.
+pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
     let mut number = Position::new();
     match end {
         None => number.push(ZERO),
         Some(end) => step(end, up, &mut number),
     }
     finished(number, dot)
+}
+
+/// What [`after`] and [`before`] give, from the first eight bytes of the end alone: the first eight of the position, and all
+/// of it. Reckoned in words, for a read of what was just written byte by byte has to wait. `None`: the number is long, or
+/// gets another length.
+#[inline]
+pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
+    let head = (end >> 56) as u8;
+    let length = Some(1 + bytes_behind(head)).filter(|length| *length <= 5)?;
+    let one = 1_u64 << (64 - 8 * length);
+    let number = end & !(one - 1);
+    let number = if up { number + one } else { number - one };
+    if (number >> 56) as u8 != head {
+        return None;
+    }
+    // A zero stands between the number and the dot.
+    let before = 8 * (length + 1);
+    let words = [
+        number | hlc >> before,
+        hlc << (64 - before) | actor >> before,
+        actor << (64 - before),
+    ];
+    Some((words[0], Brief::of_words(words, length + 17)))
 }
 
 /// A position between two neighbours, `left` before `right`.
@@ -125,6 +150,27 @@ mod tests {
             let next = before(Some(&first), (hlc, 7));
             assert!(next < first && next.len() <= 21, "{next:?}");
             first = next;
+        }
+    }
+
+    #[test]
+    fn the_short_way_gives_the_same_positions() {
+        let first = |position: &[u8]| u64::from_be_bytes(*position.first_chunk().unwrap());
+        for up in [false, true] {
+            let (mut end, mut short) = (after(None, (1, 7)), 0);
+            for step in 0..70_000_u64 {
+                let dot = (
+                    !step.rotate_left(29),
+                    step.wrapping_mul(0x9E37_79B9_7F4A_7C15),
+                );
+                let next = beside(Some(&end), up, dot);
+                if let Some((prefix, position)) = next_to(first(&end), up, dot) {
+                    assert_eq!((prefix, &*position), (first(&next), &*next));
+                    short += 1;
+                }
+                end = next;
+            }
+            assert!(short > 69_990, "{short}");
         }
     }
 

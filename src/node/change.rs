@@ -16,8 +16,9 @@ use super::locked::Locked;
 use super::partition::Space;
 use super::settle::Settled;
 use super::stage::Shape;
-use crate::datatypes::position::Position;
-use crate::record::collection::{Brief, Value};
+use crate::datatypes::ordered::Item as _;
+use crate::datatypes::position::{self, Position};
+use crate::record::collection::{Brief, Element, Value};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
@@ -178,6 +179,29 @@ impl Change<'_, '_> {
         let actor = self.locked.name_of(mint.dot.actor);
         let position = place(self.collection(), (mint.dot.hlc.0, actor));
         self.put_minted(&position, Value::Bytes(value.into()), mint);
+    }
+
+    /// RPUSH, LPUSH: puts an element behind the last of a list, or before the first.
+    #[inline]
+    pub(super) fn push_at_end(&mut self, value: &[u8], is_last: bool) {
+        let (mint, value) = (self.mint(), Brief::from(value));
+        let dot = (mint.dot.hlc.0, self.locked.name_of(mint.dot.actor));
+        let list = self.collection();
+        let end = if is_last {
+            list.last_element(Kind::List)
+        } else {
+            list.first_element(Kind::List)
+        };
+        let end = end.filter(|_| !is_planted(Wrong::PlacesGoByTime));
+        let Some(next) = end.and_then(|end| position::next_to(end.prefix(), is_last, dot)) else {
+            let position = position::beside(end.map(Element::element), is_last, dot);
+            self.put_minted(&position, Value::Bytes(value), mint);
+            return;
+        };
+        if self.is_heard {
+            self.changed.push(next.1.clone());
+        }
+        self.parts().0.push_beyond(next, value, mint, is_last);
     }
 
     /// Removes an element; its value, if there was one.

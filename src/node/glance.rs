@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::keyspace::{Keyspace, Place};
 use super::partition::Partition;
+use crate::record::{self, Kind, Peek};
 use crate::types::{Database, Token};
 
 /// So many keys are looked at together: some more than a processor can wait for at once.
@@ -29,6 +30,26 @@ impl Keyspace {
             all ^ partition.glance(*database, *token)
         });
         std::hint::black_box(looked);
+    }
+
+    /// The same of elements of one key's collection.
+    pub fn glance_within(
+        &self,
+        (database, place): (Database, Place),
+        key: &[u8],
+        kind: Kind,
+        names: &[&[u8]],
+    ) {
+        let partition = self.try_lock(place.partition);
+        if let Some(space) = partition
+            .as_ref()
+            .and_then(|partition| partition.space(database))
+            && let Some(found) = space.table.get(place.token, key)
+            && let Ok(Peek::Collection(number)) = record::peek(found.record())
+            && let Some(collection) = space.collections.get(number)
+        {
+            std::hint::black_box(collection.glance(kind, names));
+        }
     }
 }
 

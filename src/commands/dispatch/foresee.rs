@@ -36,10 +36,13 @@ pub fn foresee<'a>(
     let mut foreseen = Foreseen::default();
     let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
     let mut last: Option<(&[u8], Place)> = None;
+    // Of the last key: which argument of its first command names an element, and those of the others.
+    let (mut named, mut elements) = (None, SmallVec::<[&[u8]; TOGETHER]>::new());
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
         let Some(key) = argv.get(1) else { continue };
         if let Some((_, place)) = last.filter(|(last, _)| *last == key) {
             *slot = Some(place);
+            elements.extend(named.and_then(|(_, at)| argv.get(at)));
             continue;
         }
         let command = argv.get(0).and_then(|name| Registry::get().find(name));
@@ -52,7 +55,14 @@ pub fn foresee<'a>(
             let place = Place { partition, token };
             keys.push((database, place));
             (*slot, last) = (Some(place), Some((key, place)));
+            named = command.spec.cells.first_named();
+            elements.clear();
         }
+    }
+    if let (Some((kind, _)), Some((key, _)), Some(at)) = (named, last, keys.last())
+        && elements.len() > 2
+    {
+        keyspace.glance_within(*at, key, kind, &elements);
     }
     if keys.len() > 1 {
         keyspace.glance(keys.into_iter());

@@ -69,6 +69,15 @@ impl Cells {
         Self::Walked { smallest, stores }
     }
 
+    /// The kind of the cells that arguments name, and the first such argument.
+    #[inline]
+    pub fn first_named(self) -> Option<(Kind, usize)> {
+        match self {
+            Self::Named { kind, first, .. } => Some((kind, first.into())),
+            _ => None,
+        }
+    }
+
     /// The cells that a call names.
     pub fn of(self, argv: Argv<'_>) -> impl Iterator<Item = (Kind, &[u8])> {
         let (kind, first, last, step) = match self {

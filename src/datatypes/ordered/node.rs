@@ -104,6 +104,30 @@ impl<T: Item> Node<T> {
         }
     }
 
+    /// The last leaf or the first, which is about to have one item more; `None`: it is full.
+    #[inline]
+    pub(super) fn end_with_room(&mut self, is_last: bool) -> Option<&mut Leaf<T>> {
+        let end = |children: &[Self]| if is_last { children.len() - 1 } else { 0 };
+        let mut looked = &*self;
+        while let Self::Inner(inner) = looked {
+            looked = inner.children.get(end(&inner.children))?;
+        }
+        if looked.len() == LEAF_MAX {
+            return None;
+        }
+        let mut node = self;
+        loop {
+            match node {
+                Self::Leaf(items) => return Some(items),
+                Self::Inner(inner) => {
+                    inner.len += 1;
+                    let at = end(&inner.children);
+                    node = inner.children.get_mut(at)?;
+                }
+            }
+        }
+    }
+
     /// Puts an item into the full leaf at the end of a path. If this node is split by that: what separates it from its new
     /// right neighbour, and that one.
     pub(super) fn split(&mut self, path: &[u8], at: usize, item: T) -> Option<(Separator, Self)> {

@@ -76,6 +76,26 @@ impl<'n> Sought<'n> {
         }
     }
 
+    /// Reads of a node what a search there will, and depends on none of it. What comes out means nothing.
+    #[inline]
+    fn glance<T: Item>(&self, node: &Node<T>) -> u64 {
+        match node {
+            Node::Leaf(items) => {
+                let from = self.near::<NEAR_ITEMS>(items.len());
+                let near = (from..from + NEAR_ITEMS).filter_map(|at| items.get(at));
+                near.fold(0, |all, item| all ^ item.prefix())
+            }
+            Node::Inner(inner) => {
+                let from = self.near::<NEAR_SEPARATORS>(inner.separators.len());
+                let of = |at: usize| {
+                    let is_leaf = matches!(inner.children.get(at), Some(Node::Leaf(_)));
+                    inner.separators.get(at).map_or(0, |one| one.prefix) ^ u64::from(is_leaf)
+                };
+                of(from + 1) ^ of(from + NEAR_SEPARATORS - 1)
+            }
+        }
+    }
+
     /// The item in a leaf, or where it would be.
     #[inline]
     pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
@@ -123,8 +143,7 @@ impl<'n> Sought<'n> {
                 return 0;
             }
         }
-        let from = self.guess(len).saturating_sub(NEAR / 2);
-        let from = from.min(len.saturating_sub(NEAR));
+        let from = self.near::<NEAR>(len);
         // Counted, not searched: no look waits for the one before it.
         let before = (0..NEAR).filter(|near| is_before(from + near)).count();
         let (mut low, mut high) = match before {
@@ -143,6 +162,13 @@ impl<'n> Sought<'n> {
         low
     }
 
+    /// The first of the few places around where it should be.
+    #[inline]
+    fn near<const NEAR: usize>(&self, len: usize) -> usize {
+        let from = self.guess(len).saturating_sub(NEAR / 2);
+        from.min(len.saturating_sub(NEAR))
+    }
+
     /// Where it should be if prefixes are spread evenly, told from the first 32 bits in which they differ.
     #[inline]
     fn guess(&self, places: usize) -> usize {
@@ -152,4 +178,24 @@ impl<'n> Sought<'n> {
         let share = (before >> shift) * places as u64 / (width >> shift).max(1);
         (share as usize).min(places.saturating_sub(1))
     }
+}
+
+/// Goes down to where several prefixes are, with all of them level by level: so they wait for memory together.
+pub(super) fn glance<T: Item>(root: &Node<T>, prefixes: impl Iterator<Item = u64>) -> u64 {
+    let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
+    let (mut all, mut seen): (SmallVec<[_; 16]>, _) = (all.collect(), 0);
+    while matches!(all.first(), Some((_, Node::Inner(_)))) {
+        for (sought, node) in &mut all {
+            if let Node::Inner(inner) = node {
+                *node = inner
+                    .children
+                    .get(sought.enter(&inner.separators))
+                    .unwrap_or(node);
+            }
+        }
+        seen = all
+            .iter()
+            .fold(seen, |seen, (sought, node)| seen ^ sought.glance(node));
+    }
+    seen
 }

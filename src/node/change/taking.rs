@@ -37,6 +37,11 @@ impl<'a> Locked<'a> {
     }
 
     /// Takes the collection of a key out of its space, if it has a live one.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "what it gives would go through memory, and be waited for"
+    )]
     fn take_in_hand(&mut self, key: &[u8], kind: Kind) -> Result<Taken, Refusal> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);

@@ -4,12 +4,11 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::{Element, HashView, ListView, SetView, SortedSetView};
+use super::{HashView, ListView, SetView, SortedSetView};
 use crate::datatypes::position;
 use crate::node::change::Change;
 use crate::record::Kind;
 use crate::record::collection::{Brief, Value};
-use crate::types::planted::{Wrong, is_planted};
 
 impl Change<'_, '_> {
     /// The hash as it is now.
@@ -62,20 +61,12 @@ impl Change<'_, '_> {
 
     /// RPUSH: puts an element behind the last.
     pub fn push_back(&mut self, value: &[u8]) {
-        self.put_at(value, |list, dot| {
-            let last = list.last_element(Kind::List);
-            let last = last.filter(|_| !is_planted(Wrong::PlacesGoByTime));
-            position::after(last.map(Element::element), dot)
-        });
+        self.push_at_end(value, true);
     }
 
     /// LPUSH: puts an element before the first.
     pub fn push_front(&mut self, value: &[u8]) {
-        self.put_at(value, |list, dot| {
-            let first = list.first_element(Kind::List);
-            let first = first.filter(|_| !is_planted(Wrong::PlacesGoByTime));
-            position::before(first.map(Element::element), dot)
-        });
+        self.push_at_end(value, false);
     }
 
     /// LINSERT: puts an element so that it has this index; at the end if the list is shorter.

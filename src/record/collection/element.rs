@@ -294,6 +294,7 @@ impl Element {
 
     /// Logical bytes: the element, its share of its leaf's slack, and what of name and value stands apart,
     /// with what the allocator adds.
+    #[inline]
     pub(super) fn bytes(&self) -> usize {
         const SLOT: usize = size_of::<Element>() * 4 / 3;
         let value = match &self.value {

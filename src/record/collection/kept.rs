@@ -16,6 +16,7 @@ pub enum Unkept {
 }
 
 impl Unkept {
+    #[inline]
     pub(super) fn note(&mut self, kind: Kind, name: &Brief) {
         if let Self::Some(changed) = self {
             changed.push((kind, name.clone()));

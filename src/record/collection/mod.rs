@@ -18,6 +18,7 @@ mod digest;
 mod element;
 mod end;
 mod kept;
+mod list;
 mod lots;
 mod merge;
 mod noted;

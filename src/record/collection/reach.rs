@@ -255,19 +255,6 @@ impl Collection {
         })
     }
 
-    /// How many elements of a list are here without a gap, from its front or from its back.
-    pub fn known_at_end(&self, is_back: bool) -> usize {
-        let (kind, here) = (Kind::List, self.here(Kind::List));
-        let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {
-            return here;
-        };
-        match rest.known.around(kind, if is_back { u64::MAX } else { 0 }) {
-            None => 0,
-            Some((from, _)) if is_back => here - self.elements_before(kind, |at, _| at < from),
-            Some((_, to)) => self.elements_before(kind, |at, _| at <= to),
-        }
-    }
-
     /// Where the elements are that only the tree has, as far as ranks go: behind so many of those that are here, and
     /// how many they are. That is true of both ends, and in between it keeps neighbours together.
     #[inline]

@@ -39,6 +39,16 @@ impl Collection {
         self.digest.value(actors)
     }
 
+    /// Reads what a look for elements of these names will, unless there are so few that all of them are near. What comes out
+    /// means nothing.
+    pub fn glance(&self, kind: Kind, names: &[&[u8]]) -> u64 {
+        /// Of so many a processor's own cache holds most.
+        const NEAR: usize = 8_192;
+        let part = self.part(kind).filter(|part| part.elements.len() > NEAR);
+        let prefixes = names.iter().map(|name| self.prefix(kind, name));
+        part.map_or(0, |part| part.elements.glance(prefixes))
+    }
+
     /// The elements of a kind, in the order of their part: by hash, or by position.
     pub fn elements(&self, kind: Kind, ranks: Range<usize>) -> ElementRange<'_> {
         self.part(kind).map_or_else(ElementRange::default, |part| {

@@ -1,0 +1,39 @@
+//! The ends of a list.
+
+use super::{Brief, Collection, Element, Value};
+use crate::record::Kind;
+use crate::version::Mint;
+
+impl Collection {
+    /// A minted push: a new element of a list, whose position is behind all others, or before them.
+    #[inline]
+    pub fn push_beyond(
+        &mut self,
+        (prefix, position): (u64, Brief),
+        value: Brief,
+        mint: Mint,
+        is_last: bool,
+    ) {
+        self.clock.insert(mint.dot.actor, mint.interval());
+        self.digest.toggle(mint.dot);
+        self.unkept.note(Kind::List, &position);
+        let element = Element::new(prefix, position, mint.dot, Value::Bytes(value));
+        self.bytes += element.bytes();
+        self.part_mut(Kind::List)
+            .elements
+            .push_beyond(element, is_last);
+    }
+
+    /// How many elements of a list are here without a gap, from its front or from its back.
+    pub fn known_at_end(&self, is_back: bool) -> usize {
+        let (kind, here) = (Kind::List, self.here(Kind::List));
+        let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {
+            return here;
+        };
+        match rest.known.around(kind, if is_back { u64::MAX } else { 0 }) {
+            None => 0,
+            Some((from, _)) if is_back => here - self.elements_before(kind, |at, _| at < from),
+            Some((_, to)) => self.elements_before(kind, |at, _| at <= to),
+        }
+    }
+}
