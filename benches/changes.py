@@ -24,7 +24,7 @@ from cluster import HERE, Cluster, fields  # noqa: E402
 from load import KEY, VALUE_BYTES, Beats, Probe, fill, percentile  # noqa: E402
 from servers import Client, field  # noqa: E402
 
-ROWS = ["join", "join-free", "leave", "replace", "restart", "restart-hasty", "apart", "wiped", "wiped-busy", "equal", "deletes"]
+ROWS = ["join", "join-free", "leave", "replace", "restart", "restart-hasty", "apart", "wiped", "wiped-busy", "wiped-free", "equal", "deletes"]
 
 # Of the row "deletes": a span is as long as deletes are remembered at least.
 FORGET_AFTER_S, DELETE_SPANS, DELETE_RATE, DELETE_BATCH = 10, 20, 10_000, 500
@@ -33,6 +33,7 @@ FORGET_AFTER_S, DELETE_SPANS, DELETE_RATE, DELETE_BATCH = 10, 20, 10_000, 500
 class Bench:
     def __init__(self, options):
         self.options, self.rows, self.rate = options, [], options.rate
+        self.rates = {}
 
     def say(self, row, value, unit, figure="", holds=None):
         self.rows.append({"row": row, "value": value, "unit": unit, "figure": figure, "holds": holds})
@@ -42,18 +43,21 @@ class Bench:
     def cluster(self, engine="memory"):
         cluster = Cluster(self.options, 3, engine)
         fill(cluster, self.options.keys)
+        self.rate = self.options.rate or self.rates.get(engine)
         if self.rate is None:
             with Beats([node.port for node in cluster.nodes], self.options.keys) as beats:
                 time.sleep(1.0)
                 before = beats.answered()
                 time.sleep(self.options.seconds)
                 self.rate = (beats.answered() - before) / self.options.seconds / 2
-            self.say("half load", self.rate / 1000, "thousand/s")
+            self.rates[engine] = self.rate
+            self.say("half load, " + engine, self.rate / 1000, "thousand/s")
         return cluster
 
     def run(self):
         for row in self.options.rows:
-            getattr(self, row.replace("-", "_"))()
+            for _ in range(self.options.rounds):
+                getattr(self, row.replace("-", "_"))()
 
     def under_load(self, row, cluster, ports, change, bound=True):
         """p99 before a change and while it is made, errors, and how long it took."""
@@ -162,13 +166,15 @@ class Bench:
             count = min(self.options.keys, 100_000)
             names = [b"n1", b"n2"]
             self.cut(cluster, names)
+            began = time.monotonic()
             time.sleep(1.0)
             fill(cluster, count, generation=1)
-            before = self.sent(cluster)
+            time.sleep(max(0.0, began + self.options.apart - time.monotonic()))
+            before = cluster.peer_bytes()
             self.cut(cluster, [])
             took = self.until_equal(cluster, count)
             self.say("apart: %d keys equal after" % count, took, "s", "< 30", took < 30)
-            sent = self.sent(cluster) - before
+            sent = cluster.peer_bytes() - before
             data = count * (len(KEY % 0) + VALUE_BYTES)
             self.say("apart: bytes over the data", sent / data, "times", "<= 3", sent <= 3 * data)
         finally:
@@ -188,14 +194,19 @@ class Bench:
         finally:
             cluster.close()
 
-    def wiped_busy(self):
+    def wiped_busy(self, row="wiped-busy", target_ms=20):
         """The same under load at the other nodes."""
         cluster = self.cluster("fjall-everysec")
         try:
+            self.settle(cluster, "repair.foreground_p99_ms", target_ms)
             ports = [cluster.nodes[number].port for number in (0, 2)]
-            self.under_load("wiped-busy", cluster, ports, lambda: self.wipe(cluster, cluster.nodes[1]))
+            self.under_load(row, cluster, ports, lambda: self.wipe(cluster, cluster.nodes[1]), bound=target_ms > 0)
         finally:
             cluster.close()
+
+    def wiped_free(self):
+        """The same with repairs that do not look at clients."""
+        self.wiped_busy("wiped-free", 0)
 
     def equal(self):
         """Comparisons of equal copies: their CPU beside that of a cluster that compares nothing."""
@@ -313,11 +324,6 @@ class Bench:
             client.close()
         return total
 
-    def sent(self, cluster):
-        """Bytes that comparisons and exchanges have sent; missed keys go as the records they are."""
-        missed = self.sum(cluster, "missed_delivered") * (len(KEY % 0) + VALUE_BYTES + 40)
-        return missed + self.sum(cluster, "aae_compared_bytes") + self.sum(cluster, "exchanged_record_bytes")
-
     def cpu(self, cluster):
         before = cluster.cpu_seconds()
         time.sleep(self.options.seconds)
@@ -361,6 +367,8 @@ def main():
     parser.add_argument("--binary", default=os.path.join(HERE, "..", "target", "release", "dynamo"))
     parser.add_argument("--seconds", type=float, default=5.0, help="of load before a change")
     parser.add_argument("--rate", type=float, help="SETs a second; default: half of what three nodes take")
+    parser.add_argument("--apart", type=float, default=60.0, help="seconds of the cut")
+    parser.add_argument("--rounds", type=int, default=1, help="how often each row is run")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--workers", type=int, default=0, help="of each node; 0: as shipped")
     parser.add_argument("--rows", default="", help="comma separated; default all of: " + ", ".join(ROWS))
@@ -369,7 +377,7 @@ def main():
     parser.add_argument("--directory")
     options = parser.parse_args()
     if options.quick:
-        options.seconds, options.keys = 1.0, 20_000
+        options.seconds, options.apart, options.keys = 1.0, 2.0, 20_000
     options.rows = [row for row in options.rows.split(",") if row] or ROWS
     unknown = [row for row in options.rows if row not in ROWS]
     if unknown:

@@ -92,6 +92,20 @@ class Cluster:
     def drain(self):
         return max(node.drain() for node in self.nodes)
 
+    def peer_bytes(self):
+        """Bytes that the nodes have sent on the connections to each other that stand now."""
+        clients = {node.port for node in self.nodes}
+        found = subprocess.run(["ss", "-tinpOH"], capture_output=True, text=True, check=True).stdout
+        total = 0
+        for line in found.splitlines():
+            if not any("pid=%d," % node.process.pid in line for node in self.nodes):
+                continue
+            ours, theirs = (int(end.rsplit(":", 1)[1]) for end in line.split()[3:5])
+            if ours not in clients and theirs not in clients:
+                total += sum(int(word[len("bytes_sent:"):]) for word in line.split()
+                             if word.startswith("bytes_sent:"))
+        return total
+
     def until_whole(self, running, seconds=60.0):
         """Every one of these reaches all members of the cluster."""
         deadline = time.monotonic() + seconds

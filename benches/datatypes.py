@@ -30,7 +30,7 @@ RANGES = "lrange_100,lrange_300,lrange_500,lrange_600"
 PACE = {1: 50_000, 16: 200_000}
 RANGES_PACE = 12_000
 SLACK = 0.05
-ROWS = ("commands", "ranges", "growth", "memory", "wire")
+ROWS = ("commands", "ranges", "growth", "cold", "memory", "wire")
 
 # What adds element number n to a key.
 ADDS = {
@@ -122,6 +122,42 @@ class Bench:
             client.close()
             server.close()
 
+    def cold(self):
+        """One more element as the first command on its key after a start, the table too small to be warmed."""
+        server = self.fleet.make("fjall-everysec", ("storage.cache_bytes=0",))
+        filled = self.fleet.make("fjall-everysec")
+        filled.start()
+        client = filled.client()
+        for name, adds in ADDS.items():
+            self.add(client, adds, b"small:" + name.encode(), 0, 1000)
+            self.add(client, adds, b"large:" + name.encode(), 0, self.options.elements)
+        client.call("SAVE")
+        client.close()
+        filled.stop()
+        os.rename(os.path.join(filled.directory, "data"), os.path.join(server.directory, "data"))
+        found = {}
+        for turn in range(9):
+            server.start()
+            client = server.client()
+            # Whoever comes first opens the tree's files.
+            client.call("GET", "missing")
+            for name, adds in ADDS.items():
+                for size in (b"small:", b"large:")[::1 if turn % 2 else -1]:
+                    before = server.read_bytes()
+                    took = self.add(client, adds, size + name.encode(), self.options.elements + turn, 1)
+                    found.setdefault((name, size), []).append((took, server.read_bytes() - before))
+            client.call("SAVE")
+            client.close()
+            server.stop()
+        for name in ADDS:
+            small, large = ([median([one[at] for one in found[name, size]]) for at in (0, 1)]
+                            for size in (b"small:", b"large:"))
+            ratio = large[0] / small[0]
+            self.say("%s, cold" % name, ratio, "x the first", "<= 2", ratio <= 2)
+            self.say("", large[0] * 1000, "ms")
+            self.say("", large[1] / 1000, "kB read")
+        server.close()
+
     def memory(self):
         """RSS for each member of a large set, each server started for this alone."""
         growth = {}
@@ -146,33 +182,18 @@ class Bench:
             count = 5000
             for batch, how in ((1, "one at a time"), (1000, "pipelined")):
                 time.sleep(1.0)
-                before = self.sent(cluster)
+                before = cluster.peer_bytes()
                 took = self.add(client, ADDS["SADD"], b"large", self.options.elements * (1 + batch), count, batch)
                 time.sleep(0.2)
-                busy = self.sent(cluster) - before
+                busy = cluster.peer_bytes() - before
                 time.sleep(1.0)
-                idle = (self.sent(cluster) - before - busy) * (took + 0.2)
+                idle = (cluster.peer_bytes() - before - busy) * (took + 0.2)
                 # To each of two other owners, and back.
                 each = (busy - idle) / count / 2
                 self.say("SADD to one owner, " + how, each, "bytes", "< 300", each < 300)
             client.close()
         finally:
             cluster.close()
-
-    @staticmethod
-    def sent(cluster):
-        """Bytes that the nodes have sent on connections to each other."""
-        clients = {node.port for node in cluster.nodes}
-        found = subprocess.run(["ss", "-tinpOH"], capture_output=True, text=True, check=True).stdout
-        total = 0
-        for line in found.splitlines():
-            if not any("pid=%d," % node.process.pid in line for node in cluster.nodes):
-                continue
-            ours, theirs = (int(end.rsplit(":", 1)[1]) for end in line.split()[3:5])
-            if ours not in clients and theirs not in clients:
-                total += sum(int(word[len("bytes_sent:"):]) for word in line.split()
-                             if word.startswith("bytes_sent:"))
-        return total
 
 
 def arguments():

@@ -139,6 +139,11 @@ class Server:
                     return int(line.split()[1]) * 1024
         return 0
 
+    def read_bytes(self):
+        """Of files, whether the system had them at hand or not."""
+        with open("/proc/%d/io" % self.process.pid) as file:
+            return int(file.readline().split()[1])
+
     def disk_bytes(self):
         total = 0
         for folder, _, names in os.walk(self.directory):

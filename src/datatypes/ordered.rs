@@ -12,11 +12,13 @@ mod leaf;
 mod node;
 mod range;
 mod search;
+mod separators;
 
 use super::brief::Brief;
 use node::Node;
 pub use range::Range;
-use search::{Sought, Spot};
+use search::Sought;
+pub use search::Spot;
 
 /// What an ordered set holds.
 pub trait Item {
@@ -74,8 +76,21 @@ impl<T: Item> Ordered<T> {
     /// Puts an item in its place; gives back the one of the same name that stood there.
     #[inline]
     pub fn insert(&mut self, item: T) -> Option<T> {
-        let spot = Sought::new(item.prefix(), item.name()).spot(&self.root);
+        let spot = self.spot(item.prefix(), item.name());
         self.put(&spot, item)
+    }
+
+    /// Where the item of this name stands, or would stand, until the next one comes or goes.
+    #[inline]
+    pub fn spot(&self, prefix: u64, name: &[u8]) -> Spot {
+        Sought::new(prefix, name).spot(&self.root)
+    }
+
+    /// The item that stands there. Its prefix and its name are to stay.
+    #[inline]
+    pub fn at_spot(&mut self, spot: &Spot) -> Option<&mut T> {
+        let at = spot.at.ok()?;
+        self.root.leaf_mut(&spot.path, 0)?.get_mut(at)
     }
 
     /// The same of an item that is most likely the last one, or the first.
@@ -94,14 +109,11 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// An item is moved once, to where it stays; only a full leaf has anything to tell those above it.
+    /// Puts an item where it was looked for. It is moved once, to where it stays; only a full leaf has anything to tell those above it.
     #[inline]
-    fn put(&mut self, spot: &Spot, item: T) -> Option<T> {
+    pub fn put(&mut self, spot: &Spot, item: T) -> Option<T> {
         match spot.at {
-            Ok(at) => {
-                let old = self.root.leaf_mut(&spot.path, 0)?.get_mut(at)?;
-                return Some(std::mem::replace(old, item));
-            }
+            Ok(_) => return Some(std::mem::replace(self.at_spot(spot)?, item)),
             Err(at) if spot.has_room => leaf::put(self.root.leaf_mut(&spot.path, 1)?, at, item),
             Err(at) => {
                 let (separator, right) = self.root.split(&spot.path, at, item)?;
@@ -144,9 +156,7 @@ impl<T: Item> Ordered<T> {
                     return rank + items.partition_point(|i| before(i.prefix(), i.name()));
                 }
                 Node::Inner(inner) => {
-                    let at = inner
-                        .separators
-                        .partition_point(|s| before(s.prefix, &s.name));
+                    let at = inner.separators.count(&before);
                     let passed = inner.children.get(..at).unwrap_or_default();
                     rank += passed.iter().map(Node::len).sum::<usize>();
                     match inner.children.get(at) {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::keyspace::{Keyspace, Place};
 use super::partition::Partition;
-use crate::record::{self, Kind, Peek};
+use crate::record::{self, Collection, Peek};
 use crate::types::{Database, Token};
 
 /// So many keys are looked at together: some more than a processor can wait for at once.
@@ -32,13 +32,12 @@ impl Keyspace {
         std::hint::black_box(looked);
     }
 
-    /// The same of elements of one key's collection.
+    /// The same within one key's collection.
     pub fn glance_within(
         &self,
         (database, place): (Database, Place),
         key: &[u8],
-        kind: Kind,
-        names: &[&[u8]],
+        glance: impl FnOnce(&Collection) -> u64,
     ) {
         let partition = self.try_lock(place.partition);
         if let Some(space) = partition
@@ -48,7 +47,7 @@ impl Keyspace {
             && let Ok(Peek::Collection(number)) = record::peek(found.record())
             && let Some(collection) = space.collections.get(number)
         {
-            std::hint::black_box(collection.glance(kind, names));
+            std::hint::black_box(glance(collection));
         }
     }
 }

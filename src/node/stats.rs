@@ -51,6 +51,13 @@ pub struct CommandStats {
     pub buckets: [Counter; 24],
 }
 
+impl CommandStats {
+    fn counters(&self) -> impl Iterator<Item = &Counter> {
+        let sums = [&self.calls, &self.nanos, &self.rejected, &self.failed];
+        sums.into_iter().chain(&self.buckets)
+    }
+}
+
 /// One worker's counters.
 #[derive(Debug)]
 pub struct WorkerStats {
@@ -221,21 +228,30 @@ impl Stats {
             ] {
                 counter.reset();
             }
-            for command in &worker.commands {
-                for counter in [
-                    &command.calls,
-                    &command.nanos,
-                    &command.rejected,
-                    &command.failed,
-                ] {
-                    counter.reset();
-                }
-                command.buckets.iter().for_each(Counter::reset);
-            }
+            let commands = worker.commands.iter();
+            commands
+                .flat_map(CommandStats::counters)
+                .for_each(Counter::reset);
         }
         self.connections.store(0, Ordering::Relaxed);
         self.rejected_connections.store(0, Ordering::Relaxed);
         self.errors.lock().clear();
+    }
+
+    /// What all workers have counted of the command of this number.
+    pub fn of_command(&self, number: usize) -> CommandStats {
+        let all = CommandStats::default();
+        for one in self
+            .workers
+            .lock()
+            .iter()
+            .filter_map(|worker| worker.commands.get(number))
+        {
+            for (sum, own) in all.counters().zip(one.counters()) {
+                sum.add(own.get());
+            }
+        }
+        all
     }
 
     /// A sum over all workers.

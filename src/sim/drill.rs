@@ -71,7 +71,7 @@ drills! {
     slow_heir "a new owner is slow" true
     stand_in "a former owner stands in" false
     interrupted "a repair is cut short" true
-    old_disk "an old disk returns after a delete" false
+    old_disk "an old backup and an old disk return after a delete" false
     gap "an owner has the later of two adds" false
     watched "a watched key changes" false
     both_count "both sides count on what a former life has counted" false

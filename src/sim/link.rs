@@ -38,7 +38,10 @@ impl Link {
     }
 
     /// Asks for something; as many replies as there are requests.
-    pub(super) async fn ask(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, Silence> {
+    pub(super) async fn ask(
+        &mut self,
+        requests: &[Vec<impl AsRef<[u8]>>],
+    ) -> Result<Vec<Reply>, Silence> {
         if requests.is_empty() {
             return Ok(Vec::new());
         }

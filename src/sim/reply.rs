@@ -11,6 +11,8 @@ pub(super) enum Reply {
     Integer(i64),
     /// `$`.
     Bulk(String),
+    /// `$`, and no text.
+    Bytes(Vec<u8>),
     /// `$-1` or `*-1`.
     Nil,
     /// `*`.
@@ -34,7 +36,8 @@ impl Reply {
                     let value = bytes.get(at..at + length)?;
                     bytes.get(at + length..at + length + 2)?;
                     at += length + 2;
-                    Self::Bulk(String::from_utf8_lossy(value).into_owned())
+                    String::from_utf8(value.to_vec())
+                        .map_or_else(|no| Self::Bytes(no.into_bytes()), Self::Bulk)
                 }
                 Err(_) => Self::Nil,
             },
@@ -69,14 +72,14 @@ pub(super) fn words(command: &str) -> Vec<String> {
 }
 
 /// A command on the wire.
-pub(super) fn request(words: &[String]) -> Vec<u8> {
-    use std::fmt::Write as _;
-    let mut out = format!("*{}\r\n", words.len());
-    for word in words {
-        // Writing to a string does not fail.
-        let _ = write!(out, "${}\r\n{word}\r\n", word.len());
+pub(super) fn request(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut out = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words.iter().map(AsRef::as_ref) {
+        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        out.extend_from_slice(word);
+        out.extend_from_slice(b"\r\n");
     }
-    out.into_bytes()
+    out
 }
 
 /// What GETVERSIONS answers: the context, and the values.

@@ -217,6 +217,7 @@ impl Cluster {
 fn shown(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Bulk(text) => text.clone(),
+        Reply::Bytes(bytes) => bytes.escape_ascii().to_string(),
         Reply::Error(text) => format!("-{text}"),
         Reply::Integer(number) => number.to_string(),
         Reply::Nil => "(nil)".to_owned(),

@@ -6,7 +6,9 @@ use smallvec::SmallVec;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
 use crate::node::{Keyspace, Place, TOGETHER};
+use crate::record::{Collection, Kind};
 use crate::resp::Argv;
+use crate::resp::number::parse_f64;
 use crate::types::{Database, PartitionId};
 
 /// The places of the first keys of some commands, in their order.
@@ -36,13 +38,13 @@ pub fn foresee<'a>(
     let mut foreseen = Foreseen::default();
     let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
     let mut last: Option<(&[u8], Place)> = None;
-    // Of the last key: which argument of its first command names an element, and those of the others.
-    let (mut named, mut elements) = (None, SmallVec::<[&[u8]; TOGETHER]>::new());
+    // Of the last key: what its first command names, and the commands that follow that.
+    let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
         let Some(key) = argv.get(1) else { continue };
         if let Some((_, place)) = last.filter(|(last, _)| *last == key) {
             *slot = Some(place);
-            elements.extend(named.and_then(|(_, at)| argv.get(at)));
+            following.extend(named.map(|_| argv));
             continue;
         }
         let command = argv.get(0).and_then(|name| Registry::get().find(name));
@@ -56,18 +58,35 @@ pub fn foresee<'a>(
             keys.push((database, place));
             (*slot, last) = (Some(place), Some((key, place)));
             named = command.spec.cells.first_named();
-            elements.clear();
+            following.clear();
         }
     }
-    if let (Some((kind, _)), Some((key, _)), Some(at)) = (named, last, keys.last())
-        && elements.len() > 2
+    if let (Some(named), Some((key, _)), Some(at)) = (named, last, keys.last())
+        && following.len() > 2
     {
-        keyspace.glance_within(*at, key, kind, &elements);
+        keyspace.glance_within(*at, key, |collection| {
+            elements(collection, named, &following)
+        });
     }
     if keys.len() > 1 {
         keyspace.glance(keys.into_iter());
     }
     foreseen
+}
+
+/// Looks at the first element that each of these calls names, as one does that has it at this place.
+fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_>]) -> u64 {
+    // In a sorted set's the last argument is a member, and a score may stand before it.
+    let is_sorted = kind == Kind::SortedSet;
+    let names = calls
+        .iter()
+        .filter_map(|call| call.get(if is_sorted { call.len() - 1 } else { at }));
+    let scored = calls.iter().filter(|call| is_sorted && call.len() > 3);
+    collection.glance(
+        kind,
+        names,
+        scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?)),
+    )
 }
 
 fn begins_with_key(command: &Command) -> bool {

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
+use crate::node::report::Report;
 use crate::node::{REDIS_VERSION, memory};
 use crate::resp::Argv;
 
@@ -315,23 +316,20 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "drains" => report.drains,
         "last_drain_ms" => report.last_drain_ms,
     );
-    cluster::fields(context, out);
-    summary::fields(context, out);
+    let report = Report::of(context.node);
+    cluster::fields(context.node, &report, out);
+    summary::fields(context.node, &report, out);
 }
 
 fn commandstats(context: &mut Context<'_>, out: &mut String) {
     out.push_str("# Commandstats\r\n");
-    let workers = context.node.stats.workers();
     for command in Registry::get().all() {
-        let of = usize::from(command.number);
-        let all = || workers.iter().filter_map(|worker| worker.commands.get(of));
-        let calls: u64 = all().map(|stats| stats.calls.get()).sum();
-        let rejected: u64 = all().map(|stats| stats.rejected.get()).sum();
+        let stats = context.node.stats.of_command(command.number.into());
+        let (calls, rejected) = (stats.calls.get(), stats.rejected.get());
         if calls + rejected == 0 {
             continue;
         }
-        let usec = all().map(|stats| stats.nanos.get()).sum::<u64>() / 1_000;
-        let failed: u64 = all().map(|stats| stats.failed.get()).sum();
+        let (usec, failed) = (stats.nanos.get() / 1_000, stats.failed.get());
         let _ = write!(
             out,
             "cmdstat_{}:calls={calls},usec={usec},usec_per_call={:.2},rejected_calls={rejected},\
@@ -345,15 +343,9 @@ fn commandstats(context: &mut Context<'_>, out: &mut String) {
 /// Percentiles from buckets by power of two of microseconds: the upper end of the bucket.
 fn latencystats(context: &mut Context<'_>, out: &mut String) {
     out.push_str("# Latencystats\r\n");
-    let workers = context.node.stats.workers();
     for command in Registry::get().all() {
-        let of = usize::from(command.number);
-        let mut buckets = [0u64; 24];
-        for stats in workers.iter().filter_map(|worker| worker.commands.get(of)) {
-            for (sum, bucket) in buckets.iter_mut().zip(&stats.buckets) {
-                *sum += bucket.get();
-            }
-        }
+        let stats = context.node.stats.of_command(command.number.into());
+        let buckets = stats.buckets.map(|bucket| bucket.get());
         let total: u64 = buckets.iter().sum();
         if total == 0 {
             continue;

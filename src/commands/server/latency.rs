@@ -113,7 +113,6 @@ pub(super) fn latency_histogram(context: &mut Context<'_>, argv: Argv<'_>) -> Ou
         .iter()
         .map(|name| String::from_utf8_lossy(name).to_lowercase())
         .collect();
-    let workers = context.node.stats.workers();
     let mut rows = Vec::new();
     for command in registry.all() {
         let listed = wanted.is_empty()
@@ -123,20 +122,11 @@ pub(super) fn latency_histogram(context: &mut Context<'_>, argv: Argv<'_>) -> Ou
         if !listed {
             continue;
         }
-        let of = usize::from(command.number);
-        let all = || workers.iter().filter_map(|worker| worker.commands.get(of));
-        let calls: u64 = all().map(|stats| stats.calls.get()).sum();
+        let stats = context.node.stats.of_command(command.number.into());
+        let (calls, buckets) = (stats.calls.get(), stats.buckets.map(|bucket| bucket.get()));
         if calls == 0 {
             continue;
         }
-        let buckets: Vec<u64> = (0..24)
-            .map(|bucket| {
-                all()
-                    .filter_map(|s| s.buckets.get(bucket))
-                    .map(crate::node::stats::Counter::get)
-                    .sum()
-            })
-            .collect();
         rows.push((&command.full_name, calls, buckets));
     }
     context.reply.map(rows.len());

@@ -3,7 +3,7 @@
 use super::Item;
 use super::leaf::{self, LEAF_MAX, Leaf};
 use super::search::Sought;
-use crate::datatypes::brief::Brief;
+use super::separators::{Separator, Separators};
 
 /// Children of an inner node: a million items are four levels deep.
 pub(super) const CHILDREN_MAX: usize = 64;
@@ -11,13 +11,6 @@ pub(super) const CHILDREN_MAX: usize = 64;
 /// A node that has shrunk below a quarter looks for a neighbour to join.
 const fn is_small(len: usize, max: usize) -> bool {
     len < max / 4
-}
-
-/// The least name that may stand right of it.
-#[derive(Clone, Debug)]
-pub(super) struct Separator {
-    pub(super) prefix: u64,
-    pub(super) name: Brief,
 }
 
 /// A leaf with items, or an inner node.
@@ -37,7 +30,7 @@ impl<T> Default for Node<T> {
 #[derive(Clone, Debug)]
 pub(super) struct Inner<T> {
     pub(super) len: usize,
-    pub(super) separators: Vec<Separator>,
+    pub(super) separators: Separators,
     pub(super) children: Vec<Node<T>>,
 }
 
@@ -148,10 +141,11 @@ impl<T: Item> Node<T> {
 
     /// A root that was split gets a new one above it.
     pub(super) fn grow(&mut self, separator: Separator, right: Self) {
-        let left = std::mem::take(self);
+        let (left, mut separators) = (std::mem::take(self), Separators::default());
+        separators.insert(0, separator);
         *self = Self::Inner(Box::new(Inner {
             len: left.len() + right.len(),
-            separators: vec![separator],
+            separators,
             children: vec![left, right],
         }));
     }
@@ -214,8 +208,7 @@ impl<T: Item> Inner<T> {
             _ => CHILDREN_MAX / 2,
         };
         let children = self.children.split_off(middle);
-        let separators = self.separators.split_off(middle);
-        let between = self.separators.pop()?;
+        let (between, separators) = self.separators.split(middle - 1);
         let right = Self {
             len: children.iter().map(Node::len).sum(),
             separators,
@@ -271,8 +264,7 @@ impl<T: Item> Inner<T> {
             }
             (Some(Node::Inner(inner)), Node::Inner(mut more)) => {
                 inner.len += more.len;
-                inner.separators.push(between);
-                inner.separators.append(&mut more.separators);
+                inner.separators.join(between, more.separators);
                 inner.children.append(&mut more.children);
             }
             _ => {}

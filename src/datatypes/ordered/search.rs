@@ -8,16 +8,15 @@ use smallvec::SmallVec;
 
 use super::Item;
 use super::leaf::{LEAF_MAX, Leaf};
-use super::node::{Node, Separator};
+use super::node::Node;
+use super::separators::Separators;
 
 /// So many items around where one should be are looked at together: eight times of ten it is among them.
-const NEAR_ITEMS: usize = 6;
-
-/// The same of separators, which are spread more evenly than by chance.
-const NEAR_SEPARATORS: usize = 4;
+const NEAR: usize = 6;
 
 /// Where an item stands, or would stand.
-pub(super) struct Spot {
+#[derive(Debug)]
+pub struct Spot {
     /// Which child, from the root down.
     pub(super) path: SmallVec<[u8; 8]>,
     /// In that leaf.
@@ -76,30 +75,18 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// Reads of a node what a search there will, and depends on none of it. What comes out means nothing.
+    /// Reads of a leaf what a search there will, and depends on none of it. What comes out means nothing.
     #[inline]
-    fn glance<T: Item>(&self, node: &Node<T>) -> u64 {
-        match node {
-            Node::Leaf(items) => {
-                let from = self.near::<NEAR_ITEMS>(items.len());
-                let near = (from..from + NEAR_ITEMS).filter_map(|at| items.get(at));
-                near.fold(0, |all, item| all ^ item.prefix())
-            }
-            Node::Inner(inner) => {
-                let from = self.near::<NEAR_SEPARATORS>(inner.separators.len());
-                let of = |at: usize| {
-                    let is_leaf = matches!(inner.children.get(at), Some(Node::Leaf(_)));
-                    inner.separators.get(at).map_or(0, |one| one.prefix) ^ u64::from(is_leaf)
-                };
-                of(from + 1) ^ of(from + NEAR_SEPARATORS - 1)
-            }
-        }
+    fn glance<T: Item>(&self, items: &Leaf<T>) -> u64 {
+        let from = self.near(items.len());
+        let near = (from..from + NEAR).filter_map(|at| items.get(at));
+        near.fold(0, |all, item| all ^ item.prefix())
     }
 
     /// The item in a leaf, or where it would be.
     #[inline]
     pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        let at = self.first::<NEAR_ITEMS>(items.len(), |at| items.get(at).map(Item::prefix));
+        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
         let Some(item) = items.get(at).filter(|item| item.prefix() == self.prefix) else {
             return Err(at);
         };
@@ -114,26 +101,16 @@ impl<'n> Sought<'n> {
 
     /// The child of an inner node that has, or would have, the item. From now on it is looked for there.
     #[inline]
-    pub(super) fn enter(&mut self, separators: &[Separator]) -> usize {
-        let prefix = |at: usize| Some(separators.get(at)?.prefix);
-        let mut at = self.first::<NEAR_SEPARATORS>(separators.len(), prefix);
-        let is_alike = |separator: &Separator| separator.prefix == self.prefix;
-        if separators.get(at).is_some_and(is_alike) {
-            let rest = separators.get(at..).unwrap_or_default();
-            at += rest.partition_point(|s| (s.prefix, &*s.name) <= (self.prefix, self.name));
-        }
-        if let Some(left) = at.checked_sub(1).and_then(|left| separators.get(left)) {
-            self.from = left.prefix;
-        }
-        if let Some(right) = separators.get(at) {
-            self.to = right.prefix;
-        }
+    pub(super) fn enter(&mut self, separators: &Separators) -> usize {
+        let at = separators.up_to(self.prefix, self.name);
+        self.from = separators.prefix(at.wrapping_sub(1)).unwrap_or(self.from);
+        self.to = separators.prefix(at).unwrap_or(self.to);
         at
     }
 
     /// The first of so many whose prefix is not below the one that is sought.
     #[inline]
-    fn first<const NEAR: usize>(&self, len: usize, prefix: impl Fn(usize) -> Option<u64>) -> usize {
+    fn first(&self, len: usize, prefix: impl Fn(usize) -> Option<u64>) -> usize {
         let is_before = |at: usize| prefix(at).is_some_and(|prefix| prefix < self.prefix);
         if self.at_end {
             if len > 0 && is_before(len - 1) {
@@ -143,7 +120,7 @@ impl<'n> Sought<'n> {
                 return 0;
             }
         }
-        let from = self.near::<NEAR>(len);
+        let from = self.near(len);
         // Counted, not searched: no look waits for the one before it.
         let before = (0..NEAR).filter(|near| is_before(from + near)).count();
         let (mut low, mut high) = match before {
@@ -164,7 +141,7 @@ impl<'n> Sought<'n> {
 
     /// The first of the few places around where it should be.
     #[inline]
-    fn near<const NEAR: usize>(&self, len: usize) -> usize {
+    fn near(&self, len: usize) -> usize {
         let from = self.guess(len).saturating_sub(NEAR / 2);
         from.min(len.saturating_sub(NEAR))
     }
@@ -183,7 +160,7 @@ impl<'n> Sought<'n> {
 /// Goes down to where several prefixes are, with all of them level by level: so they wait for memory together.
 pub(super) fn glance<T: Item>(root: &Node<T>, prefixes: impl Iterator<Item = u64>) -> u64 {
     let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
-    let (mut all, mut seen): (SmallVec<[_; 16]>, _) = (all.collect(), 0);
+    let mut all: SmallVec<[_; 16]> = all.collect();
     while matches!(all.first(), Some((_, Node::Inner(_)))) {
         for (sought, node) in &mut all {
             if let Node::Inner(inner) = node {
@@ -193,9 +170,10 @@ pub(super) fn glance<T: Item>(root: &Node<T>, prefixes: impl Iterator<Item = u64
                     .unwrap_or(node);
             }
         }
-        seen = all
-            .iter()
-            .fold(seen, |seen, (sought, node)| seen ^ sought.glance(node));
     }
-    seen
+    let seen = all.iter().map(|(sought, node)| match node {
+        Node::Leaf(items) => sought.glance(items),
+        Node::Inner(_) => 0,
+    });
+    seen.fold(0, |all, one| all ^ one)
 }

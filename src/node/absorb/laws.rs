@@ -1,6 +1,7 @@
 //! Nodes that have heard of the same writes and flushes hold the same keyspace, in whatever order they heard
 //! of them, and however often: the laws of the merge, over several keys and databases.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -16,7 +17,7 @@ use crate::node::{Locked, Refusal, expire};
 use crate::record::{self, Kind};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
 use crate::types::{Actor, ActorIndex, Database, Hlc, NodeId, WallMs};
-use crate::version::Floor;
+use crate::version::{Dot, Floor};
 
 const DATABASES: [Database; 2] = [Database(0), Database(1)];
 const KEYS: [&[u8]; 2] = [b"one", b"two"];
@@ -212,9 +213,30 @@ fn hold_at_last(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
         said.iter().collect(),
     ];
     for (node, order) in nodes.iter_mut().zip(orders) {
-        order.into_iter().for_each(|heard| hear(node, heard));
+        let (mut before, mut gone) = (live(node), BTreeSet::new());
+        for heard in order {
+            hear(node, heard);
+            let now = live(node);
+            // Monotone: a keyspace never goes back on what it has given up.
+            assert!(now.is_disjoint(&gone), "{heard:?} brings something back");
+            gone.extend(before.difference(&now).copied());
+            before = now;
+        }
     }
     nodes.iter_mut().map(held).collect()
+}
+
+/// The versions of all keys. Each write has a dot of its own, whatever its key.
+fn live(fixture: &mut Fixture) -> BTreeSet<Dot> {
+    let mut dots = BTreeSet::new();
+    fixture.run(|l| {
+        for (database, key) in DATABASES.iter().flat_map(|db| KEYS.map(|key| (*db, key))) {
+            l.database = database;
+            let place = l.place(key);
+            dots.extend(l.dots_at(place, key).expect("it was encoded"));
+        }
+    });
+    dots
 }
 
 proptest! {

@@ -8,7 +8,7 @@ use crate::node::evict::evict_until;
 use crate::node::eviction::EvictionPolicy;
 use crate::node::expire::forget;
 use crate::node::fixture::Fixture;
-use crate::node::{Incoming, Keyspace};
+use crate::node::{Deadline, Incoming, Keyspace, Locked, TOGETHER};
 use crate::record::{Kind, Simple};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, History};
@@ -203,4 +203,48 @@ fn equal_copies_have_equal_trees() {
     assert!(all(&a.keyspace) == all(&b.keyspace));
     absorb(&mut b, "k7", Hlc(1 << 40));
     assert!(all(&a.keyspace) != all(&b.keyspace));
+}
+
+/// What the trees add to a write that replaces a record: a million keys, with trees and without in turns.
+#[test]
+#[ignore = "a measurement: cargo test --lib cost_of_a_write -- --ignored --nocapture"]
+#[allow(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    reason = "it is timed, for people"
+)]
+fn cost_of_a_write() {
+    const KEYS: usize = 1_000_000;
+    let mut chance = Sampler::seeded(1);
+    let mut write = |fixture: &mut Fixture, keys: Option<usize>| {
+        let (keyspace, began) = (&fixture.keyspace, std::time::Instant::now());
+        let mut locked = Locked::new(keyspace, Database(0), fixture.now, &mut fixture.stage);
+        for first in (0..keys.unwrap_or(KEYS)).step_by(TOGETHER) {
+            // As in a pipeline.
+            let keys: [_; TOGETHER] = std::array::from_fn(|at| {
+                (keys.map_or(first + at, |_| chance.below(KEYS)) as u128).to_le_bytes()
+            });
+            keyspace.glance(keys.iter().map(|key| (Database(0), keyspace.place(key))));
+            for key in &keys {
+                locked.lock_one(key);
+                locked
+                    .set(key, &[0; 64], Deadline::Never)
+                    .expect("there is room");
+            }
+        }
+        began.elapsed().as_secs_f64() * 1e6 / keys.unwrap_or(KEYS) as f64
+    };
+    let [mut with, mut without] = [(); 2].map(|()| Fixture::new(256, false));
+    for fixture in [&mut with, &mut without] {
+        write(fixture, None);
+    }
+    build(&with.keyspace, usize::MAX);
+    let round = |_| write(&mut with, Some(200_000)) - write(&mut without, Some(200_000));
+    let mut more: Vec<f64> = (0..15).map(round).collect();
+    more.sort_by(f64::total_cmp);
+    println!(
+        "hash trees: {:.3} µs a write, from {:.3} to {:.3}",
+        more[7], more[0], more[14]
+    );
+    assert!(more[7] < 0.3);
 }

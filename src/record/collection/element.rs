@@ -137,6 +137,13 @@ impl Element {
         }
     }
 
+    /// A plain one is written anew; the dot that it had.
+    #[inline]
+    pub(super) fn renew(&mut self, dot: Dot, value: Value) -> Dot {
+        self.value = value;
+        std::mem::replace(&mut self.dot, dot)
+    }
+
     /// The element that shows the winner of these versions; none if there are none.
     pub(super) fn from_versions(
         kind: Kind,

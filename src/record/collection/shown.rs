@@ -39,14 +39,22 @@ impl Collection {
         self.digest.value(actors)
     }
 
-    /// Reads what a look for elements of these names will, unless there are so few that all of them are near. What comes out
-    /// means nothing.
-    pub fn glance(&self, kind: Kind, names: &[&[u8]]) -> u64 {
-        /// Of so many a processor's own cache holds most.
-        const NEAR: usize = 8_192;
-        let part = self.part(kind).filter(|part| part.elements.len() > NEAR);
-        let prefixes = names.iter().map(|name| self.prefix(kind, name));
-        part.map_or(0, |part| part.elements.glance(prefixes))
+    /// Reads what a look for elements of these names will, and for the places of these scores. What comes out means nothing.
+    pub fn glance<'n>(
+        &self,
+        kind: Kind,
+        names: impl Iterator<Item = &'n [u8]>,
+        scores: impl Iterator<Item = f64>,
+    ) -> u64 {
+        /// Up to so many stay in a processor's caches: to look twice costs more than it saves.
+        const NEAR: usize = 1 << 18;
+        let Some(part) = self.part(kind).filter(|part| part.elements.len() > NEAR) else {
+            return 0;
+        };
+        let by_name = part
+            .elements
+            .glance(names.map(|name| self.prefix(kind, name)));
+        by_name ^ part.scores.glance(scores.map(super::score_prefix))
     }
 
     /// The elements of a kind, in the order of their part: by hash, or by position.

@@ -10,6 +10,7 @@ use crate::datatypes::position;
 use crate::record::counter::{added_up, winner};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::mint;
+use crate::version::{Dot, Floor};
 
 const KEY: ElementKey = [5; 16];
 

@@ -13,7 +13,8 @@ use crate::sim::client::{Each, Quorum};
 use crate::sim::link::Link;
 use crate::sim::machine::Machine;
 use crate::sim::plan::Fault;
-use crate::sim::reply::words;
+use crate::sim::reply::{Reply, words};
+use crate::store::log::{Body, Entries, EntryKind, SavedRef};
 
 /// Long enough for floors to rise, and for what is dead to be forgotten.
 const FORGOTTEN_MS: u64 = 15_000;
@@ -44,14 +45,58 @@ impl Drill<'_> {
         wait_ms(FORGOTTEN_MS).await;
     }
 
-    /// All owners have a delete, and forget it. Then one of them is back on a disk from before (F3).
+    /// All owners have a delete, and forget it. Then a backup from before is restored, and one of them is back on a disk from
+    /// before (F3).
     pub(super) async fn old_disk(&mut self) {
-        let keys = self.fresh("c");
+        let (forgotten, recent) = (self.fresh("c"), self.fresh("c"));
+        let keys = [forgotten.as_slice(), &recent].concat();
         self.burst(self.second, Each::Sibling, &keys).await;
         self.strike(&Fault::OldCopy(self.first));
-        self.burst(self.second, Each::Delete, &keys).await;
+        let backup = self.back_up(&forgotten).await;
+        self.burst(self.second, Each::Delete, &forgotten).await;
         wait_ms(FORGOTTEN_MS).await;
+        self.burst(self.second, Each::Delete, &recent).await;
+        let restored = Link::to(self.third())
+            .ask(&backup)
+            .await
+            .unwrap_or_default();
+        let restored = restored.iter().filter_map(Reply::bulk).count();
+        self.director
+            .outcome
+            .faults
+            .insert("record of an old backup", restored as u64);
         self.director.machine(self.first, Machine::put_back);
+    }
+
+    /// The requests that restore what the first node has of the partitions of these keys, of the drill's own keys.
+    async fn back_up(&self, keys: &[String]) -> Vec<Vec<Vec<u8>>> {
+        let of = |key: &String| {
+            self.at(self.first, |node| {
+                node.keyspace.partition_of(key.as_bytes())
+            })
+        };
+        let asked = keys
+            .iter()
+            .filter_map(of)
+            .map(|id| words(&format!("RING BACKUP {}", id.0)));
+        let pages = Link::to(self.first).ask(&asked.collect::<Vec<_>>()).await;
+        let mut requests = Vec::new();
+        for page in pages.unwrap_or_default() {
+            let Reply::Array(fields) = page else { continue };
+            let Some(Reply::Bytes(entries)) = fields.last() else {
+                continue;
+            };
+            for entry in Entries::new(entries).flatten() {
+                if let (EntryKind::SAVED, Body::Opaque(bytes)) = (entry.kind, entry.body)
+                    && let Some(saved) = SavedRef::parse(bytes)
+                    && self.keys.contains(&*String::from_utf8_lossy(saved.key))
+                {
+                    let words: [&[u8]; 4] = [b"RING", b"RESTORE", saved.key, saved.record];
+                    requests.push(words.map(Vec::from).into());
+                }
+            }
+        }
+        requests
     }
 
     /// The first node writes and counts, gives its partitions away, and lets go of them. Cut off, it stands in for their

@@ -4,12 +4,11 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::commands::Context;
+use crate::node::Node;
 use crate::node::report::Report;
 
-pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
-    let node = context.node;
-    let (report, counts) = (Report::of(node), &node.stats.peers);
+pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
+    let counts = &node.stats.peers;
     let [n, r, w] = report.quorums;
     let pace = node.pacing.report();
     lines!(out,

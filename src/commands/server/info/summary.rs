@@ -4,14 +4,13 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::commands::{Command, Context, Flag, Registry};
+use crate::commands::{Command, Flag, Registry};
 use crate::node::report::Report;
 use crate::node::view::NodeIndex;
 use crate::node::{Node, Noticed};
 
-pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
-    let node = context.node;
-    let (view, report) = (node.view.load(), Report::of(node));
+pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
+    let view = node.view.load();
     let (peers, sums) = (&node.stats.peers, &node.keyspace.sums);
     let members = view.nodes.iter().skip(1).filter(|known| known.member);
     let others: Vec<_> = members.map(|known| node.others.of(known.id)).collect();
@@ -52,7 +51,7 @@ pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
         "hints_oldest_sec" => report.hints.oldest_age_ms / 1_000,
         "aae_exchanges" => node.repairs.comparisons.load(Relaxed),
         "aae_keys_repaired" => node.repairs.records.load(Relaxed),
-        "aae_oldest_exchange_sec" => oldest.map_or(0, |at| context.keys.now.0.saturating_sub(at) / 1_000),
+        "aae_oldest_exchange_sec" => oldest.map_or(0, |at| node.clock.wall().0.saturating_sub(at) / 1_000),
         "handoff_in" => moving.clone().filter(|route| route.coming.contains(&NodeIndex::ME)).count(),
         "handoff_out" => moving.filter(|route| route.mine).count(),
         "siblings_max" => sums.siblings_max.load(Relaxed),
@@ -64,14 +63,9 @@ pub(super) fn fields(context: &mut Context<'_>, out: &mut String) {
 
 /// How often commands of a kind have run here.
 fn calls(node: &Node, is_meant: impl Fn(&Command) -> bool) -> u64 {
-    let workers = node.stats.workers();
     let meant = Registry::get().all().iter().filter(|it| is_meant(it));
-    let of = |command: &Command| {
-        let each = workers.iter();
-        let each = each.filter_map(|worker| worker.commands.get(usize::from(command.number)));
-        each.map(|stats| stats.calls.get()).sum::<u64>()
-    };
-    meant.map(of).sum()
+    let stats = meant.map(|command| node.stats.of_command(command.number.into()));
+    stats.map(|stats| stats.calls.get()).sum()
 }
 
 #[cfg(test)]
