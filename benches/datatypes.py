@@ -59,9 +59,6 @@ class Bench:
 
     def sample(self, server, tests, depth, pace):
         """Each test's requests a second."""
-        client = server.client()
-        client.call("FLUSHALL")
-        client.close()
         requests = int(pace * self.options.seconds)
         command = [self.options.benchmark, "-p", str(server.port), "-t", tests, "-n", str(requests),
                    "-c", str(CONNECTIONS), "-P", str(depth), "-r", str(self.options.keys), "--csv"]
@@ -78,12 +75,21 @@ class Bench:
         ours, redis = self.start("memory"), self.start("redis")
         for depth in depths:
             pace = RANGES_PACE if tests == RANGES else PACE[depth]
-            pairs = [(self.sample(ours, tests, depth, pace), self.sample(redis, tests, depth, pace))
-                     for _ in range(self.options.rounds)]
-            for test in pairs[0][0]:
-                ratio = median([one[test] / other[test] for one, other in pairs])
-                rate = median([one[test] for one, _ in pairs])
-                self.say("%s-p%d" % (test.lower(), depth), ratio, "x redis", ">= 1.0", ratio >= 1.0 - SLACK)
+            found = {}
+            for turn in range(self.options.rounds):
+                for server in (ours, redis):
+                    client = server.client()
+                    client.call("FLUSHALL")
+                    client.close()
+                # Test by test: the machine is not the same for long. Who is first changes.
+                for test in tests.split(","):
+                    rates = {server: self.sample(server, test, depth, pace)[test.upper()]
+                             for server in (ours, redis)[::1 if turn % 2 else -1]}
+                    found.setdefault(test, []).append((rates[ours], rates[redis]))
+            for test, pairs in found.items():
+                ratio = median([one / other for one, other in pairs])
+                rate = median([one for one, _ in pairs])
+                self.say("%s-p%d" % (test, depth), ratio, "x redis", ">= 1.0", ratio >= 1.0 - SLACK)
                 self.say("", rate / 1000, "thousand/s")
         ours.close()
         redis.close()
@@ -113,7 +119,7 @@ class Bench:
             for name, adds in ADDS.items():
                 self.add(client, adds, b"large", 0, self.options.elements)
                 first, later = [], []
-                for turn in range(20):
+                for turn in range(100):
                     first.append(self.add(client, adds, b"new:%d" % turn, 0, 1000))
                     later.append(self.add(client, adds, b"large", self.options.elements + turn * 1000, 1000))
                 ratio = median(later) / median(first)
@@ -201,8 +207,8 @@ def arguments():
     parser.add_argument("--binary", default=os.path.join(HERE, "..", "target", "release", "dynamo"))
     parser.add_argument("--redis", default=tool("redis-server") or "redis-server")
     parser.add_argument("--benchmark", default=tool("redis-benchmark") or "redis-benchmark")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=2.0, help="of each run, roughly")
+    parser.add_argument("--rounds", type=int, default=9)
+    parser.add_argument("--seconds", type=float, default=1.0, help="of each run, roughly")
     parser.add_argument("--keys", type=int, default=100_000, help="and elements that are drawn from")
     parser.add_argument("--elements", type=int, default=1_000_000, help="of a large collection")
     parser.add_argument("--rows", default=",".join(ROWS), help="comma separated; default all of them")

@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use dynamo::sim::{Outcome, Wrong, simulate};
+use parking_lot::Mutex;
 
 /// The server's own: a run is a million small allocations.
 #[cfg(feature = "jemalloc")]
@@ -132,7 +133,16 @@ fn caught(seed: u64, wrong: Wrong, promise: &str) -> Option<String> {
     let mut broken = outcome.violations.iter();
     let broken = broken.find(|one| one.invariant.starts_with(promise))?;
     let text = format!("{}: {}", broken.invariant, broken.text);
-    simulate(seed, None).violations.is_empty().then_some(text)
+    is_clean(seed).then_some(text)
+}
+
+/// Does a seed break nothing by the right rules? Several wrong ones share each.
+fn is_clean(seed: u64) -> bool {
+    static KNOWN: Mutex<BTreeMap<u64, bool>> = Mutex::new(BTreeMap::new());
+    let known = KNOWN.lock().get(&seed).copied();
+    let is_clean = known.unwrap_or_else(|| simulate(seed, None).violations.is_empty());
+    KNOWN.lock().insert(seed, is_clean);
+    is_clean
 }
 
 /// Does something with each of these, in two threads.

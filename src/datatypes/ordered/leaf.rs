@@ -35,7 +35,9 @@ pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
     if at == 0 {
         return std::mem::replace(items, begun(item));
     }
-    let mut right = items.split_off(MIDDLE);
+    // With all its room: among many leaves it would seldom be near when it has to grow.
+    let mut right = Leaf::with_capacity(LEAF_MAX);
+    right.extend(items.drain(MIDDLE..));
     match at.checked_sub(MIDDLE) {
         Some(place @ 1..) => put(&mut right, place, item),
         _ => put(items, at, item),
