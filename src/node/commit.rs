@@ -1,5 +1,6 @@
 //! What stands between a staged write and its acknowledgement, and the waits of connections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -133,7 +134,14 @@ impl Node {
         }
     }
 
-    /// The same without waiting; given up where the disk is busy.
+    /// The same of several keys at once.
+    pub async fn load_each(&self, keys: &BTreeSet<(Database, Box<[u8]>)>) {
+        if let Some(durable) = &self.durable {
+            durable.load_each(keys).await;
+        }
+    }
+
+    /// Begins to bring a key in, and does not wait; given up where the disk is busy.
     pub fn load_soon(&self, database: Database, key: &[u8]) {
         if let Some(durable) = &self.durable {
             durable.load_soon(database, key);

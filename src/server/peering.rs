@@ -274,13 +274,7 @@ async fn answer_cold_reads(worker: &Worker, wire: &Wire, served: &mut Served) {
         if keys.is_empty() {
             return;
         }
-        // All are begun before the first is waited for.
-        for (database, key) in &keys {
-            node.load_soon(*database, key);
-        }
-        for (database, key) in &keys {
-            node.load(*database, key).await;
-        }
+        node.load_each(&keys).await;
         served.read_again(
             &mut worker.plane.borrow_mut(),
             &mut worker.stage.borrow_mut(),

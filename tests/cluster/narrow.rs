@@ -40,10 +40,10 @@ fn dumped(wires: &mut [Wire]) -> Vec<String> {
         };
         for entry in entries {
             if let Reply::Array(mut fields) = entry
-                && let [name, key] = texts(fields.swap_remove(3)).as_slice()
-                && name == "DUMP"
+                && let Reply::Array(words) = fields.swap_remove(3)
+                && words[0].clone().bytes().is_some_and(|name| name == b"DUMP")
             {
-                keys.push(key.clone());
+                keys.push(texts(Reply::Array(words)).swap_remove(1));
             }
         }
     }

@@ -3,6 +3,7 @@
 //! this node's floor beside it, means that the key is dead.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -127,7 +128,7 @@ impl Served {
     }
 
     /// Keys that are to be loaded for reads.
-    pub fn unread(&self) -> Vec<(Database, Box<[u8]>)> {
+    pub fn unread(&self) -> BTreeSet<(Database, Box<[u8]>)> {
         let unread = self.unread.iter();
         unread.map(|one| (one.database, one.key.clone())).collect()
     }

@@ -45,7 +45,7 @@ fn of_a_key_on_the_disk_nothing_is_said_before_it_is_read() {
     let mut served = Served::of(NodeId(2));
     let compared = served.compare(&mut plane, (&body, false), &mut stage, WallMs(0));
     assert_eq!(compared, Ok(()));
-    let wanted = [(Database(0), b"k".as_slice().into())];
+    let wanted = [(Database(0), b"k".as_slice().into())].into();
     assert!(served.out.is_empty());
     assert_eq!(served.unread(), wanted);
     served.read_again(&mut plane, &mut stage);

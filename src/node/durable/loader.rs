@@ -8,7 +8,7 @@
 //! refused, and what stands behind that goes on. Large collections come in part (`more`): whoever needs more
 //! of one waits as for a key that is not here, and others go on with what is.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
@@ -115,6 +115,28 @@ impl Loader {
         }
         // An error: the readers have stopped, and so has the node.
         let _ = receiver.await;
+    }
+
+    /// The same of several keys, which are read at once. Each is asked for once: to ask again for a collection of which
+    /// the wanted part has just come is to ask for all of it.
+    pub(super) async fn load_each(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        keys: &BTreeSet<(Database, Box<[u8]>)>,
+    ) {
+        let mut receivers = Vec::with_capacity(keys.len());
+        for (database, key) in keys {
+            if let Some((receiver, job)) = self.join_or_begin(keyspace, *database, key) {
+                receivers.push(receiver);
+                if let Some(job) = job {
+                    self.submit(job).await;
+                }
+            }
+        }
+        for receiver in receivers {
+            // An error: the readers have stopped, and so has the node.
+            let _ = receiver.await;
+        }
     }
 
     /// Joins whoever waits for the key; the first of them has a job to submit. `None`: it is here.

@@ -37,6 +37,7 @@ mod syncer;
 mod tests;
 mod warm;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -479,7 +480,12 @@ impl Durable {
         self.loader.load(&self.keyspace, database, key).await;
     }
 
-    /// The same without waiting.
+    /// The same of several keys at once.
+    pub async fn load_each(&self, keys: &BTreeSet<(Database, Box<[u8]>)>) {
+        self.loader.load_each(&self.keyspace, keys).await;
+    }
+
+    /// Begins to bring a cold key in, and does not wait.
     pub fn load_soon(&self, database: Database, key: &[u8]) {
         self.loader.begin(&self.keyspace, database, key);
     }

@@ -144,6 +144,38 @@ fn a_member_of_a_cold_set_comes_alone() {
     store.stop();
 }
 
+/// An owner that is asked for digests reads heads. It once began all reads and then waited for each by asking again,
+/// which was to ask for all of a set whose head had come meanwhile.
+#[test]
+fn heads_that_are_read_together_come_alone() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open(&config(directory.path()));
+    let keys = ["s", "t", "u"];
+    for key in keys {
+        store.add(key, 0..LARGE);
+    }
+    store.drain();
+    let whole = store.table_bytes();
+    store.stop();
+    let mut cold = config(directory.path());
+    cold.cache_bytes = 0;
+    let store = Store::open(&cold);
+    let hold = store.runtime.block_on(store.durable.hold_cache());
+    let lack =
+        |locked: &mut Locked<'_>, key: &str| locked.lacks_cells(key.as_bytes(), [].into_iter());
+    for key in keys {
+        assert!(store.on_what_is_here(key, |_| false, |locked| lack(locked, key)));
+    }
+    let asked = keys.map(|key| (Database(0), key.as_bytes().into())).into();
+    store.runtime.block_on(store.durable.load_each(&asked));
+    for key in keys {
+        assert!(!store.on_what_is_here(key, |_| false, |locked| lack(locked, key)));
+    }
+    assert!(store.table_bytes() * 20 < whole);
+    drop(hold);
+    store.stop();
+}
+
 /// A run of everything that can happen to a set that is mostly on disk, against a set that is not.
 #[test]
 fn a_set_in_part_is_a_set() {
