@@ -2,12 +2,14 @@
 //! commands run. The answers gather in [`Served::out`] for a driver to write; acknowledgements only
 //! once the group of the operations is committed.
 
+mod glance;
 mod hints;
 mod reads;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use self::glance::glance;
 use self::reads::Unread;
 use super::asks::{Ask, commands};
 use super::epochs::{self, Epochs};
@@ -357,18 +359,6 @@ pub fn put_synced(plane: &Plane, number: u64, out: &mut Vec<u8>) {
         notices: Epochs::new(),
     };
     put_ack(&plane.header(), out, &acknowledged);
-}
-
-/// Looks at the keys of the next operations together.
-fn glance(node: &Node, next: Entries<'_>) {
-    let next = next.take(TOGETHER).filter_map(Result::ok);
-    let named = next.filter_map(|entry| Some(key_entry(&entry)?.0));
-    node.keyspace.glance(named.map(|named| {
-        let Named {
-            partition, token, ..
-        } = named;
-        (named.database, Place { partition, token })
-    }));
 }
 
 fn stamps(frame: &Parsed<'_>) -> Result<Epochs, Malformed> {

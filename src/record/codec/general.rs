@@ -243,6 +243,20 @@ pub(in crate::record) fn decode_cell(
     })
 }
 
+/// The kind and name of a cell and the value of its first version, where they lie. Nothing behind is read.
+pub(in crate::record) fn peek_cell<'a>(
+    reader: &mut Reader<'a>,
+) -> Option<(Kind, &'a [u8], Option<&'a [u8]>)> {
+    let kind = Kind::from_code(reader.byte().ok()?)?;
+    let length = reader.varint().ok()?;
+    let element = reader.bytes(length).ok()?;
+    let value = match reader.varint().ok()? {
+        0 => None,
+        _ => take_version(reader).ok()?.0.value,
+    };
+    Some((kind, element, value))
+}
+
 /// How many versions, and these, by dot.
 pub(in crate::record) fn decode_versions(
     reader: &mut Reader<'_>,

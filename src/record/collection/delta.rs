@@ -114,6 +114,17 @@ impl Delta {
         }
     }
 
+    /// The kind and name of the first cell of an encoded delta, and its score if it has one. The delta is not checked.
+    pub fn first_cell(bytes: &[u8]) -> Option<(Kind, &[u8], Option<f64>)> {
+        let mut reader = Reader::new(bytes.get(2..)?);
+        general::decode_history(&mut reader).ok()?;
+        reader.varint().ok()?;
+        let (kind, name, value) = general::peek_cell(&mut reader)?;
+        let score = value.filter(|_| kind == Kind::SortedSet);
+        let score = score.and_then(|bytes| bytes.try_into().ok());
+        Some((kind, name, score.map(f64::from_le_bytes)))
+    }
+
     /// The delta that the bytes stand for. Allocates no more than a small multiple of their length.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);

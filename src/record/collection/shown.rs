@@ -39,6 +39,12 @@ impl Collection {
         self.digest.value(actors)
     }
 
+    /// Has it more elements than stay in a processor's caches? If not, to look twice costs more than it saves.
+    pub fn is_far(&self) -> bool {
+        const NEAR: usize = 1 << 18;
+        self.parts.iter().any(|part| part.elements.len() > NEAR)
+    }
+
     /// Reads what a look for elements of these names will, and for the places of these scores. What comes out means nothing.
     pub fn glance<'n>(
         &self,
@@ -46,9 +52,7 @@ impl Collection {
         names: impl Iterator<Item = &'n [u8]>,
         scores: impl Iterator<Item = f64>,
     ) -> u64 {
-        /// Up to so many stay in a processor's caches: to look twice costs more than it saves.
-        const NEAR: usize = 1 << 18;
-        let Some(part) = self.part(kind).filter(|part| part.elements.len() > NEAR) else {
+        let Some(part) = self.part(kind).filter(|_| self.is_far()) else {
             return 0;
         };
         let by_name = part

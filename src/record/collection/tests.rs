@@ -183,6 +183,9 @@ impl Run {
         let mut again = Vec::new();
         delta.encode(&mut again);
         assert_eq!(again, bytes, "one spelling");
+        let first = delta.cells.first().map(|cell| (cell.kind, &*cell.element));
+        let peeked = Delta::first_cell(&bytes).map(|(kind, name, _)| (kind, name));
+        assert_eq!(peeked, first);
         replica.record = replica.collection.record();
         replica.seen.insert(self.executed.len());
         self.executed.push(done);

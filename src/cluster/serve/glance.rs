@@ -1,0 +1,53 @@
+//! A look at what the next operations of a peer will touch, all at once: the processor then waits for memory once,
+//! not for each of them (`node::glance`).
+
+use smallvec::SmallVec;
+
+use crate::cluster::operations::{Payload, key_entry};
+use crate::node::fanout::Named;
+use crate::node::{Node, Place, TOGETHER};
+use crate::record::Collection;
+use crate::record::collection::delta::Delta;
+use crate::store::log::Entries;
+use crate::types::Database;
+
+type Few<T> = SmallVec<[T; TOGETHER]>;
+
+/// Looks at the keys of the next operations, and at the elements that those name which change the first one's key.
+pub(super) fn glance(node: &Node, next: Entries<'_>) {
+    let next = next.take(TOGETHER).filter_map(Result::ok);
+    let (mut first, mut deltas) = (None, Few::new());
+    let keys = next.filter_map(|entry| {
+        let (named, payload) = key_entry(&entry)?;
+        let key = (place_of(&named), named.key);
+        if let Payload::Delta(delta) = payload
+            && *first.get_or_insert(key) == key
+        {
+            deltas.push(delta);
+        }
+        Some(key.0)
+    });
+    node.keyspace.glance(keys);
+    if let Some((at, key)) = first.filter(|_| deltas.len() > 2) {
+        let within = |collection: &Collection| elements(collection, &deltas);
+        node.keyspace.glance_within(at, key, within);
+    }
+}
+
+fn place_of(named: &Named<'_>) -> (Database, Place) {
+    let (partition, token) = (named.partition, named.token);
+    (named.database, Place { partition, token })
+}
+
+/// Looks at the first element of each delta.
+fn elements(collection: &Collection, deltas: &[&[u8]]) -> u64 {
+    if !collection.is_far() {
+        return 0;
+    }
+    let cells = deltas.iter().filter_map(|delta| Delta::first_cell(delta));
+    let cells: Few<_> = cells.collect();
+    cells.first().map_or(0, |(kind, ..)| {
+        let names = cells.iter().map(|(_, name, _)| *name);
+        collection.glance(*kind, names, cells.iter().filter_map(|(.., score)| *score))
+    })
+}
