@@ -243,10 +243,11 @@ pub(in crate::record) fn decode_cell(
     })
 }
 
-/// The kind and name of a cell and the value of its first version, where they lie. Nothing behind is read.
-pub(in crate::record) fn peek_cell<'a>(
-    reader: &mut Reader<'a>,
-) -> Option<(Kind, &'a [u8], Option<&'a [u8]>)> {
+/// The kind and name of a cell and the value of its first version, where they lie.
+type Peeked<'a> = (Kind, &'a [u8], Option<&'a [u8]>);
+
+/// The beginning of a cell. Nothing behind is read.
+pub(in crate::record) fn peek_cell<'a>(reader: &mut Reader<'a>) -> Option<Peeked<'a>> {
     let kind = Kind::from_code(reader.byte().ok()?)?;
     let length = reader.varint().ok()?;
     let element = reader.bytes(length).ok()?;
