@@ -277,6 +277,7 @@ impl Change<'_, '_> {
         };
         let (partition, stage) = self.locked.partition_and_stage(self.place.partition);
         settled.settle(partition, stage, collection, Shape::Delta(&bytes));
+        self.locked.changed(self.place, self.key);
     }
 }
 

@@ -151,6 +151,7 @@ impl Keyspace {
             if self.floors.lost() != lost {
                 return;
             }
+            self.rising(*id, &partition.floor, floor);
             Arc::make_mut(&mut partition.floor).join(floor);
         }
     }

@@ -14,6 +14,7 @@ use super::emptied::Emptied;
 use super::free::{free, free_collection};
 use super::keyspace::Place;
 use super::partition::Space;
+use super::witness::{self, Happened};
 use super::{Locked, Node};
 use crate::record::{self, Collection, Peek, Record};
 use crate::store::table::entry;
@@ -189,6 +190,7 @@ impl Locked<'_> {
         }
         let flushed = Arc::new(flushed);
         self.keyspace().flushed.store(Arc::clone(&flushed));
+        witness::tell(|| Happened::Flushed);
         let before = self.database;
         let (mut left, mut gone) = (Left::new(), Vec::new());
         let mut whole = Emptied::of(self.keyspace());

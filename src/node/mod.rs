@@ -65,6 +65,7 @@ pub mod view;
 mod waiting;
 mod walk;
 mod wholeness;
+pub mod witness;
 mod write;
 
 use std::sync::Arc;

@@ -64,6 +64,7 @@ impl Locked<'_> {
             Collection::from_record(record.clone(), generation, key, &actors)
         };
         let shape = Shape::Record(encoded);
+        self.changing(place, key);
         self.settle(
             (place, key, None),
             Box::new(collection),
@@ -96,6 +97,7 @@ impl Locked<'_> {
         };
         let (partition, stage) = self.partition_and_stage(place.partition);
         settled.settle(partition, stage, collection, shape);
+        self.changed(place, key);
     }
 }
 

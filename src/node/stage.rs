@@ -307,7 +307,13 @@ impl Stage {
     /// Does anybody take what is noted now: a log, or other nodes?
     #[inline]
     pub(super) fn is_heard(&self) -> bool {
-        self.logged || self.fanout.as_ref().is_some_and(|fanout| fanout.on)
+        self.logged || self.is_writing()
+    }
+
+    /// Is what is noted now a write, which goes to other nodes?
+    #[inline]
+    pub(super) fn is_writing(&self) -> bool {
+        self.fanout.as_ref().is_some_and(|fanout| fanout.on)
     }
 
     /// Has the command at hand, before which there were so many writes, done what others may have seen?

@@ -85,6 +85,7 @@ impl Locked<'_> {
         }
         let place = self.place(key);
         let mint = self.mint_for(place, key, record.history());
+        self.has_seen(key, context);
         let wrong = super::planted::context(&record, context, mint);
         let context = wrong.as_ref().unwrap_or(context);
         let seen = dots(&record);
@@ -114,6 +115,7 @@ impl Locked<'_> {
         let place = self.place(key);
         let mint = self.mint_for(place, key, record.history());
         let seen = dots(&record);
+        self.has_seen(key, context);
         record.delete_kind(context, mint, kind);
         self.trim(place, &mut record, &seen);
         self.stage.exact(true);
@@ -207,8 +209,15 @@ impl Locked<'_> {
         edit: Edit,
     ) {
         let write = self.write_of(place, key, simple, mine);
-        let (partition, stage) = self.partition_and_stage(place.partition);
-        write.apply(partition, stage, Content::<fn(&mut [u8])>::Edited(edit));
+        self.enter(&write, Content::<fn(&mut [u8])>::Edited(edit));
+    }
+
+    #[inline]
+    fn enter(&mut self, write: &Write<'_>, content: Content<impl FnOnce(&mut [u8])>) {
+        self.changing(write.place, write.key);
+        let (partition, stage) = self.partition_and_stage(write.place.partition);
+        write.apply(partition, stage, content);
+        self.changed(write.place, write.key);
     }
 
     #[inline]
@@ -235,15 +244,14 @@ impl Locked<'_> {
     #[inline]
     pub(super) fn put_simple(&mut self, place: Place, key: &[u8], simple: &Simple<'_>, mine: bool) {
         let write = self.write_of(place, key, simple, mine);
-        let (partition, stage) = self.partition_and_stage(place.partition);
         let fill = |bytes: &mut [u8]| {
             record::write_simple(simple, bytes);
         };
-        let content = match stage.ahead.take(simple) {
+        let content = match self.stage.ahead.take(simple) {
             None => Content::Written(record::simple_len(simple), fill),
             Some(record) => Content::Shared(record),
         };
-        write.apply(partition, stage, content);
+        self.enter(&write, content);
     }
 
     /// May the key's next record be `{actor: [0, t]}` with one version? So when nothing else is in
@@ -347,17 +355,14 @@ impl Locked<'_> {
         hlc: Hlc,
         mine: bool,
     ) {
-        let used = self.used;
-        let database = self.database;
-        let (partition, stage) = self.partition_and_stage(place.partition);
         let write = Write {
             place,
-            database,
+            database: self.database,
             key,
             live,
             expiry,
             hlc,
-            used,
+            used: self.used,
             mine,
         };
         let content = if encoded.len() > AHEAD_BYTES {
@@ -366,7 +371,7 @@ impl Locked<'_> {
             let fill = |bytes: &mut [u8]| bytes.copy_from_slice(&encoded);
             Content::Written(encoded.len(), fill)
         };
-        write.apply(partition, stage, content);
+        self.enter(&write, content);
     }
 }
 

@@ -284,6 +284,11 @@ impl Machine {
         self.ahead_ms.store(at, Ordering::Relaxed);
     }
 
+    /// How far it is ahead of the simulation's time.
+    pub(super) fn ahead_ms(&self) -> u64 {
+        self.ahead_ms.load(Ordering::Relaxed)
+    }
+
     /// It goes on after it stood still.
     pub(super) fn go_on(&mut self) {
         self.stopped = false;

@@ -9,10 +9,12 @@
 //! ```
 //!
 //! What is always true: a seed gives the same run, bit by bit, on every machine; whoever judges a run sees
-//! only what clients saw and what owners show, so that no check knows the mechanism that it is for.
+//! only what clients saw and what owners show, so that no check knows the mechanism that it is for. One more oracle
+//! looks at dots, after every step.
 
 mod client;
 mod direct;
+mod dots;
 mod drill;
 mod everywhere;
 pub mod history;

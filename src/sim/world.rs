@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep};
 
+use super::dots::Dots;
 use super::machine::{Machine, Shape};
 use crate::env::clock::{begin_simulation, simulated_ms};
 use crate::env::net::simulated::{self, Delay, Host, with};
 use crate::env::{files, rng};
+use crate::node::witness;
 
 /// Where clients and whoever directs the run live: no machine of the cluster, and never cut off.
 pub(super) const OUTSIDE: Host = 200;
@@ -57,6 +59,8 @@ where
 {
     count_panics();
     let _clean = Clean;
+    DOTS.take();
+    witness::listen(true);
     rng::seed_thread(Some(seed));
     files::simulated::install(true);
     simulated::install(seed ^ 0x0e70, usual);
@@ -109,6 +113,12 @@ where
 
 thread_local! {
     static PANICS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    static DOTS: RefCell<Dots> = RefCell::default();
+}
+
+/// The first dot that was covered wrongly since the run began.
+pub(super) fn lost_dot() -> Option<String> {
+    DOTS.with_borrow(|dots| dots.broken.clone())
 }
 
 /// How many tasks of this thread have panicked since the run began: a server would have aborted.
@@ -135,6 +145,7 @@ struct Clean;
 impl Drop for Clean {
     fn drop(&mut self) {
         simulated::remove();
+        witness::listen(false);
         files::simulated::install(false);
         rng::seed_thread(None);
     }
@@ -158,8 +169,10 @@ impl Drive {
             let mut any = false;
             let count = self.machines.borrow().len();
             for place in 0..count {
-                if let Some(machine) = self.machines.borrow_mut().get_mut(place) {
-                    any |= machine.drive();
+                let machines = &mut *self.machines.borrow_mut();
+                if machines.get_mut(place).is_some_and(Machine::drive) {
+                    DOTS.with_borrow_mut(|dots| dots.look(machines, place));
+                    any = true;
                 }
             }
             if self

@@ -45,6 +45,7 @@ impl<'a> Locked<'a> {
     fn take_in_hand(&mut self, key: &[u8], kind: Kind) -> Result<Taken, Refusal> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);
+        self.changing(place, key);
         let (database, now, keyspace) = (self.database, self.now, self.keyspace);
         let space = self.partition_mut(place.partition).space_mut(database);
         let found = space.table.get(place.token, key);
