@@ -69,6 +69,7 @@ fn a_seed_gives_the_same_run_twice() {
 const LOST: &str = "no acknowledged write is lost";
 const RETURNS: &str = "nothing superseded returns";
 const SEEN: &str = "a read sees what was acknowledged";
+const COVERED: &str = "what is covered is live or superseded";
 const COUNTED: &str = "an increment is counted";
 
 /// Wrong rules, a seed that catches each, and the promise that it must break: whatever else it breaks may be no work
@@ -122,6 +123,12 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::MergeMiscounts, 1, "a collection has as many"),
     (Wrong::ClockComesAlone, 1, LOST),
     (Wrong::TimesStayAtHome, 33, "a cluster forms"),
+    // The oracle of dots: counterexamples F1a, F1b, F2 and F3.
+    (Wrong::HistoryIsFlat, 1, COVERED),
+    (Wrong::FallbackExtends, 19, COVERED),
+    (Wrong::ClearedIsAVector, 22, COVERED),
+    (Wrong::FloorIsScalar, 5, COVERED),
+    (Wrong::MergeMiscounts, 1, "a collection is counted right"),
 ];
 
 /// Fresh seeds among which a wrong rule must be caught.

@@ -7,6 +7,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::types::fetch_all;
+
 /// So many bytes need no allocation.
 const WITHIN: usize = 22;
 
@@ -28,6 +30,14 @@ impl Brief {
         let (bytes, mut within) = (words.map(u64::to_be_bytes), [0; WITHIN]);
         within.copy_from_slice(bytes.as_flattened().split_at(WITHIN).0);
         Self(Form::Within(len as u8, within))
+    }
+
+    /// Asks for the beginning of what stands apart.
+    #[inline]
+    pub fn fetch(&self) {
+        if let Form::Apart(bytes) = &self.0 {
+            fetch_all(bytes.get(..1).unwrap_or_default());
+        }
     }
 
     /// What it takes in memory beside itself.

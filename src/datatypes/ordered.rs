@@ -8,6 +8,7 @@
 //! Always: leaves are at the same depth; no node but the root is empty; a node that shrank is joined
 //! with its neighbour when both fit into one, so that two neighbours are never both less than half full.
 
+mod glance;
 mod leaf;
 mod node;
 mod range;
@@ -68,9 +69,15 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// Reads what a search for items of these prefixes will. What comes out means nothing.
-    pub fn glance(&self, prefixes: impl Iterator<Item = u64>) -> u64 {
-        search::glance(&self.root, prefixes)
+    /// Asks for the memory that a search for items of these prefixes will read, and that their coming will move;
+    /// `is_going`: and their going. Those that are there are `found`.
+    pub fn glance(
+        &self,
+        prefixes: impl Iterator<Item = u64>,
+        is_going: bool,
+        found: impl FnMut(&T),
+    ) {
+        glance::glance(&self.root, prefixes, is_going, found);
     }
 
     /// Puts an item in its place; gives back the one of the same name that stood there.
@@ -86,6 +93,12 @@ impl<T: Item> Ordered<T> {
         Sought::new(prefix, name).spot(&self.root)
     }
 
+    /// The same of one that is most likely the last one, or the first.
+    #[inline]
+    pub fn spot_at_end(&self, prefix: u64, name: &[u8]) -> Spot {
+        Sought::at_end(prefix, name).spot(&self.root)
+    }
+
     /// The item that stands there. Its prefix and its name are to stay.
     #[inline]
     pub fn at_spot(&mut self, spot: &Spot) -> Option<&mut T> {
@@ -96,7 +109,7 @@ impl<T: Item> Ordered<T> {
     /// The same of an item that is most likely the last one, or the first.
     #[inline]
     pub fn push(&mut self, item: T) -> Option<T> {
-        let spot = Sought::at_end(item.prefix(), item.name()).spot(&self.root);
+        let spot = self.spot_at_end(item.prefix(), item.name());
         self.put(&spot, item)
     }
 

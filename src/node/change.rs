@@ -18,7 +18,7 @@ use super::settle::Settled;
 use super::stage::Shape;
 use crate::datatypes::ordered::Item as _;
 use crate::datatypes::position::{self, Position};
-use crate::record::collection::{Brief, Element, Value};
+use crate::record::collection::{Brief, Element, Stood, Value};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
@@ -45,6 +45,8 @@ pub struct Change<'c, 'a> {
     is_heard: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 1]>,
+    /// The version of the first of them, if that is a plain one.
+    plain: Option<(Dot, Value)>,
     /// Whatever has changed is new.
     adds_only: bool,
     /// Cells that are one to a kind and went.
@@ -148,7 +150,12 @@ impl Change<'_, '_> {
         };
         let gone = gone(self.is_heard, &mut self.history);
         let collection = self.collection.as_deref_mut().expect(IN_HAND);
-        let new = collection.put((kind, element), value, mint, settled, gone);
+        let kept = (self.is_heard && self.changed.is_empty()).then(|| value.clone());
+        let stood = collection.put((kind, element), value, mint, settled, gone);
+        if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
+            self.plain = Some((mint.dot, value));
+        }
+        let new = stood == Stood::Nothing;
         self.adds_only &= new;
         self.note(element);
         new

@@ -10,26 +10,28 @@ use smallvec::SmallVec;
 use super::keyspace::{Keyspace, Place};
 use super::partition::Partition;
 use crate::record::{self, Collection, Peek};
+use crate::store::table::Directory;
 use crate::types::{Database, Token};
 
 /// So many keys are looked at together: some more than a processor can wait for at once.
 pub const TOGETHER: usize = 16;
 
+type Few<T> = SmallVec<[T; TOGETHER]>;
+
 impl Keyspace {
     /// Looks at these keys, [`TOGETHER`] at most. The places may come from anywhere.
     pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
-        let mut held: SmallVec<[(Database, Token, MutexGuard<'_, Partition>); TOGETHER]> =
-            SmallVec::new();
-        // All locks first: each of them is a barrier to reads.
-        for (database, place) in keys.take(TOGETHER) {
+        // A lock that is taken is waited for, and is a barrier to reads: first they are merely read.
+        let free = keys.take(TOGETHER);
+        let free: Few<_> = free.filter(|(_, at)| self.is_free(at.partition)).collect();
+        let mut held: Few<(Database, Token, MutexGuard<'_, Partition>)> = Few::new();
+        for (database, place) in free {
             if let Some(partition) = self.try_lock(place.partition) {
                 held.push((database, place.token, partition));
             }
         }
-        let looked = held.iter().fold(0, |all, (database, token, partition)| {
-            all ^ partition.glance(*database, *token)
-        });
-        std::hint::black_box(looked);
+        let held = held.iter();
+        glance(held.map(|(database, token, partition)| (&**partition, *database, *token)));
     }
 
     /// The same within one key's collection.
@@ -37,7 +39,7 @@ impl Keyspace {
         &self,
         (database, place): (Database, Place),
         key: &[u8],
-        glance: impl FnOnce(&Collection) -> u64,
+        glance: impl FnOnce(&Collection),
     ) {
         let partition = self.try_lock(place.partition);
         if let Some(space) = partition
@@ -47,19 +49,19 @@ impl Keyspace {
             && let Ok(Peek::Collection(number)) = record::peek(found.record())
             && let Some(collection) = space.collections.get(number)
         {
-            std::hint::black_box(glance(collection));
+            glance(collection);
         }
     }
 }
 
-impl Partition {
-    #[inline]
-    pub(super) fn glance(&self, database: Database, token: Token) -> u8 {
-        let Some(space) = self.space(database) else {
-            return 0;
-        };
-        space.table.glance(token) ^ space.hashes.glance(token)
-    }
+/// Looks at keys whose partitions are locked.
+#[inline]
+pub(super) fn glance<'p>(keys: impl Iterator<Item = (&'p Partition, Database, Token)>) {
+    Directory::glance(keys.filter_map(|(partition, database, token)| {
+        let space = partition.space(database)?;
+        space.hashes.fetch(token);
+        Some((&space.table, token))
+    }));
 }
 
 #[cfg(test)]

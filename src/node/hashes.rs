@@ -12,6 +12,7 @@ mod build;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 pub use build::Hashing;
 
@@ -20,7 +21,7 @@ use super::partition::{Partition, Space};
 use crate::coordinator::antientropy::{DATABASES, HashTree, Row, UNREADY, contribution};
 use crate::record::{self, Collection, Peek};
 use crate::store::table::entry;
-use crate::types::{Actor, Database, PartitionId, Token};
+use crate::types::{Actor, Database, PartitionId, Token, fetch};
 use crate::version::ActorTable;
 
 /// The digest of what does not decode: it differs from whatever does.
@@ -30,15 +31,17 @@ const UNREADABLE: u64 = 1;
 #[derive(Debug, Default)]
 pub struct Hashes(Option<Box<Kept>>);
 
+/// In this order: what every write needs stands together, before the tree's root and its many leaves.
 #[derive(Debug)]
+#[repr(C)]
 struct Kept {
     database: Database,
-    tree: HashTree,
     /// Keys from this token on are still to come; `None`: all are here.
     upto: Option<Token>,
     /// Copy of the table of actors, as far as it was needed.
-    actors: Vec<Actor>,
+    actors: SmallVec<[Actor; 8]>,
     table: Arc<Mutex<ActorTable>>,
+    tree: HashTree,
 }
 
 impl Hashes {
@@ -49,11 +52,14 @@ impl Hashes {
         kept.upto.is_none_or(|upto| token < upto).then_some(kept)
     }
 
-    /// Reads what a change of this key will change. What comes out means nothing.
+    /// Asks for what a change of this key will change.
     #[inline]
-    pub fn glance(&self, token: Token) -> u8 {
-        let kept = self.0.as_deref();
-        kept.map_or(0, |kept| kept.tree.leaf(token) as u8)
+    pub fn fetch(&self, token: Token) {
+        if let Some(kept) = self.0.as_deref() {
+            fetch(&kept.upto);
+            fetch(&kept.actors);
+            kept.tree.fetch(token);
+        }
     }
 
     /// A plain record comes, or goes.
@@ -99,7 +105,7 @@ impl Kept {
             database,
             tree: HashTree::default(),
             upto: Some(Token(0)),
-            actors: Vec::new(),
+            actors: SmallVec::new(),
             table: Arc::clone(table),
         }
     }
@@ -219,8 +225,10 @@ impl Partition {
         if self.unhashed(databases).is_some() {
             return UNREADY;
         }
-        let all = self.row(Row::Databases(PartitionId(0)));
-        all.iter().fold(0, |sum, root| sum ^ root)
+        let trees = self
+            .spaces()
+            .filter_map(|(database, _)| self.tree(database));
+        trees.fold(0, |sum, tree| sum ^ tree.root())
     }
 }
 

@@ -249,6 +249,13 @@ impl Keyspace {
         self.partitions.get(usize::from(partition.0))?.try_lock()
     }
 
+    /// Is there such a partition, and does nobody hold it just now?
+    #[inline]
+    pub(super) fn is_free(&self, partition: PartitionId) -> bool {
+        let found = self.partitions.get(usize::from(partition.0));
+        found.is_some_and(|found| !found.is_locked())
+    }
+
     /// All partitions, in the order of the disk.
     pub fn partition_ids(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
         (0..self.partition_count()).map(PartitionId)

@@ -10,6 +10,7 @@ use std::cell::Cell;
 
 use super::collections::Collections;
 use super::eviction::Use;
+use super::glance::glance;
 use super::keyspace::{Keyspace, Place};
 use super::partition::{Partition, Space};
 use super::stage::Stage;
@@ -128,11 +129,8 @@ impl<'a> Locked<'a> {
         wanted.sort_unstable();
         wanted.dedup();
         self.lock_partitions(wanted.into_iter());
-        let looked = self.places.iter().fold(0, |all, (.., place)| {
-            let partition = self.partition(place.partition);
-            all ^ partition.glance(self.database, place.token)
-        });
-        std::hint::black_box(looked);
+        let places = self.places.iter().map(|(.., place)| place);
+        glance(places.map(|at| (self.partition(at.partition), self.database, at.token)));
     }
 
     /// Locks every partition.

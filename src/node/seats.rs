@@ -71,6 +71,9 @@ impl SeatNews {
     pub fn take(&self) -> (Vec<Input>, u64) {
         let mut news = self.news.lock();
         let mut inputs = Vec::new();
+        if self.is_published(news.given) {
+            return (inputs, news.given);
+        }
         let mut told: BTreeMap<NodeId, BTreeMap<Epoch, Partitions>> = BTreeMap::new();
         for ((from, partition), epoch) in std::mem::take(&mut news.promised) {
             let promises = told.entry(from).or_default();

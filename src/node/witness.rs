@@ -9,7 +9,8 @@ use std::ops::RangeInclusive;
 use super::keyspace::{Keyspace, Place};
 use super::locked::Locked;
 use super::partition::{Known, Partition};
-use crate::record::{self, Collection, Peek, Record, Version};
+use crate::record::collection::is_single;
+use crate::record::{self, Peek, Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 use crate::version::{ActorTable, Floor, History};
 
@@ -26,6 +27,8 @@ pub struct KeyCopy {
     pub live: Vec<(Name, Option<WallMs>)>,
     /// What its history covers, and the floor of its partition.
     pub covered: Vec<Stretch>,
+    /// Of a collection: how many elements SCARD and its kin would answer, and how many it has.
+    pub elements: (usize, usize),
 }
 
 /// What has happened to a key.
@@ -112,7 +115,9 @@ impl Locked<'_> {
 
     fn copy_at(&self, place: Place, key: &[u8]) -> KeyCopy {
         let partition = self.partition(place.partition);
-        let copy = self.keyspace.copy_in(partition, (self.database, place), key);
+        let copy = self
+            .keyspace
+            .copy_in(partition, (self.database, place), key);
         copy.unwrap_or_default()
     }
 }
@@ -145,18 +150,23 @@ impl Keyspace {
         (database, place): (Database, Place),
         key: &[u8],
     ) -> Option<KeyCopy> {
+        let mut counted = 0;
         let record = match partition.look(database, place.token, key) {
             Known::Absent => Record::default(),
             Known::Here(found) => match record::peek(found.record()).ok()? {
                 Peek::Collection(number) => {
-                    let collections = &partition.space(database)?.collections;
-                    collections.get(number).map(Collection::record)?
+                    let collection = partition.space(database)?.collections.get(number)?;
+                    let kinds = collection.kinds();
+                    counted = kinds.map(|kind| collection.cardinality(kind)).sum();
+                    collection.record()
                 }
                 _ => record::decode(found.record()).ok()?,
             },
             Known::Partly(_) | Known::Cold | Known::Loading => return None,
         };
         let actors = self.actors.lock();
+        let cells = record.cells().iter();
+        let listed = cells.filter(|cell| !is_single(cell.kind)).count();
         let versions = record.cells().iter().flat_map(|cell| &cell.versions);
         let named = |version: &Version| {
             let name = (actors.actor(version.dot.actor)?, version.dot.hlc);
@@ -165,6 +175,7 @@ impl Keyspace {
         Some(KeyCopy {
             live: versions.filter_map(named).collect(),
             covered: stretches(record.history(), &partition.floor, &actors),
+            elements: (counted, listed),
         })
     }
 }

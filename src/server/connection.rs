@@ -33,7 +33,7 @@ pub(super) use self::coming::Coming;
 use self::coming::Due;
 use self::io::OUTPUT_KEPT_BYTES;
 pub(crate) use self::luggage::Luggage;
-pub(super) use self::settle::work_ms;
+pub(super) use self::settle::{RETRY, work_ms};
 use super::worker::Worker;
 use crate::cluster::{Consulted, Hook, Pass, Plane, Span};
 use crate::commands::Wait;
@@ -220,11 +220,15 @@ impl Connection {
     /// Runs every complete request of the input.
     fn pass(&mut self) -> Step {
         let worker = Rc::clone(&self.worker);
+        let instant = worker.node.clock.now();
+        if worker.is_piece_due(instant) {
+            worker.fan_out();
+        }
         let stage = &mut *worker.stage.borrow_mut();
         let mut plane = worker.plane.borrow_mut();
         plane.refresh(stage);
         stage.fan_out(true);
-        let step = self.pass_on(&worker, &mut plane, stage);
+        let step = self.pass_on(&worker, (&mut plane, stage), instant);
         stage.fan_out(false);
         // Whoever was invited itself hands its turn on, and holds up nobody.
         let turn = self.turn.take();
@@ -240,9 +244,13 @@ impl Connection {
         step
     }
 
-    fn pass_on(&mut self, worker: &Worker, plane: &mut Plane, stage: &mut Stage) -> Step {
+    fn pass_on(
+        &mut self,
+        worker: &Worker,
+        (plane, stage): (&mut Plane, &mut Stage),
+        instant: Instant,
+    ) -> Step {
         let now = worker.node.clock.wall();
-        let instant = worker.node.clock.now();
         (self.batch_at, self.asked) = (now, self.asked.or(Some(instant)));
         let mut dispatch = Dispatch {
             node: &worker.node,
@@ -360,23 +368,6 @@ impl Connection {
                 coming.forget();
             }
         }
-    }
-
-    /// Nothing is acknowledged before its group is committed. When that fails the replies of the
-    /// writes will be replaced: their outcome is unknown.
-    async fn commit(&mut self) {
-        if self.uncommitted.is_empty() {
-            if !self.pass.is_empty() || self.worker.has_operations() {
-                self.worker.want_fan_out();
-            }
-            return;
-        }
-        if !self.worker.commit(self.group).await {
-            let plane = &mut self.worker.plane.borrow_mut();
-            self.pass.unlogged(plane, &self.uncommitted);
-        }
-        self.sync_alone().await;
-        self.uncommitted.clear();
     }
 
     /// Between batches a connection holds a short buffer for replies, and one for requests only while one is half here.

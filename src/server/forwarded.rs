@@ -6,35 +6,28 @@ mod batch;
 mod late;
 mod serving;
 mod session;
+mod settle;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use self::batch::{Batch, Ran};
 use self::late::is_too_late;
 use self::serving::Serving;
 use self::session::{prepare, protocol_of};
-use super::connection::work_ms;
 use super::wire::Wire;
 use super::worker::Worker;
-use crate::cluster::{
-    Anew, Ask, Consulted, Hook, NOT_SEAT_REPLY, Pass, Plane, Span, TOO_LATE, inner, put_answers,
-    travel_ms,
-};
+use crate::cluster::{Ask, Consulted, Hook, Pass, Plane, Span, TOO_LATE, inner, put_answers};
 use crate::commands::Wait;
 use crate::commands::dispatch::{Dispatch, Ended, Foreseen, foresee};
-use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::{Place, Stage, TOGETHER};
 use crate::resp::{OwnedArgv, Reply};
 use crate::session::{ClientHandle, Session, Turn};
 use crate::types::{NodeId, WallMs};
-
-/// Between two tries of a request that found nobody.
-const RETRY: Duration = Duration::from_millis(10);
 
 /// See the module's head.
 pub(super) struct Forwarded {
@@ -122,21 +115,28 @@ impl Forwarded {
 
     /// Runs what is left, as far as it goes.
     fn execute(self: &Rc<Self>, left: &mut VecDeque<Ask>, mut batch: Batch) -> Batch {
-        self.with_tools(|tools| self.run_all(left, &mut batch, tools));
+        while self.with_tools(|tools| self.run_piece(left, &mut batch, tools)) {
+            self.worker.fan_out();
+        }
         batch
     }
 
-    fn run_all(
+    /// True: more is to run, once other nodes have been sent what there is.
+    fn run_piece(
         self: &Rc<Self>,
         left: &mut VecDeque<Ask>,
         batch: &mut Batch,
         tools: &mut Tools<'_>,
-    ) {
+    ) -> bool {
         let (mut foreseen, mut looked_at) = (Foreseen::default(), 0);
         while !batch.is_long(tools.stage)
             && let Some(ask) = left.pop_front()
         {
             if looked_at == 0 && !left.is_empty() {
+                if left.len() > TOGETHER && self.worker.is_piece_due(tools.instant) {
+                    left.push_front(ask);
+                    return true;
+                }
                 foreseen = self.foresee(std::iter::once(&ask).chain(&*left));
                 looked_at = TOGETHER;
             }
@@ -182,6 +182,7 @@ impl Forwarded {
                 }
             }
         }
+        false
     }
 
     /// Looks at the keys of the next commands together.
@@ -291,94 +292,6 @@ impl Forwarded {
             wrote: stage.entries != entries,
             refused: false,
         }
-    }
-
-    async fn settle(&self, batch: &mut Batch) {
-        let worker = &self.worker;
-        // All of a batch wait together: as long as the most patient of them.
-        let shipped = worker.plane.borrow().view.request_timeout_ms;
-        let asked = batch.asks.iter().map(|ask| ask.quorum.timeout_ms);
-        let patience = asked.map(|ms| ms.unwrap_or(shipped)).max();
-        // Whoever asked waits no longer than that, and is to hear how it came out.
-        let mut patience = patience.unwrap_or(shipped) * 9 / 10;
-        patience += travel_ms(batch.output.len()) + work_ms(batch.pass.len());
-        if worker.spread.is_large(worker.number) {
-            let words = batch.asks.iter().map(|ask| ask.words.argv().span());
-            patience += travel_ms(words.sum());
-        }
-        let deadline = worker.node.clock.now() + Duration::from_millis(patience);
-        loop {
-            let wrote = std::mem::take(&mut batch.wrote);
-            if wrote && worker.node.is_logged() {
-                if !worker.commit(worker.group()).await {
-                    return batch.log_failed(&mut worker.plane.borrow_mut());
-                }
-            } else if wrote || !batch.pass.is_empty() {
-                worker.want_fan_out();
-            }
-            if batch.pass.is_empty() {
-                return;
-            }
-            let mut pass = std::mem::take(&mut batch.pass);
-            worker.settle(&mut pass, deadline).await;
-            if pass.retries() {
-                sleep(RETRY).await;
-            }
-            batch.pass = pass.successor();
-            let mut output = std::mem::take(&mut batch.output);
-            let (protocol, asks) = (
-                self.session.borrow().protocol,
-                std::mem::take(&mut batch.asks),
-            );
-            pass.assemble(
-                &mut output,
-                |text, out| Reply::new(out, protocol).error(text),
-                |span, how, out| {
-                    if let Some(ask) = asks.get(span.asked_from) {
-                        self.anew(ask, (span, how), batch, out);
-                    }
-                },
-            );
-            batch.asks = asks;
-            batch.output = output;
-            if let Some((database, key)) = batch.wanted.take() {
-                worker.node.load(database, &key).await;
-            }
-        }
-    }
-
-    fn anew(&self, ask: &Ask, (span, how): (Span, Anew), batch: &mut Batch, out: &mut Vec<u8>) {
-        let from = out.len();
-        if how.refused {
-            // Passed on, and not run there: whoever has the client routes it anew.
-            out.extend_from_slice(NOT_SEAT_REPLY);
-            batch.refuse(span.asked_from);
-            return;
-        }
-        let mut consulted = how.consulted;
-        let ran = self.with_tools(|tools| {
-            self.one(
-                (ask, None),
-                how.compared,
-                tools,
-                (&mut batch.pass, &mut consulted),
-                out,
-                (from, span.asked_from),
-            )
-        });
-        let wanted = match batch.ran(span.asked_from, ran) {
-            Ended::Load(database, key) => Some((database, key)),
-            Ended::Again | Ended::Hold => None,
-            _ => return,
-        };
-        // The first one's: the others wait for it.
-        batch.wanted = batch.wanted.take().or(wanted);
-        let span = Span {
-            from,
-            to: out.len(),
-            ..span
-        };
-        batch.pass.again(consulted, span);
     }
 
     fn answer(&self, batch: &Batch) {

@@ -2,6 +2,8 @@
 //! worker commit together: each, having run what it read, waits for the worker's group; the group
 //! is committed when every connection that was ready has run. So one `write` to the log serves all.
 
+mod sending;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -20,11 +22,9 @@ use crate::cluster::{Pass, Plane};
 use crate::commands::Registry;
 use crate::env::clock::sleep;
 use crate::node::stats::WorkerStats;
-use crate::node::view::NodeIndex;
 use crate::node::{Committed, Node, Stage, Waiter};
 use crate::peer::Class;
 use crate::session::Turn;
-use crate::types::NodeId;
 
 /// What the connections of one worker share. Never leaves its thread.
 pub(super) struct Worker {
@@ -52,6 +52,8 @@ pub(super) struct Worker {
     waited_for: Notify,
     /// How late this worker lately came to what was due: so long do requests wait before they are read.
     late_us: Cell<u64>,
+    /// When the first command ran of which nothing has gone to other nodes.
+    unsent_since: Cell<Option<Instant>>,
     /// The other nodes, as this worker talks to them.
     pub(super) plane: RefCell<Plane>,
     /// Connections of other nodes to which something has come.
@@ -108,6 +110,7 @@ impl Worker {
             wanted: Notify::new(),
             waited_for: Notify::new(),
             late_us: Cell::new(0),
+            unsent_since: Cell::new(None),
             buffers: RefCell::default(),
             telling: RefCell::default(),
             exchanger: OnceCell::new(),
@@ -215,97 +218,6 @@ impl Worker {
             for waker in self.waiting.borrow_mut().drain(..) {
                 waker.wake();
             }
-        }
-    }
-
-    /// Sends what the group has for other nodes, before it is committed here: their logs are written
-    /// while ours is.
-    fn fan_out(&self) {
-        let mut plane = self.plane.borrow_mut();
-        for waiter in self.invited.borrow_mut().drain(..) {
-            plane.invite(waiter);
-        }
-        if !plane.flush(&mut self.stage.borrow_mut()) {
-            return;
-        }
-        let wires = self.wires.borrow();
-        plane.write(|to, out| {
-            if let Some(Some(wire)) = wires.get(usize::from(to.0)) {
-                wire.send(out);
-            }
-        });
-    }
-
-    /// Sends what there is for a node, and waits until it has acknowledged all of it.
-    pub(super) async fn hand_over(&self, to: NodeId) {
-        const STEP: Duration = Duration::from_millis(1);
-        // What is refused is never acknowledged; nobody waits longer than this anyway.
-        const STEPS: usize = 200;
-        let Some(to) = self.node.view.load().index_of(to) else {
-            return;
-        };
-        let last = {
-            let fanout = &mut self.stage.borrow_mut().fanout;
-            fanout.as_mut().map_or(0, |fanout| fanout.batch(to).last)
-        };
-        self.fan_out();
-        for _ in 0..STEPS {
-            if self.has_all(to, last) {
-                return;
-            }
-            sleep(STEP).await;
-        }
-    }
-
-    /// Takes the newest view, and waits until nothing that was written under older ones can be acknowledged
-    /// any more: each peer has it, or it was given up. There is no hurry, and no shortcut: whoever waits for
-    /// this rests on it.
-    pub(super) async fn end_writes(&self) {
-        self.end_sent().await;
-        // What was refused is noted as missed, and what was hidden is minted again, with the next group.
-        self.commit(self.group()).await;
-        self.end_sent().await;
-    }
-
-    async fn end_sent(&self) {
-        const STEP: Duration = Duration::from_millis(2);
-        let last: Vec<u64> = {
-            let stage = &mut *self.stage.borrow_mut();
-            self.plane.borrow_mut().refresh(stage);
-            let batches = stage.fanout.iter().flat_map(|fanout| &fanout.batches);
-            batches.map(|batch| batch.last).collect()
-        };
-        self.want_fan_out();
-        loop {
-            let ended = {
-                let plane = self.plane.borrow();
-                let mut peers = (0..).map(NodeIndex).zip(&last);
-                peers.all(|(to, last)| plane.has_ended(to, *last))
-            };
-            if ended {
-                return;
-            }
-            sleep(STEP).await;
-            self.want_fan_out();
-        }
-    }
-
-    /// Is nothing up to this operation on its way to a peer any more?
-    fn has_all(&self, to: NodeIndex, last: u64) -> bool {
-        let plane = self.plane.borrow();
-        let idle = plane.unacknowledged_bytes(to) == 0;
-        idle || !plane.is_up(to) || plane.has(to, last, false)
-    }
-
-    /// A connection to a peer stands, or has gone.
-    pub(super) fn set_wire(&self, to: NodeIndex, wire: Option<Rc<Wire>>) {
-        let mut wires = self.wires.borrow_mut();
-        let place = usize::from(to.0);
-        if place >= wires.len() {
-            wires.resize_with(place + 1, || None);
-        }
-        if let Some(slot) = wires.get_mut(place) {
-            *slot = wire;
         }
     }
 

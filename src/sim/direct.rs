@@ -14,7 +14,7 @@ use super::operate::{Operator, present};
 use super::oracle::Violation;
 use super::plan::{BROKEN, Fault, Plan, QUIET, Strike};
 use super::strike::{mend, strike};
-use super::world::{Machines, is_flooded, lost_dot, panics, run};
+use super::world::{Machines, is_flooded, panics, run, wrong_copy};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Host, with};
 use crate::env::rng::Sampler;
@@ -99,9 +99,7 @@ impl Director {
         if panics() > 0 {
             self.violate("no node panics", format!("{} did", panics()));
         }
-        if let Some(text) = lost_dot() {
-            self.violate("what is covered is live or superseded", text);
-        }
+        self.outcome.violations.extend(wrong_copy());
         let mut notes = self.notes.borrow_mut();
         self.outcome.requests = notes.asked;
         for strange in notes.strange.drain(..) {

@@ -4,11 +4,13 @@
 //!
 //! It keeps books of its own. A write supersedes what its context names; without one, what its node held and holds no
 //! longer. What the write says of itself in its history counts for nothing. Deadlines and flushes end values as well.
+//! Having the copies in hand, it also sees whether a collection counts as many elements as it has.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use super::machine::Machine;
+use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
@@ -41,7 +43,7 @@ pub(super) struct Dots {
     /// Who was looked at before.
     lives: BTreeMap<Host, Weak<Node>>,
     /// The first that was wrong: all else may follow from it.
-    pub(super) broken: Option<String>,
+    pub(super) broken: Option<Violation>,
 }
 
 impl Dots {
@@ -133,14 +135,21 @@ impl Dots {
         keys.sort_unstable();
         keys.dedup();
         self.broken = keys.iter().find_map(|key| {
-            let (actor, hlc) = self.lost(key, &node.keyspace.witnessed(key.0, &key.1)?)?;
-            Some(format!(
-                "{} ms: node {}, {}: ({actor}, {}) is covered, and no write has superseded it",
-                simulated_ms(),
-                machine.host,
-                key.1.escape_ascii(),
-                hlc.0
-            ))
+            let copy = node.keyspace.witnessed(key.0, &key.1)?;
+            let (invariant, what) = match (self.lost(key, &copy), copy.elements) {
+                (Some((actor, hlc)), _) => (
+                    "what is covered is live or superseded",
+                    format!("no write has superseded ({actor}, {})", hlc.0),
+                ),
+                (None, (counted, listed)) if counted != listed => (
+                    "a collection is counted right after each merge",
+                    format!("{counted}, and there are {listed}"),
+                ),
+                _ => return None,
+            };
+            let (at, key) = (simulated_ms(), key.1.escape_ascii());
+            let text = format!("{at} ms, node {}, {key}: {what}", machine.host);
+            Some(Violation { invariant, text })
         });
     }
 

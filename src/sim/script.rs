@@ -8,7 +8,7 @@ use super::link::Link;
 use super::machine::{Machine, Shape};
 use super::plan::PARTITIONS;
 use super::reply::{Reply, versions};
-use super::world::{Machines, lost_dot, panics, run};
+use super::world::{Machines, panics, run, wrong_copy};
 use crate::config::Durability;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
@@ -50,7 +50,7 @@ where
         let count = nodes + shape.spares;
         let outcome = body(Cluster { machines, count }).await;
         assert_eq!(panics(), 0, "a node panicked");
-        assert_eq!(lost_dot(), None);
+        assert_eq!(wrong_copy(), None);
         outcome
     })
 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::dots::Dots;
 use super::machine::{Machine, Shape};
+use super::oracle::Violation;
 use crate::env::clock::{begin_simulation, simulated_ms};
 use crate::env::net::simulated::{self, Delay, Host, with};
 use crate::env::{files, rng};
@@ -116,8 +117,8 @@ thread_local! {
     static DOTS: RefCell<Dots> = RefCell::default();
 }
 
-/// The first dot that was covered wrongly since the run began.
-pub(super) fn lost_dot() -> Option<String> {
+/// What the oracle of dots has found first since the run began.
+pub(super) fn wrong_copy() -> Option<Violation> {
     DOTS.with_borrow(|dots| dots.broken.clone())
 }
 

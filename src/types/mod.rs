@@ -4,12 +4,14 @@
 //! a slot belongs to a *partition*, and inside a partition records are ordered by *token*.
 
 mod digits;
+mod fetch;
 mod id;
 mod key;
 pub mod planted;
 mod time;
 
 pub use digits::hex;
+pub use fetch::{fetch, fetch_all};
 pub use id::{Actor, ActorIndex, ClusterId, Database, NodeId, PartitionId, Slot, Token};
 pub use key::{MAX_BULK_BYTES, SLOTS, crc16, hash_tag, slot_of};
 pub use time::{Hlc, MonoMs, WallMs};

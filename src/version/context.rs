@@ -92,7 +92,7 @@ pub fn encode_context(
     put_varint(&mut token, groups.len() as u64);
     for (actor, intervals) in &groups {
         token.extend_from_slice(&actor.0.to_le_bytes());
-        put_intervals(&mut token, intervals);
+        put_intervals(&mut token, intervals.iter().copied());
     }
     let tag = tag(&token, secret);
     token.extend_from_slice(&tag);

@@ -108,7 +108,13 @@ impl History {
         if is_planted(Wrong::HistoryIsFlat) {
             from = Hlc(0);
         }
-        if from <= to && !self.lengthen(actor, from, to) {
+        if from > to {
+            return;
+        }
+        let is_behind = |last: &Span| (last.actor, above(last.to)) < (actor, from);
+        if self.spans.last().is_none_or(is_behind) {
+            self.spans.push(Span { actor, from, to });
+        } else if !self.lengthen(actor, from, to) {
             self.insert_among(actor, from, to);
         }
     }
@@ -269,10 +275,17 @@ impl History {
             .all(|span| floor.get(span.actor).is_some_and(|end| span.to <= end))
     }
 
-    /// Has each actor one interval?
-    pub fn is_one_each(&self) -> bool {
-        let mut pairs = self.spans.iter().zip(self.spans.iter().skip(1));
-        pairs.all(|(span, next)| span.actor != next.actor)
+    /// Each actor with its intervals, by time.
+    pub fn by_actor(
+        &self,
+    ) -> impl Iterator<Item = (ActorIndex, impl ExactSizeIterator<Item = Interval>)> {
+        let all = self.spans.chunk_by(|one, next| one.actor == next.actor);
+        all.filter_map(|spans| {
+            let intervals = spans
+                .iter()
+                .map(|&Span { from, to, .. }| Interval { from, to });
+            Some((spans.first()?.actor, intervals))
+        })
     }
 
     /// The end of the actor's last interval.

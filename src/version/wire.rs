@@ -6,6 +6,9 @@ use thiserror::Error;
 use super::Interval;
 use crate::types::Hlc;
 
+/// Of the longest number.
+const VARINT_BYTES: usize = 10;
+
 /// Why bytes are no encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum WireError {
@@ -59,22 +62,30 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(taken))
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self) -> Result<u64, WireError> {
-        let mut value = 0u64;
-        let mut shift = 0u32;
-        loop {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit; a last byte of zero is a longer spelling.
-            if shift == 63 && bits > 1 || shift > 63 || (byte == 0 && shift > 0) {
-                return Err(WireError::NotCanonical);
+        match self.rest {
+            [only @ 0..0x80, rest @ ..] => {
+                self.rest = rest;
+                Ok(u64::from(*only))
             }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-            shift += 7;
+            _ => self.long_varint(),
         }
+    }
+
+    fn long_varint(&mut self) -> Result<u64, WireError> {
+        let mut value = 0;
+        for place in 0..VARINT_BYTES {
+            let byte = *self.rest.get(place).ok_or(WireError::Truncated)?;
+            value |= u64::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 {
+                self.rest = self.rest.get(place + 1..).unwrap_or_default();
+                // The tenth byte has room for one bit; a last byte of zero is a longer spelling.
+                let is_canonical = byte > 0 && (place < VARINT_BYTES - 1 || byte == 1);
+                return is_canonical.then_some(value).ok_or(WireError::NotCanonical);
+            }
+        }
+        Err(WireError::NotCanonical)
     }
 
     /// The intervals of one actor, as [`put_intervals`] wrote them, each given to `take`.
@@ -110,18 +121,32 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
+#[inline]
+pub(crate) fn put_varint(out: &mut Vec<u8>, value: u64) {
+    if value < 0x80 {
+        out.push(value as u8);
+    } else {
+        put_long_varint(out, value);
     }
-    out.push(value as u8);
+}
+
+/// All ten bytes are written, whatever it needs: that takes no decision for each.
+fn put_long_varint(out: &mut Vec<u8>, value: u64) {
+    let bytes: [u8; VARINT_BYTES] =
+        std::array::from_fn(|place| (value >> (7 * place)) as u8 | 0x80);
+    let end = out.len() + value.ilog2() as usize / 7 + 1;
+    out.extend_from_slice(&bytes);
+    out.truncate(end);
+    if let Some(last) = out.last_mut() {
+        *last &= 0x7f;
+    }
 }
 
 /// The intervals of one actor, sorted, disjoint and not touching: twice their count, plus one if
 /// the first starts at 0; its start, unless 0; then lengths and gaps in turn.
-pub(crate) fn put_intervals(out: &mut Vec<u8>, intervals: &[Interval]) {
-    let from_zero = intervals.first().is_some_and(|first| first.from.0 == 0);
+pub(crate) fn put_intervals(out: &mut Vec<u8>, intervals: impl ExactSizeIterator<Item = Interval>) {
+    let mut intervals = intervals.peekable();
+    let from_zero = intervals.peek().is_some_and(|first| first.from.0 == 0);
     put_varint(out, (intervals.len() as u64) << 1 | u64::from(from_zero));
     let mut previous: Option<Hlc> = None;
     for interval in intervals {
@@ -132,5 +157,45 @@ pub(crate) fn put_intervals(out: &mut Vec<u8>, intervals: &[Interval]) {
         }
         put_varint(out, interval.to.0 - interval.from.0);
         previous = Some(interval.to);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_number_comes_back(value in any::<u64>(), shift in 0..64_u32) {
+            let (value, mut bytes) = (value >> shift, vec![0xff]);
+            put_varint(&mut bytes, value);
+            let mut reader = Reader::new(&bytes[1..]);
+            prop_assert_eq!((bytes[0], reader.varint(), reader.is_empty()), (0xff, Ok(value), true));
+        }
+
+        #[test]
+        fn a_number_has_one_spelling(
+            bytes in prop::collection::vec(prop::sample::select(&[0, 1, 2, 0x80, 0x81, 0xfe, 0xff][..]), 0..12),
+        ) {
+            let mut reader = Reader::new(&bytes);
+            if let Ok(value) = reader.varint() {
+                let mut again = Vec::new();
+                put_varint(&mut again, value);
+                again.extend_from_slice(reader.rest());
+                prop_assert_eq!(again, bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn no_number_has_more_than_64_bits() {
+        let read = |last: &[u8]| Reader::new(&[&[0xff; 9], last].concat()).varint();
+        assert_eq!(read(&[1]), Ok(u64::MAX));
+        assert_eq!(read(&[]), Err(WireError::Truncated));
+        for last in [&[0][..], &[2], &[0x81, 0]] {
+            assert_eq!(read(last), Err(WireError::NotCanonical));
+        }
     }
 }

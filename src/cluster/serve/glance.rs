@@ -40,14 +40,14 @@ fn place_of(named: &Named<'_>) -> (Database, Place) {
 }
 
 /// Looks at the first element of each delta.
-fn elements(collection: &Collection, deltas: &[&[u8]]) -> u64 {
+fn elements(collection: &Collection, deltas: &[&[u8]]) {
     if !collection.is_far() {
-        return 0;
+        return;
     }
     let cells = deltas.iter().filter_map(|delta| Delta::first_cell(delta));
     let cells: Few<_> = cells.collect();
-    cells.first().map_or(0, |(kind, ..)| {
+    if let Some((kind, ..)) = cells.first() {
         let names = cells.iter().map(|(_, name, _)| *name);
-        collection.glance(*kind, names, cells.iter().filter_map(|(.., score)| *score))
-    })
+        collection.glance(*kind, names, cells.iter().filter_map(|(.., score)| *score));
+    }
 }

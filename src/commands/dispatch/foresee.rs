@@ -38,7 +38,7 @@ pub fn foresee<'a>(
     let mut foreseen = Foreseen::default();
     let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
     let mut last: Option<(&[u8], Place)> = None;
-    // Of the last key: what its first command names, and the commands that follow that.
+    // Of the last key: what its first command names, and its commands.
     let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
         let Some(key) = argv.get(1) else { continue };
@@ -59,13 +59,14 @@ pub fn foresee<'a>(
             (*slot, last) = (Some(place), Some((key, place)));
             named = command.spec.cells.first_named();
             following.clear();
+            following.extend(named.map(|_| argv));
         }
     }
     if let (Some(named), Some((key, _)), Some(at)) = (named, last, keys.last())
-        && following.len() > 2
+        && following.len() > 3
     {
         keyspace.glance_within(*at, key, |collection| {
-            elements(collection, named, &following)
+            elements(collection, named, &following);
         });
     }
     if keys.len() > 1 {
@@ -75,7 +76,7 @@ pub fn foresee<'a>(
 }
 
 /// Looks at the first element that each of these calls names, as one does that has it at this place.
-fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_>]) -> u64 {
+fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_>]) {
     // In a sorted set's the last argument is a member, and a score may stand before it.
     let is_sorted = kind == Kind::SortedSet;
     let names = calls
@@ -86,7 +87,7 @@ fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_
         kind,
         names,
         scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?)),
-    )
+    );
 }
 
 fn begins_with_key(command: &Command) -> bool {

@@ -3,7 +3,7 @@
 //! again and again; the level between is worked out, which is seldom wanted.
 
 use crate::coordinator::exchange::{LEAVES, leaf_of};
-use crate::types::{Database, Token};
+use crate::types::{Database, Token, fetch};
 
 /// Hashes below one hash.
 pub const FAN: usize = 32;
@@ -16,6 +16,7 @@ pub const UNREADY: u64 = u64::MAX;
 
 /// See the module's head.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[repr(C)]
 pub struct HashTree {
     root: u64,
     leaves: [u64; LEAVES],
@@ -40,13 +41,13 @@ impl HashTree {
         }
     }
 
-    /// The hash of the leaf that a key belongs to.
+    /// Asks for what a key's contribution will change.
     #[inline]
-    pub fn leaf(&self, token: Token) -> u64 {
-        self.leaves
-            .get(usize::from(leaf_of(token)))
-            .copied()
-            .unwrap_or(0)
+    pub fn fetch(&self, token: Token) {
+        fetch(&self.root);
+        if let Some(leaf) = self.leaves.get(usize::from(leaf_of(token))) {
+            fetch(leaf);
+        }
     }
 
     /// The leaves that have something, by their number.

@@ -3,6 +3,7 @@
 //! search waits for memory once in a leaf, where halving it would wait five times.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use smallvec::SmallVec;
 
@@ -13,6 +14,9 @@ use super::separators::Separators;
 
 /// So many items around where one should be are looked at together: eight times of ten it is among them.
 const NEAR: usize = 6;
+
+/// So many items of one prefix are looked at one after the other.
+const SHARED: usize = 3;
 
 /// Where an item stands, or would stand.
 #[derive(Debug)]
@@ -75,34 +79,57 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// Reads of a leaf what a search there will, and depends on none of it. What comes out means nothing.
+    /// The places of a leaf that a search there looks at first.
     #[inline]
-    fn glance<T: Item>(&self, items: &Leaf<T>) -> u64 {
-        let from = self.near(items.len());
-        let near = (from..from + NEAR).filter_map(|at| items.get(at));
-        near.fold(0, |all, item| all ^ item.prefix())
+    pub(super) fn nearby(&self, len: usize) -> Range<usize> {
+        let from = self.near(len);
+        from..len.min(from + NEAR)
+    }
+
+    /// Where its prefix stands in a leaf, or would.
+    #[inline]
+    pub(super) fn by_prefix<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
+        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
+        let is_there = items
+            .get(at)
+            .is_some_and(|item| item.prefix() == self.prefix);
+        if is_there { Ok(at) } else { Err(at) }
     }
 
     /// The item in a leaf, or where it would be.
     #[inline]
     pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
-        let Some(item) = items.get(at).filter(|item| item.prefix() == self.prefix) else {
-            return Err(at);
-        };
-        match item.name().cmp(self.name) {
-            Ordering::Equal => Ok(at),
-            Ordering::Greater => Err(at),
-            Ordering::Less => items.binary_search_by(|item| {
-                (item.prefix(), item.name()).cmp(&(self.prefix, self.name))
-            }),
+        let first = self.by_prefix(items)?;
+        // Few share a prefix, as a rule, and the rest of the leaf is far.
+        for (at, item) in (first..).zip(items.range(first..)) {
+            match (item.prefix(), item.name()).cmp(&(self.prefix, self.name)) {
+                Ordering::Less if at < first + SHARED => {}
+                Ordering::Less => return self.by_halves(items),
+                Ordering::Equal => return Ok(at),
+                Ordering::Greater => return Err(at),
+            }
         }
+        Err(items.len())
+    }
+
+    fn by_halves<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
+        items.binary_search_by(|item| (item.prefix(), item.name()).cmp(&(self.prefix, self.name)))
     }
 
     /// The child of an inner node that has, or would have, the item. From now on it is looked for there.
     #[inline]
     pub(super) fn enter(&mut self, separators: &Separators) -> usize {
-        let at = separators.up_to(self.prefix, self.name);
+        self.enter_at(separators, separators.up_to(self.prefix, self.name))
+    }
+
+    /// The same by its prefix alone: the last child that may have that.
+    #[inline]
+    pub(super) fn enter_by_prefix(&mut self, separators: &Separators) -> usize {
+        self.enter_at(separators, separators.with(self.prefix))
+    }
+
+    #[inline]
+    fn enter_at(&mut self, separators: &Separators, at: usize) -> usize {
         self.from = separators.prefix(at.wrapping_sub(1)).unwrap_or(self.from);
         self.to = separators.prefix(at).unwrap_or(self.to);
         at
@@ -155,25 +182,4 @@ impl<'n> Sought<'n> {
         let share = (before >> shift) * places as u64 / (width >> shift).max(1);
         (share as usize).min(places.saturating_sub(1))
     }
-}
-
-/// Goes down to where several prefixes are, with all of them level by level: so they wait for memory together.
-pub(super) fn glance<T: Item>(root: &Node<T>, prefixes: impl Iterator<Item = u64>) -> u64 {
-    let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
-    let mut all: SmallVec<[_; 16]> = all.collect();
-    while matches!(all.first(), Some((_, Node::Inner(_)))) {
-        for (sought, node) in &mut all {
-            if let Node::Inner(inner) = node {
-                *node = inner
-                    .children
-                    .get(sought.enter(&inner.separators))
-                    .unwrap_or(node);
-            }
-        }
-    }
-    let seen = all.iter().map(|(sought, node)| match node {
-        Node::Leaf(items) => sought.glance(items),
-        Node::Inner(_) => 0,
-    });
-    seen.fold(0, |all, one| all ^ one)
 }

@@ -2,6 +2,7 @@
 //! a million items stay in a processor's cache, and are searched without a branch.
 
 use crate::datatypes::brief::Brief;
+use crate::types::fetch_all;
 
 /// The least name that may stand right of it.
 #[derive(Clone, Debug)]
@@ -27,14 +28,28 @@ impl Separators {
         self.prefixes.get(at).copied()
     }
 
+    /// Asks for what a search reads.
+    #[inline]
+    pub(super) fn fetch(&self) {
+        fetch_all(&self.prefixes);
+    }
+
     /// How many are no greater than this.
     #[inline]
     pub(super) fn up_to(&self, prefix: u64, name: &[u8]) -> usize {
         let less = self.prefixes.partition_point(|one| *one < prefix);
-        if self.prefix(less) == Some(prefix) {
-            return self.count(|one, of| (one, of) <= (prefix, name));
+        if self.prefix(less) != Some(prefix) {
+            return less;
         }
-        less
+        // Names are far: only those of this prefix are looked at.
+        let names = self.names.get(less..self.with(prefix)).unwrap_or_default();
+        less + names.partition_point(|one| **one <= *name)
+    }
+
+    /// How many have no greater prefix.
+    #[inline]
+    pub(super) fn with(&self, prefix: u64) -> usize {
+        self.prefixes.partition_point(|one| *one <= prefix)
     }
 
     /// How many are `before` some bound, which holds for the first ones and for none behind them.

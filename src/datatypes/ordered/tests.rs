@@ -46,6 +46,11 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
         assert_eq!(set.get(word.prefix, &word.name), Some(word));
     }
     assert_eq!(set.at(model.len()), None);
+    // A glance takes any prefix, and finds nothing else.
+    let prefixes = model.iter().map(|word| word.prefix);
+    let there: std::collections::BTreeSet<u64> = prefixes.collect();
+    let sought = (0..200).chain([u64::MAX]);
+    set.glance(sought, true, |found| assert!(there.contains(&found.prefix)));
     assert_eq!((set.first(), set.last()), (model.first(), model.last()));
 }
 
@@ -158,6 +163,24 @@ fn pushes_in_order_fill_leaves() {
 }
 
 /// Prefixes as hashes are, spread evenly, two names to each.
+#[test]
+fn a_glance_finds_the_items_of_its_prefixes() {
+    let mut set = Ordered::default();
+    let spread = |number: u32| u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    for number in (0..20_000).step_by(2) {
+        let prefix = spread(number);
+        set.insert(Word {
+            prefix,
+            ..word(number, number)
+        });
+    }
+    let mut found = Vec::new();
+    set.glance((0..20_000).map(spread), false, |word| {
+        found.push(word.value)
+    });
+    assert!(found.into_iter().eq((0..20_000).step_by(2)));
+}
+
 #[test]
 fn hashes_are_found_near_where_they_should_be() {
     let hashed = |number: u32| Word {

@@ -7,17 +7,62 @@ use crate::node::keyspace::Place;
 use crate::node::locked::Locked;
 use crate::node::stage::Shape;
 use crate::record::collection::Arrival;
-use crate::record::collection::delta::Delta;
+use crate::record::collection::delta::{self, Delta, Put};
 use crate::record::{self, Collection, Peek, Record};
 use crate::store::log::EntryKind;
+use crate::store::table::entry::{ABSENT, MINE};
 use crate::types::{ActorIndex, Hlc};
 use crate::version::{Floor, History};
 
 impl Locked<'_> {
     /// Merges a delta of another node into what is here. Its partition must be locked.
     pub fn absorb_delta(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
-        let delta = translated_delta(incoming.record, incoming.actors)?;
-        self.take_delta((incoming.place, incoming.key), delta)
+        let of = (incoming.place, incoming.key);
+        let name = |actor| translate(actor, incoming.actors).ok();
+        if Put::read(incoming.record, name).is_some_and(|put| self.take_put(of, &put)) {
+            return Ok(Absorbed::Changed { hidden: false });
+        }
+        self.take_delta(of, translated_delta(incoming.record, incoming.actors)?)
+    }
+
+    /// What comes mostly: one new value for a collection that is here. False: it is not that simple, and nothing was
+    /// done.
+    fn take_put(&mut self, (place, key): (Place, &[u8]), put: &Put<'_>) -> bool {
+        let (dot, _) = put.version;
+        if self.floor_covers(place, dot) || self.is_flushed_dot(dot) {
+            return false;
+        }
+        let (database, me) = (self.database, self.keyspace.actor());
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let Some(found) = space.table.get(place.token, key) else {
+            return false;
+        };
+        let Ok(Peek::Collection(number)) = record::peek(found.record()) else {
+            return false;
+        };
+        let (mine, Some(mut collection)) = (found.is(MINE), space.collections.lend(number)) else {
+            return false;
+        };
+        let ours = collection.clock().top(me);
+        if !collection.take_put(put) {
+            space.collections.give_back(number, collection);
+            return false;
+        }
+        let mut encoded = Vec::new();
+        if self.stage.is_heard() {
+            encoded.reserve(256);
+            delta::encode_put(
+                &collection,
+                &put.history,
+                put.cell,
+                put.version,
+                &mut encoded,
+            );
+        }
+        let (at, shape) = ((place, key, Some(number)), Shape::Delta(&encoded));
+        self.settle(at, collection, (last_of(&put.history), mine), shape);
+        self.recall(place, ours, put.history.top(me));
+        true
     }
 
     /// The same of one that is in our numbers already.
@@ -89,9 +134,9 @@ impl Locked<'_> {
         let actors = keyspace.actors.lock();
         let space = self.partition_mut(place.partition).space_mut(database);
         let found = space.table.get(place.token, key);
-        let mine = found.is_some_and(|found| found.is(crate::store::table::entry::MINE));
+        let mine = found.is_some_and(|found| found.is(MINE));
         let present = found
-            .filter(|found| !found.is(crate::store::table::entry::ABSENT))
+            .filter(|found| !found.is(ABSENT))
             .map(|found| (record::peek(found.record()), found.record()));
         let is_beside = present.is_some() && matches!(shape, Shape::Record(_));
         let (number, collection) = match present {
@@ -109,8 +154,7 @@ impl Locked<'_> {
             let empty = Collection::new(History::default(), generation, element_key);
             Box::new(empty)
         });
-        let ends = arrival.history.iter().map(|(_, interval)| interval.to);
-        let last: Hlc = ends.max().unwrap_or_default();
+        let last = last_of(&arrival.history);
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
         let replaced = (is_large(&collection) || collection.is_partial())
@@ -135,6 +179,11 @@ impl Locked<'_> {
         self.recall(place, tops.0, tops.1);
         Ok(Absorbed::Changed { hidden: false })
     }
+}
+
+fn last_of(history: &History) -> Hlc {
+    let ends = history.iter().map(|(_, interval)| interval.to);
+    ends.max().unwrap_or_default()
 }
 
 /// A delta with our numbers for its actors.

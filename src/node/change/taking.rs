@@ -116,6 +116,7 @@ impl<'c, 'a> Change<'c, 'a> {
             history: History::default(),
             is_heard: locked.stage.is_heard(),
             changed: SmallVec::new(),
+            plain: None,
             adds_only: true,
             single: SmallVec::new(),
             touched: false,

@@ -16,6 +16,13 @@ impl Change<'_, '_> {
             return Vec::new();
         }
         let mut bytes = Vec::with_capacity(192);
+        if let ([name], [], Some((dot, value))) = (&*self.changed, &*self.single, &self.plain) {
+            let (history, cell) = (&self.history, (self.kind, &**name));
+            value.with_bytes(|value| {
+                delta::encode_put(collection, history, cell, (*dot, value), &mut bytes);
+            });
+            return bytes;
+        }
         let is_new =
             self.begun && self.adds_only && self.changed.len() == collection.count(self.kind);
         if is_new && self.changed.len() > FEW {

@@ -73,29 +73,26 @@ impl Counted {
     }
 
     /// Flags, and the numbers that they promise.
-    #[inline]
-    fn fields(&self, expiry: Option<WallMs>) -> (u8, SmallVec<[u64; 5]>) {
-        let (mut flags, mut fields) = (SIMPLE, SmallVec::new());
-        let mut put = |flag: u8, field: Option<u64>| {
-            if let Some(field) = field {
-                flags |= flag;
-                fields.push(field);
-            }
-        };
-        put(EXPIRY, expiry.map(|at| at.0));
-        put(BELOW, self.first().map(|first| first.0));
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "most callers need the flags alone")]
+    fn fields(&self, expiry: Option<WallMs>) -> (u8, [Option<u64>; 5]) {
         let follows = self
             .below
             .is_some_and(|below| self.began == behind(below.hlc));
-        put(
-            BEGAN,
-            Some(self.began.0).filter(|began| *began != 0 && !follows),
-        );
         let stamp = self
             .below
             .filter(|below| below.stamp != self.usual_stamp(*below));
-        put(STAMP, stamp.map(|below| below.stamp.0));
-        put(FROM, Some(self.from as u64).filter(|from| *from != 0));
+        let fields = [
+            expiry.map(|at| at.0),
+            self.first().map(|first| first.0),
+            Some(self.began.0).filter(|began| *began != 0 && !follows),
+            stamp.map(|below| below.stamp.0),
+            Some(self.from as u64).filter(|from| *from != 0),
+        ];
+        let flag = |field: Option<u64>, flag: u8| field.map_or(0, |_| flag);
+        let [expiry, first, began, stamp, from] = fields;
+        let mut flags = SIMPLE | flag(expiry, EXPIRY) | flag(first, BELOW);
+        flags |= flag(began, BEGAN) | flag(stamp, STAMP) | flag(from, FROM);
         if follows {
             flags |= FOLLOWS;
         }
@@ -107,8 +104,9 @@ impl Counted {
 }
 
 pub(super) fn len(simple: &Simple<'_>, counted: &Counted) -> usize {
-    let (_, fields) = counted.fields(simple.expiry);
-    SIMPLE_HEAD + 8 * fields.len() + simple.value.map_or(0, <[u8]>::len)
+    let (flags, _) = counted.fields(simple.expiry);
+    let fields = (flags & (EXPIRY | BELOW | BEGAN | STAMP | FROM)).count_ones() as usize;
+    SIMPLE_HEAD + 8 * fields + simple.value.map_or(0, <[u8]>::len)
 }
 
 #[inline]
@@ -124,7 +122,7 @@ pub(super) fn head(simple: &Simple<'_>, counted: &Counted) -> (Head, usize) {
     head[2..6].copy_from_slice(&simple.dot.actor.0.to_le_bytes());
     head[6..14].copy_from_slice(&simple.dot.hlc.0.to_le_bytes());
     let mut used = SIMPLE_HEAD;
-    for field in fields {
+    for field in fields.into_iter().flatten() {
         head[used..used + 8].copy_from_slice(&field.to_le_bytes());
         used += 8;
     }

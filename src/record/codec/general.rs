@@ -12,7 +12,7 @@ use crate::record::counter::{Run, Seen};
 use crate::record::{Cell, Counts, Kind, Record, Version};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::wire::{Reader, put_intervals, put_varint};
-use crate::version::{Dot, History, Interval};
+use crate::version::{Dot, History};
 
 /// The version is a run of increments.
 const RUN: u8 = 0x10;
@@ -44,23 +44,8 @@ pub(in crate::record) fn encode_cell(cell: &Cell, out: &mut Vec<u8>) {
 }
 
 pub(in crate::record) fn encode_history(history: &History, out: &mut Vec<u8>) {
-    if history.is_one_each() {
-        put_varint(out, history.len() as u64);
-        for (actor, interval) in history.iter() {
-            put_varint(out, u64::from(actor.0));
-            put_intervals(out, &[interval]);
-        }
-        return;
-    }
-    let mut groups: SmallVec<[(ActorIndex, SmallVec<[Interval; 2]>); 4]> = SmallVec::new();
-    for (actor, interval) in history.iter() {
-        match groups.last_mut() {
-            Some(group) if group.0 == actor => group.1.push(interval),
-            _ => groups.push((actor, SmallVec::from_slice(&[interval]))),
-        }
-    }
-    put_varint(out, groups.len() as u64);
-    for (actor, intervals) in &groups {
+    put_varint(out, history.by_actor().count() as u64);
+    for (actor, intervals) in history.by_actor() {
         put_varint(out, u64::from(actor.0));
         put_intervals(out, intervals);
     }
@@ -163,10 +148,7 @@ pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
     if reader.bytes(2).ok()? != [FORMAT, 0] {
         return None;
     }
-    for _ in 0..reader.varint().ok()? {
-        reader.varint().ok()?;
-        reader.intervals(|_| {}).ok()?;
-    }
+    skip_history(&mut reader).ok()?;
     if reader.bytes(4).ok()? != ONE_STRING || reader.byte().ok()? & !TELLING != 0 {
         return None;
     }
@@ -219,6 +201,14 @@ pub(in crate::record) fn decode_history(reader: &mut Reader<'_>) -> Result<Histo
     Ok(history)
 }
 
+pub(in crate::record) fn skip_history(reader: &mut Reader<'_>) -> Result<(), CodecError> {
+    for _ in 0..reader.varint()? {
+        reader.varint()?;
+        reader.intervals(|_| {})?;
+    }
+    Ok(())
+}
+
 fn decode_actor(reader: &mut Reader<'_>) -> Result<ActorIndex, CodecError> {
     let index = u32::try_from(reader.varint()?).map_err(|_| CodecError::Unknown)?;
     Ok(ActorIndex(index))
@@ -243,19 +233,22 @@ pub(in crate::record) fn decode_cell(
     })
 }
 
-/// The kind and name of a cell and the value of its first version, where they lie.
-type Peeked<'a> = (Kind, &'a [u8], Option<&'a [u8]>);
+/// The kind and the name of a cell, and the dot and the value of its only version, where they lie.
+type PlainCell<'a> = (Kind, &'a [u8], Option<(Dot, &'a [u8])>);
 
-/// The beginning of a cell. Nothing behind is read.
-pub(in crate::record) fn peek_cell<'a>(reader: &mut Reader<'a>) -> Option<Peeked<'a>> {
+/// The beginning of a cell; all of one whose only version is nothing but a dot and a value.
+#[inline]
+pub(in crate::record) fn plain_cell<'a>(reader: &mut Reader<'a>) -> Option<PlainCell<'a>> {
     let kind = Kind::from_code(reader.byte().ok()?)?;
     let length = reader.varint().ok()?;
     let element = reader.bytes(length).ok()?;
-    let value = match reader.varint().ok()? {
-        0 => None,
-        _ => take_version(reader).ok()?.0.value,
-    };
-    Some((kind, element, value))
+    // One version, without flags.
+    if reader.bytes(2) != Ok(&[1, 0]) {
+        return Some((kind, element, None));
+    }
+    let dot = Dot::new(decode_actor(reader).ok()?, Hlc(reader.varint().ok()?));
+    let length = reader.varint().ok()?;
+    Some((kind, element, Some((dot, reader.bytes(length).ok()?))))
 }
 
 /// How many versions, and these, by dot.

@@ -5,10 +5,20 @@ use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::version::{Dot, Floor, Mint};
 
+/// What a write has found in the place of its element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stood {
+    /// The element is new.
+    Nothing,
+    /// Values, of which nothing is left.
+    Value,
+    /// Increments: the new version notes how far it has seen them.
+    Counter,
+}
+
 impl Collection {
     /// A minted write of one element that has seen all of its cell here. The dots that it supersedes
-    /// are given to `gone`. Below `settled` nobody else has anything to say any more. True: there was no
-    /// such element.
+    /// are given to `gone`. Below `settled` nobody else has anything to say any more.
     pub fn put(
         &mut self,
         (kind, name): (Kind, &[u8]),
@@ -16,37 +26,73 @@ impl Collection {
         mint: Mint,
         settled: impl FnOnce() -> Floor,
         mut gone: impl FnMut(Dot),
-    ) -> bool {
-        let prefix = self.prefix(kind, name);
+    ) -> Stood {
         self.clock.insert(mint.dot.actor, mint.interval());
-        // Most writes of sets and hashes concern one tree, and one version: they are made where the element stands.
-        let is_simple = matches!(kind, Kind::Set | Kind::Hash) && self.rest.is_none();
-        if is_simple && let Some(part) = self.parts.iter_mut().find(|part| part.kind == kind) {
-            let spot = part.elements.spot(prefix, name);
-            let Some(old) = part.elements.at_spot(&spot) else {
-                let element = Element::new(prefix, Brief::from(name), mint.dot, value);
-                self.digest.toggle(mint.dot);
+        let goes = |dot| {
+            gone(dot);
+            true
+        };
+        let value = match self.put_plain((kind, name), false, (mint.dot, value), goes) {
+            Ok(stood) => return stood,
+            Err(value) => value,
+        };
+        let element = Element::new(self.prefix(kind, name), name.into(), mint.dot, value);
+        match self.place((kind, false), element, gone) {
+            Some(old) if old.is_counted() => {
+                self.note_seen((kind, name), &old.versions(), mint, &settled());
+                Stood::Counter
+            }
+            Some(_) => Stood::Value,
+            None => Stood::Nothing,
+        }
+    }
+
+    /// What most writes are, made where the element stands and with one search: all of the collection is here, and of
+    /// the element nothing, or one plain version that `goes`. Otherwise nothing changes, and the value comes back.
+    #[inline]
+    pub(super) fn put_plain(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        is_last: bool,
+        (dot, value): (Dot, Value),
+        goes: impl FnOnce(Dot) -> bool,
+    ) -> Result<Stood, Value> {
+        let (prefix, score) = (self.prefix(kind, name), value.score());
+        let part = self.parts.iter_mut().find(|part| part.kind == kind);
+        let Some(part) = part.filter(|_| self.rest.is_none()) else {
+            return Err(value);
+        };
+        let spot = if is_last || kind == Kind::List {
+            part.elements.spot_at_end(prefix, name)
+        } else {
+            part.elements.spot(prefix, name)
+        };
+        let member = |name: &Brief| (kind == Kind::SortedSet).then(|| name.clone());
+        let (member, before) = match part.elements.at_spot(&spot) {
+            Some(old) if old.is_plain() && goes(old.dot()) => {
+                let before = old.value().score();
+                self.bytes -= old.bytes();
+                self.digest.toggle(old.renew(dot, value));
+                self.bytes += old.bytes();
+                self.unkept.note(kind, old.shared());
+                (member(old.shared()), Some(before))
+            }
+            Some(_) => return Err(value),
+            None => {
+                let element = Element::new(prefix, name.into(), dot, value);
                 self.bytes += element.bytes();
                 self.unkept.note(kind, element.shared());
-                return part.elements.put(&spot, element).is_none();
-            };
-            if old.is_plain() {
-                self.bytes -= old.bytes();
-                let superseded = old.renew(mint.dot, value);
-                self.bytes += old.bytes();
-                self.digest.toggle(mint.dot);
-                self.digest.toggle(superseded);
-                self.unkept.note(kind, old.shared());
-                gone(superseded);
-                return false;
+                let member = member(element.shared());
+                part.elements.put(&spot, element);
+                (member, None)
             }
+        };
+        self.digest.toggle(dot);
+        if let Some(member) = member {
+            self.index.note(&member, before);
+            part.score(member, before, score);
         }
-        let element = Element::new(prefix, Brief::from(name), mint.dot, value);
-        let old = self.place((kind, false), element, gone);
-        if let Some(old) = old.as_ref().filter(|old| old.is_counted()) {
-            self.note_seen((kind, name), &old.versions(), mint, &settled());
-        }
-        old.is_none()
+        Ok(before.map_or(Stood::Nothing, |_| Stood::Value))
     }
 
     /// The same of an element that most likely stands behind all others: of one collection after the other of another.

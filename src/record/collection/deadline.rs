@@ -163,7 +163,7 @@ impl Collection {
 fn put_actor(out: &mut Vec<u8>, actor: ActorIndex, intervals: &[Interval], actors: &ActorTable) {
     if let Some(name) = actors.actor(actor) {
         out.extend_from_slice(&name.0.to_le_bytes());
-        put_intervals(out, intervals);
+        put_intervals(out, intervals.iter().copied());
     }
 }
 

@@ -117,11 +117,11 @@ impl Delta {
     /// The kind and name of the first cell of an encoded delta, and its score if it has one. The delta is not checked.
     pub fn first_cell(bytes: &[u8]) -> Option<(Kind, &[u8], Option<f64>)> {
         let mut reader = Reader::new(bytes.get(2..)?);
-        general::decode_history(&mut reader).ok()?;
+        general::skip_history(&mut reader).ok()?;
         reader.varint().ok()?;
-        let (kind, name, value) = general::peek_cell(&mut reader)?;
-        let score = value.filter(|_| kind == Kind::SortedSet);
-        let score = score.and_then(|bytes| bytes.try_into().ok());
+        let (kind, name, version) = general::plain_cell(&mut reader)?;
+        let score = version.filter(|_| kind == Kind::SortedSet);
+        let score = score.and_then(|(_, bytes)| bytes.try_into().ok());
         Some((kind, name, score.map(f64::from_le_bytes)))
     }
 
@@ -151,6 +151,38 @@ impl Delta {
     }
 }
 
+/// What most deltas are, still in its bytes: one element with one plain version, which its history covers.
+#[derive(Clone, Debug)]
+pub struct Put<'a> {
+    /// What it adds to the key's clock.
+    pub history: History,
+    /// Which element.
+    pub cell: (Kind, &'a [u8]),
+    /// Its dot and its value.
+    pub version: (Dot, &'a [u8]),
+}
+
+impl<'a> Put<'a> {
+    /// Reads one, and gives its actors other numbers. `None`: whatever else it is, [`Delta::decode`] tells.
+    #[inline]
+    pub fn read(bytes: &'a [u8], name: impl Fn(ActorIndex) -> Option<ActorIndex>) -> Option<Self> {
+        let mut reader = Reader::new(bytes.strip_prefix(&[FORMAT, 0])?);
+        let theirs = general::decode_history(&mut reader).ok()?;
+        reader.byte().ok().filter(|cells| *cells == 1)?;
+        let (kind, element, version) = general::plain_cell(&mut reader)?;
+        let (dot, value) = version.filter(|(dot, _)| reader.is_empty() && theirs.covers(*dot))?;
+        let mut history = History::default();
+        for (actor, interval) in theirs.iter() {
+            history.insert(name(actor)?, interval);
+        }
+        Some(Self {
+            history,
+            cell: (kind, element),
+            version: (Dot::new(name(dot.actor)?, dot.hlc), value),
+        })
+    }
+}
+
 /// Appends the delta of cells as `collection` now has them. The names are sorted, each once.
 pub fn encode_changed<'n>(
     collection: &Collection,
@@ -159,12 +191,7 @@ pub fn encode_changed<'n>(
     out: &mut Vec<u8>,
 ) {
     let start = out.len();
-    let history = if is_planted(Wrong::ClockBeforeCells) {
-        collection.clock()
-    } else {
-        history
-    };
-    head(false, history, names.len(), out);
+    head(false, told(collection, history), names.len(), out);
     for (kind, name) in names {
         let element = collection.element(kind, name);
         if element.is_some_and(Element::is_counted)
@@ -177,6 +204,28 @@ pub fn encode_changed<'n>(
             None => versions_of(kind, name, &collection.versions(kind, name), out),
         }
     }
+}
+
+/// What a delta says of the past: what its change has added, unless a rule is planted.
+fn told<'h>(collection: &'h Collection, history: &'h History) -> &'h History {
+    if is_planted(Wrong::ClockBeforeCells) {
+        collection.clock()
+    } else {
+        history
+    }
+}
+
+/// The same of one cell that is known to be plain: it is not looked up.
+pub fn encode_put(
+    collection: &Collection,
+    history: &History,
+    (kind, name): (Kind, &[u8]),
+    (dot, value): (Dot, &[u8]),
+    out: &mut Vec<u8>,
+) {
+    head(false, told(collection, history), 1, out);
+    cell_head(kind, name, 1, out);
+    general::encode_plain_version(dot, value, out);
 }
 
 /// The same of a new collection: all cells of `kind`, none of which counts, and these that are one to a kind, sorted. They

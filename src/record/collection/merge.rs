@@ -2,13 +2,13 @@
 //! a whole record, which also speaks of the cells that it does not have. Cell by cell it is the merge
 //! of records.
 
-use crate::record::collection::delta::Delta;
+use crate::record::collection::delta::{Delta, Put};
 use crate::record::merge::{Side, merge_versions};
 use crate::record::{Cell, Kind, Record};
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Interval};
 
-use super::{Collection, Element, Value, is_single};
+use super::{Collection, Value, is_single};
 
 /// Of fewer cells the order does not matter.
 const MANY: usize = 64;
@@ -137,14 +137,25 @@ impl Collection {
         if is_single(kind) || here.covers(new.dot) || there.floor.covers(new.dot) {
             return false;
         }
-        let ours = self.element(kind, name);
-        if ours.is_some_and(|ours| !ours.is_plain() || !there.covers(ours.dot())) {
+        let version = (new.dot, Value::from_bytes(kind, value));
+        let put = self.put_plain((kind, name), is_last, version, |old| there.covers(old));
+        put.is_ok()
+    }
+
+    /// The same of a whole delta, whose dot no floor covers.
+    pub fn take_put(&mut self, put: &Put<'_>) -> bool {
+        let (dot, value) = put.version;
+        if self.clock.covers(dot) || is_planted(Wrong::ClockComesAlone) {
             return false;
         }
-        let (prefix, value) = (self.prefix(kind, name), Value::from_bytes(kind, value));
-        let element = Element::new(prefix, name.into(), new.dot, value);
-        self.place((kind, is_last), element, |_| {});
-        true
+        let version = (dot, Value::from_bytes(put.cell.0, value));
+        let stood = self.put_plain(put.cell, false, version, |old| put.history.covers(old));
+        if stood.is_ok() {
+            for (actor, interval) in put.history.iter() {
+                self.clock.insert(actor, interval);
+            }
+        }
+        stood.is_ok()
     }
 
     /// Drops what a flush has killed: the versions at or below its marker. Their dots stay covered.

@@ -40,6 +40,7 @@ pub use crate::datatypes::brief::Brief;
 use crate::types::WallMs;
 use crate::types::planted::Miscount;
 use crate::version::{ActorTable, History, Mint};
+pub use change::Stood;
 use digest::Digest;
 pub use element::{Element, Value};
 pub use kept::{Changed, Unkept};
@@ -50,7 +51,7 @@ use partial::Rest;
 pub use reach::{LEAST_CELLS, Lack, Lacking, Reach, STEP_BITS};
 use scores::Index;
 pub use scores::{Indexed, MARK_BYTES, Mark, Span, marked};
-use single::is_single;
+pub use single::is_single;
 pub use stretch::Places;
 
 /// The key of the hash by which elements are ordered: the cluster's own.

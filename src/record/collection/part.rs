@@ -89,21 +89,26 @@ impl Part {
     }
 
     fn insert_scored(&mut self, element: Element, is_last: bool) -> Option<Element> {
-        let scored = Scored {
-            prefix: score_prefix(element.value().score()),
-            member: element.shared_name(),
-            score: element.value().score(),
-        };
+        let (member, score) = (element.shared_name(), element.value().score());
         let old = self.put(element, is_last);
-        let before = old.as_ref().map(|old| old.value().score());
-        // Where the score is the very same, the index has it.
-        if before.map(f64::to_bits) != Some(scored.score.to_bits()) {
-            if let Some(before) = before {
-                self.scores.remove(score_prefix(before), &scored.member);
-            }
-            self.scores.insert(scored);
-        }
+        self.score(member, old.as_ref().map(|old| old.value().score()), score);
         old
+    }
+
+    /// A member of a sorted set has come to a score.
+    pub(super) fn score(&mut self, member: Brief, before: Option<f64>, score: f64) {
+        // Where the score is the very same, the index has it.
+        if before.map(f64::to_bits) == Some(score.to_bits()) {
+            return;
+        }
+        if let Some(before) = before {
+            self.scores.remove(score_prefix(before), &member);
+        }
+        self.scores.insert(Scored {
+            prefix: score_prefix(score),
+            member,
+            score,
+        });
     }
 
     pub(super) fn remove(&mut self, prefix: u64, name: &[u8]) -> Option<Element> {

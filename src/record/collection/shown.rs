@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::stored::Head;
-use super::{Collection, Element, Part, Scored};
+use super::{Collection, Element, Part, Scored, Value, score_prefix};
 use crate::datatypes::ordered;
 use crate::record::{Cell, Kind, Version};
 use crate::types::{Actor, WallMs};
@@ -45,20 +47,27 @@ impl Collection {
         self.parts.iter().any(|part| part.elements.len() > NEAR)
     }
 
-    /// Reads what a look for elements of these names will, and for the places of these scores. What comes out means nothing.
+    /// Asks for the memory of the elements of these names, and for what it takes to give them these scores.
     pub fn glance<'n>(
         &self,
         kind: Kind,
         names: impl Iterator<Item = &'n [u8]>,
         scores: impl Iterator<Item = f64>,
-    ) -> u64 {
+    ) {
         let Some(part) = self.part(kind).filter(|_| self.is_far()) else {
-            return 0;
+            return;
         };
-        let by_name = part
-            .elements
-            .glance(names.map(|name| self.prefix(kind, name)));
-        by_name ^ part.scores.glance(scores.map(super::score_prefix))
+        let mut scores: SmallVec<[u64; 32]> = scores.map(score_prefix).collect();
+        let is_scored = !scores.is_empty();
+        let names = names.map(|name| self.prefix(kind, name));
+        part.elements.glance(names, false, |element| {
+            element.shared().fetch();
+            match element.value() {
+                Value::Bytes(bytes) => bytes.fetch(),
+                Value::Score(score) => scores.extend(is_scored.then(|| score_prefix(*score))),
+            }
+        });
+        part.scores.glance(scores.into_iter(), true, |_| {});
     }
 
     /// The elements of a kind, in the order of their part: by hash, or by position.

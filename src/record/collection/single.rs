@@ -44,7 +44,7 @@ impl Collection {
 }
 
 /// Is a cell of this kind the only one?
-pub(super) fn is_single(kind: Kind) -> bool {
+pub fn is_single(kind: Kind) -> bool {
     matches!(kind, Kind::String | Kind::HyperLogLog | Kind::Deadline)
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::delta::{Delta, encode_changed, removed};
+use super::delta::{Delta, Put, encode_changed, encode_put, removed};
 use super::stored::Head;
 use super::*;
 use crate::datatypes::position;
@@ -186,6 +186,20 @@ impl Run {
         let first = delta.cells.first().map(|cell| (cell.kind, &*cell.element));
         let peeked = Delta::first_cell(&bytes).map(|(kind, name, _)| (kind, name));
         assert_eq!(peeked, first);
+        let is_put =
+            matches!(&*delta.cells, [cell] if matches!(&*cell.versions, [one] if one.is_plain()));
+        let put = Put::read(&bytes, Some).map(|put| {
+            let mut again = Vec::new();
+            encode_put(
+                &replica.collection,
+                &put.history,
+                put.cell,
+                put.version,
+                &mut again,
+            );
+            again
+        });
+        assert_eq!(put.as_ref(), is_put.then_some(&bytes));
         replica.record = replica.collection.record();
         replica.seen.insert(self.executed.len());
         self.executed.push(done);
@@ -237,9 +251,12 @@ impl Run {
         replica
             .record
             .merge_into(Floor::NONE, as_record, Floor::NONE);
-        replica
-            .collection
-            .merge(Floor::NONE, delta.into(), Floor::NONE, &actors());
+        // The short way comes to the same.
+        let put = Put::read(&self.deltas[number], Some).filter(|_| number.is_multiple_of(2));
+        let collection = &mut replica.collection;
+        if !put.is_some_and(|put| collection.take_put(&put)) {
+            collection.merge(Floor::NONE, delta.into(), Floor::NONE, &actors());
+        }
         replica.seen.insert(number);
     }
 
@@ -496,7 +513,8 @@ fn a_new_collection_has_one_delta() {
         let name = format!("member-{}", number * 7919 % 1_000);
         let of = (Kind::SortedSet, name.as_bytes());
         let value = Value::Score(number as f64);
-        assert!(collection.put(of, value, mint, Floor::default, |_| {}));
+        let stood = collection.put(of, value, mint, Floor::default, |_| {});
+        assert_eq!(stood, Stood::Nothing);
     }
     let single = [Kind::String, Kind::Deadline];
     let mut new = Vec::new();

@@ -17,9 +17,26 @@ use crate::types::MAX_BULK_BYTES;
 const QUICK_BYTES: usize = 16 * 1024;
 
 /// Between two tries of a request that found nobody.
-pub(super) const RETRY: Duration = Duration::from_millis(10);
+pub(in crate::server) const RETRY: Duration = Duration::from_millis(10);
 
 impl Connection {
+    /// Nothing is acknowledged before its group is committed. When that fails the replies of the
+    /// writes will be replaced: their outcome is unknown.
+    pub(super) async fn commit(&mut self) {
+        if self.uncommitted.is_empty() {
+            if !self.pass.is_empty() || self.worker.has_operations() {
+                self.worker.want_fan_out();
+            }
+            return;
+        }
+        if !self.worker.commit(self.group).await {
+            let plane = &mut self.worker.plane.borrow_mut();
+            self.pass.unlogged(plane, &self.uncommitted);
+        }
+        self.sync_alone().await;
+        self.uncommitted.clear();
+    }
+
     /// Waits for other nodes; afterwards the output holds every reply as it is to be sent.
     pub(super) async fn settle(&mut self) {
         let worker = Rc::clone(&self.worker);
@@ -54,7 +71,7 @@ impl Connection {
     }
 
     /// On a cluster of one DW is this node's disk; elsewhere the pass waits for it (`Worker::settle`).
-    pub(super) async fn sync_alone(&mut self) {
+    async fn sync_alone(&mut self) {
         let once = std::mem::take(&mut self.once_wants_disk);
         let wants_disk = {
             let view = &self.worker.plane.borrow().view;

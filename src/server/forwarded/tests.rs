@@ -1,10 +1,12 @@
 //! Commands of a peer, at a node without a disk.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use tokio::task::LocalSet;
 
 use super::*;
+use crate::env::clock::sleep;
 use crate::session::Quorum;
 use crate::types::Database;
 
@@ -65,6 +67,24 @@ fn no_more_is_run_for_a_peer_than_it_takes() {
         assert_eq!((serving(), wire.left_bytes.get()), (0, 0));
     };
     LocalSet::new().block_on(&runtime.expect("a runtime"), asks);
+}
+
+#[test]
+fn all_of_a_batch_runs_in_however_many_pieces() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    let long = async {
+        let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
+        let forwarded = Forwarded::new(Rc::clone(&worker), Rc::new(wire), NodeId(2));
+        let set = |number: u32| Ask {
+            since_us: u64::MAX,
+            ..ask(&["SET", &number.to_string(), "v"])
+        };
+        forwarded.run((0..10_000).map(set).collect());
+        assert_eq!(worker.node.keyspace.count(Database(0)), 10_000);
+    };
+    LocalSet::new().block_on(&runtime.expect("a runtime"), long);
 }
 
 /// Whoever had sent it had told the client at once that the outcome was unknown, and the client had written anew.

@@ -174,7 +174,7 @@ impl SimDisk {
         };
         if let Some(inode) = state.inodes.get_mut(&inode) {
             change(&mut inode.live);
-            inode.durable = inode.live.clone();
+            inode.durable.clone_from(&inode.live);
         }
     }
 }
@@ -253,7 +253,7 @@ impl Disk for SimDisk {
         state.call(Operation::Directory)?;
         let inode = state.named(name)?;
         inode.live.truncate(length as usize);
-        inode.durable = inode.live.clone();
+        inode.durable.clone_from(&inode.live);
         Ok(())
     }
 
@@ -333,7 +333,7 @@ impl DiskFile for SimFile {
         let inode = state.inodes.entry(self.inode).or_default();
         inode.sync_failed |= outcome.is_err();
         if !inode.sync_failed {
-            inode.durable = inode.live.clone();
+            inode.durable.clone_from(&inode.live);
         }
         outcome
     }

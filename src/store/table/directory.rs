@@ -2,6 +2,8 @@
 //! indexed by the token's top bits. A page splits by itself when it is full, so that no command ever
 //! pays for rehashing more than a few hundred keys, and SCAN sorts one page at a time.
 
+mod glance;
+
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as HashEntry;
 use smallvec::{SmallVec, smallvec};
@@ -35,12 +37,18 @@ struct Page {
 }
 
 impl Page {
+    /// Where its hash says that a key stands.
+    #[inline]
+    fn home(&self, token: Token) -> usize {
+        hash(token) as usize & (self.slots.num_buckets() - 1)
+    }
+
     /// Where a key stands. Most do where their hash says, and that is tried first: so the processor asks for the slot
     /// together with its control byte, and waits for memory once where it would twice.
     #[inline]
     fn bucket_of(&self, token: Token, key: &[u8]) -> Option<usize> {
         let is_it = |slot: &Slot| slot.token == token && slot.entry.key() == key;
-        let home = hash(token) as usize & (self.slots.num_buckets() - 1);
+        let home = self.home(token);
         if self.slots.get_bucket(home).is_some_and(is_it) {
             return Some(home);
         }
@@ -103,14 +111,6 @@ impl Directory {
         let page = self.pages.get(self.page_number(token))?;
         let slot = page.slots.get_bucket(page.bucket_of(token, key)?)?;
         Some(&slot.entry)
-    }
-
-    /// Reads what [`Self::get`] will read of a key's entry. What comes out means nothing.
-    #[inline]
-    pub fn glance(&self, token: Token) -> u8 {
-        let page = self.pages.get(self.page_number(token));
-        let found = page.and_then(|page| page.slots.find(hash(token), |slot| slot.token == token));
-        found.map_or(0, |slot| slot.entry.glance())
     }
 
     /// The entry of a key, to change it. It counts as dirty from now on when `dirty`.

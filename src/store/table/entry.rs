@@ -13,6 +13,8 @@
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use crate::types::{fetch, fetch_all};
+
 /// The record was minted here and held since: the next mint may extend its interval (design,
 /// "Minting").
 pub const MINE: u8 = 0x01;
@@ -254,13 +256,14 @@ impl Entry {
         edit.make(bytes.get_mut(from..).unwrap_or_default());
     }
 
-    /// Reads a byte of each line of memory that a small entry takes.
+    /// Asks for the lines of memory that a small entry takes.
     #[inline]
-    pub(super) fn glance(&self) -> u8 {
-        let head = self.head();
-        let at = [0, head.len() / 2, head.len().saturating_sub(1)];
-        at.iter()
-            .fold(0, |all, at| all ^ head.get(*at).copied().unwrap_or(0))
+    pub(super) fn fetch(&self) {
+        const SMALL: usize = 192;
+        match &self.0 {
+            Form::Together(bytes) => fetch_all(bytes.get(..SMALL).unwrap_or(bytes)),
+            Form::Apart(apart) => fetch(&**apart),
+        }
     }
 
     /// The state bits.

@@ -1,0 +1,80 @@
+//! The way down to several items, gone with all of them step by step. Each step asks for what the next one reads, so that
+//! they wait for memory together: once for each step, where each would by itself.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::Item;
+use super::leaf::Leaf;
+use super::node::Node;
+use super::search::Sought;
+use crate::types::{fetch, fetch_all};
+
+/// See [`Ordered::glance`](super::Ordered::glance).
+pub(super) fn glance<T: Item>(
+    root: &Node<T>,
+    prefixes: impl Iterator<Item = u64>,
+    is_going: bool,
+    mut found: impl FnMut(&T),
+) {
+    let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
+    let mut all: SmallVec<[_; 32]> = all.collect();
+    while let Some((_, Node::Inner(first))) = all.first() {
+        // Nodes further up are few, and near.
+        if matches!(first.children.first(), Some(Node::Leaf(_))) {
+            fetch_inner(&all);
+        }
+        for (sought, node) in &mut all {
+            if let Node::Inner(inner) = node {
+                let child = inner
+                    .children
+                    .get(sought.enter_by_prefix(&inner.separators));
+                *node = child.unwrap_or(node);
+                fetch(*node);
+            }
+        }
+    }
+    let leaves = all.iter().filter_map(|(sought, node)| match node {
+        Node::Leaf(items) => Some((sought, items)),
+        Node::Inner(_) => None,
+    });
+    for (sought, items) in leaves.clone() {
+        fetch_places(items, sought.nearby(items.len()));
+    }
+    for (sought, items) in leaves {
+        let place = sought.by_prefix(items);
+        if let Some(item) = place.ok().and_then(|at| items.get(at)) {
+            found(item);
+        }
+        let (Ok(at) | Err(at)) = place;
+        if is_going || place.is_err() {
+            let len = items.len();
+            fetch_places(items, if at < len / 2 { 0..at } else { at..len });
+        }
+    }
+}
+
+fn fetch_inner<T>(all: &[(Sought<'_>, &Node<T>)]) {
+    let inner = all.iter().filter_map(|(_, node)| match node {
+        Node::Inner(inner) => Some(&**inner),
+        Node::Leaf(_) => None,
+    });
+    for inner in inner.clone() {
+        fetch_all(std::slice::from_ref(inner));
+    }
+    inner.for_each(|inner| inner.separators.fetch());
+}
+
+#[inline]
+fn fetch_places<T>(items: &Leaf<T>, places: Range<usize>) {
+    let (front, back) = items.as_slices();
+    let split = front.len();
+    let before = front.get(places.start..places.end.min(split));
+    let behind = back.get(places.start.saturating_sub(split)..places.end.saturating_sub(split));
+    for part in [before, behind].into_iter().flatten() {
+        if !part.is_empty() {
+            fetch_all(part);
+        }
+    }
+}
