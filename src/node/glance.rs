@@ -22,16 +22,28 @@ impl Keyspace {
     /// Looks at these keys, [`TOGETHER`] at most. The places may come from anywhere.
     pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
         // A lock that is taken is waited for, and is a barrier to reads: first they are merely read.
-        let free = keys.take(TOGETHER);
-        let free: Few<_> = free.filter(|(_, at)| self.is_free(at.partition)).collect();
-        let mut held: Few<(Database, Token, MutexGuard<'_, Partition>)> = Few::new();
-        for (database, place) in free {
-            if let Some(partition) = self.try_lock(place.partition) {
-                held.push((database, place.token, partition));
+        let mut free = Few::new();
+        for key @ (_, place) in keys.take(TOGETHER) {
+            if free.last() != Some(&key) && self.is_free(place.partition) {
+                free.push(key);
             }
         }
-        let held = held.iter();
-        glance(held.map(|(database, token, partition)| (&**partition, *database, *token)));
+        let mut held: Few<Option<MutexGuard<'_, Partition>>> = Few::new();
+        for (_, place) in &free {
+            held.push(self.try_lock(place.partition));
+        }
+        let all = free.iter().zip(&held);
+        // One in ten shares its partition with a key before it.
+        let shared = |id| {
+            all.clone()
+                .find(|((_, at), _)| at.partition == id)?
+                .1
+                .as_deref()
+        };
+        glance(all.clone().filter_map(|((database, at), guard)| {
+            let partition = guard.as_deref().or_else(|| shared(at.partition))?;
+            Some((partition, *database, at.token))
+        }));
     }
 
     /// The same within one key's collection.

@@ -88,6 +88,17 @@ impl<'a> Reader<'a> {
         Err(WireError::NotCanonical)
     }
 
+    /// Passes over the intervals of one actor, which are not checked.
+    #[inline]
+    pub(crate) fn skip_intervals(&mut self) -> Result<(), WireError> {
+        let header = self.varint()?;
+        for _ in header & 1..header & !1 {
+            let last = self.rest.iter().position(|byte| *byte < 0x80);
+            self.bytes(last.ok_or(WireError::Truncated)? as u64 + 1)?;
+        }
+        Ok(())
+    }
+
     /// The intervals of one actor, as [`put_intervals`] wrote them, each given to `take`.
     pub(crate) fn intervals(&mut self, mut take: impl FnMut(Interval)) -> Result<(), WireError> {
         let header = self.varint()?;

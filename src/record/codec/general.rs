@@ -188,6 +188,15 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, CodecError> {
 }
 
 pub(in crate::record) fn decode_history(reader: &mut Reader<'_>) -> Result<History, CodecError> {
+    decode_renamed(reader, Ok)
+}
+
+/// The same with other numbers for its actors.
+#[inline]
+pub(in crate::record) fn decode_renamed(
+    reader: &mut Reader<'_>,
+    name: impl Fn(ActorIndex) -> Result<ActorIndex, CodecError>,
+) -> Result<History, CodecError> {
     let mut history = History::default();
     let mut previous: Option<ActorIndex> = None;
     for _ in 0..reader.varint()? {
@@ -196,6 +205,7 @@ pub(in crate::record) fn decode_history(reader: &mut Reader<'_>) -> Result<Histo
             return Err(CodecError::NotCanonical);
         }
         previous = Some(actor);
+        let actor = name(actor)?;
         reader.intervals(|interval| history.insert(actor, interval))?;
     }
     Ok(history)
@@ -204,7 +214,7 @@ pub(in crate::record) fn decode_history(reader: &mut Reader<'_>) -> Result<Histo
 pub(in crate::record) fn skip_history(reader: &mut Reader<'_>) -> Result<(), CodecError> {
     for _ in 0..reader.varint()? {
         reader.varint()?;
-        reader.intervals(|_| {})?;
+        reader.skip_intervals()?;
     }
     Ok(())
 }

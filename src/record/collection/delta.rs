@@ -167,18 +167,16 @@ impl<'a> Put<'a> {
     #[inline]
     pub fn read(bytes: &'a [u8], name: impl Fn(ActorIndex) -> Option<ActorIndex>) -> Option<Self> {
         let mut reader = Reader::new(bytes.strip_prefix(&[FORMAT, 0])?);
-        let theirs = general::decode_history(&mut reader).ok()?;
+        let renamed = |actor| name(actor).ok_or(CodecError::Unknown);
+        let history = general::decode_renamed(&mut reader, renamed).ok()?;
         reader.byte().ok().filter(|cells| *cells == 1)?;
         let (kind, element, version) = general::plain_cell(&mut reader)?;
-        let (dot, value) = version.filter(|(dot, _)| reader.is_empty() && theirs.covers(*dot))?;
-        let mut history = History::default();
-        for (actor, interval) in theirs.iter() {
-            history.insert(name(actor)?, interval);
-        }
-        Some(Self {
+        let (dot, value) = version.filter(|_| reader.is_empty())?;
+        let dot = Dot::new(name(dot.actor)?, dot.hlc);
+        history.covers(dot).then_some(Self {
             history,
             cell: (kind, element),
-            version: (Dot::new(name(dot.actor)?, dot.hlc), value),
+            version: (dot, value),
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::server::wire::Wire;
 use crate::types::NodeId;
 
 /// So long commands run before what they have for other nodes leaves: ten times what it costs to send it.
-const PIECE: Duration = Duration::from_micros(200);
+const PIECE: Duration = Duration::from_micros(150);
 
 impl Worker {
     /// Commands are about to run. Have others run for long enough, of which nothing has left? Then it is time to
