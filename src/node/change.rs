@@ -45,7 +45,7 @@ pub struct Change<'c, 'a> {
     is_heard: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 1]>,
-    /// The version of the first of them, if that is a plain one.
+    /// The version of the first of them, if it is known to be a plain one: it need not be looked up.
     plain: Option<(Dot, Value)>,
     /// Whatever has changed is new.
     adds_only: bool,

@@ -16,8 +16,8 @@ use crate::store::log::{
 };
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token};
 
-/// What one pass may put in, but for its last command: the node's sums know of it, and its log and links have it, only
-/// when the pass is over.
+/// What one pass may put in, but for its last command: the node's sums know of it, and its log and links have all but
+/// its beginning, only when the pass is over.
 const PASS_BYTES: usize = 16 << 20;
 
 /// A key appeared (+1) or vanished (−1) with the write of this hybrid time.
@@ -323,7 +323,7 @@ impl Stage {
     }
 
     /// Bytes that wait for the log and for other nodes.
-    fn waiting_bytes(&self) -> usize {
+    pub fn waiting_bytes(&self) -> usize {
         let fanout = self.fanout.as_ref().map_or(0, |fanout| fanout.bytes());
         self.log.len() + self.left_out.bytes() + fanout
     }

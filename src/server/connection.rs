@@ -221,8 +221,8 @@ impl Connection {
     fn pass(&mut self) -> Step {
         let worker = Rc::clone(&self.worker);
         let instant = worker.node.clock.now();
-        if worker.is_piece_due(instant) {
-            worker.fan_out();
+        if worker.is_piece_due(&worker.stage.borrow(), instant) {
+            worker.send_piece(instant);
         }
         let stage = &mut *worker.stage.borrow_mut();
         let mut plane = worker.plane.borrow_mut();

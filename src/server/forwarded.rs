@@ -116,7 +116,7 @@ impl Forwarded {
     /// Runs what is left, as far as it goes.
     fn execute(self: &Rc<Self>, left: &mut VecDeque<Ask>, mut batch: Batch) -> Batch {
         while self.with_tools(|tools| self.run_piece(left, &mut batch, tools)) {
-            self.worker.fan_out();
+            self.worker.send_piece(self.worker.node.clock.now());
         }
         batch
     }
@@ -133,7 +133,7 @@ impl Forwarded {
             && let Some(ask) = left.pop_front()
         {
             if looked_at == 0 && !left.is_empty() {
-                if left.len() > TOGETHER && self.worker.is_piece_due(tools.instant) {
+                if left.len() > TOGETHER && self.worker.is_piece_due(tools.stage, tools.instant) {
                     left.push_front(ask);
                     return true;
                 }

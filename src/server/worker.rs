@@ -54,6 +54,8 @@ pub(super) struct Worker {
     late_us: Cell<u64>,
     /// When the first command ran of which nothing has gone to other nodes.
     unsent_since: Cell<Option<Instant>>,
+    /// Bytes of the present group that have gone in pieces.
+    in_pieces: Cell<usize>,
     /// The other nodes, as this worker talks to them.
     pub(super) plane: RefCell<Plane>,
     /// Connections of other nodes to which something has come.
@@ -111,6 +113,7 @@ impl Worker {
             waited_for: Notify::new(),
             late_us: Cell::new(0),
             unsent_since: Cell::new(None),
+            in_pieces: Cell::new(0),
             buffers: RefCell::default(),
             telling: RefCell::default(),
             exchanger: OnceCell::new(),
@@ -186,6 +189,7 @@ impl Worker {
             // Everyone who is ready now goes first: their writes join this group.
             tokio::task::yield_now().await;
             self.fan_out();
+            self.in_pieces.set(0);
             let group = self.group.get();
             self.group.set(group + 1);
             {

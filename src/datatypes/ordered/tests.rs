@@ -162,7 +162,6 @@ fn pushes_in_order_fill_leaves() {
     assert_eq!(leaves(&set.root), 10_000usize.div_ceil(LEAF_MAX));
 }
 
-/// Prefixes as hashes are, spread evenly, two names to each.
 #[test]
 fn a_glance_finds_the_items_of_its_prefixes() {
     let mut set = Ordered::default();
@@ -176,11 +175,12 @@ fn a_glance_finds_the_items_of_its_prefixes() {
     }
     let mut found = Vec::new();
     set.glance((0..20_000).map(spread), false, |word| {
-        found.push(word.value)
+        found.push(word.value);
     });
     assert!(found.into_iter().eq((0..20_000).step_by(2)));
 }
 
+/// Prefixes as hashes are, spread evenly, two names to each.
 #[test]
 fn hashes_are_found_near_where_they_should_be() {
     let hashed = |number: u32| Word {

@@ -142,7 +142,8 @@ impl Collection {
         put.is_ok()
     }
 
-    /// The same of a whole delta, whose dot no floor covers.
+    /// [`Self::merge`] of a delta that is a put, where no floor and no marker of a flush covers its dot. False: its sender had
+    /// not seen all that is here of the cell, or it is not that simple; nothing has changed.
     pub fn take_put(&mut self, put: &Put<'_>) -> bool {
         let (dot, value) = put.version;
         if self.clock.covers(dot) || is_planted(Wrong::ClockComesAlone) {

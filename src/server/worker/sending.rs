@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Worker;
 use crate::env::clock::sleep;
+use crate::node::Stage;
 use crate::node::view::NodeIndex;
 use crate::server::wire::Wire;
 use crate::types::NodeId;
@@ -14,19 +15,34 @@ use crate::types::NodeId;
 /// So long commands run before what they have for other nodes leaves: ten times what it costs to send it.
 const PIECE: Duration = Duration::from_micros(150);
 
+/// Of one group no more leaves in pieces. No acknowledgement is read before its end: a healthy peer would seem far
+/// behind.
+const PIECES_BYTES: usize = 1 << 20;
+
 impl Worker {
-    /// Commands are about to run. Have others run for long enough, of which nothing has left? Then it is time to
-    /// [`Self::fan_out`].
+    /// Commands are about to run. Have others run for long enough, of which nothing has left?
     #[inline]
-    pub(in crate::server) fn is_piece_due(&self, now: Instant) -> bool {
+    pub(in crate::server) fn is_piece_due(&self, stage: &Stage, now: Instant) -> bool {
         let since = self.unsent_since.get().unwrap_or(now);
         self.unsent_since.set(Some(since));
-        now >= since + PIECE
+        now >= since + PIECE && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
+    }
+
+    /// Sends what there is of a group that goes on.
+    pub(in crate::server) fn send_piece(&self, now: Instant) {
+        let bytes = self.stage.borrow().waiting_bytes();
+        self.in_pieces.set(self.in_pieces.get() + bytes);
+        self.fan_out();
+        self.unsent_since.set(Some(now));
+        // Who has missed something may have been noted, and no reply waits for that.
+        if !self.stage.borrow().is_empty() {
+            self.want_fan_out();
+        }
     }
 
     /// Sends what the group has for other nodes, before it is committed here: their logs are written
     /// while ours is.
-    pub(in crate::server) fn fan_out(&self) {
+    pub(super) fn fan_out(&self) {
         self.unsent_since.set(None);
         let mut plane = self.plane.borrow_mut();
         for waiter in self.invited.borrow_mut().drain(..) {
@@ -119,16 +135,50 @@ impl Worker {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use super::*;
+    use crate::store::log::EntryKind;
 
     #[test]
     fn a_piece_is_timed_from_its_first_command() {
         let worker = Worker::alone();
         let began = worker.node.clock.now();
-        let due = |pieces: f32| worker.is_piece_due(began + PIECE.mul_f32(pieces));
+        let at = |pieces: f32| began + PIECE.mul_f32(pieces);
+        let due = |pieces| worker.is_piece_due(&worker.stage.borrow(), at(pieces));
         assert_eq!([0.0, 0.5, 1.5].map(due), [false, false, true]);
+        worker.send_piece(at(1.5));
+        assert_eq!([2.0, 3.0].map(due), [false, true]);
         worker.fan_out();
         // However long it had nothing to do.
         assert_eq!([9.0, 9.5, 10.5].map(due), [false, false, true]);
+    }
+
+    /// Long values went piece by piece until the links were full, and the rest of the group was refused.
+    #[test]
+    fn of_a_heavy_group_the_rest_waits_for_its_end() {
+        let worker = Worker::alone();
+        let (began, mut pieces) = (worker.node.clock.now(), 0);
+        for turn in 0..20 {
+            worker.stage.borrow_mut().log = vec![0; PIECES_BYTES / 4];
+            let now = began + PIECE * turn;
+            if worker.is_piece_due(&worker.stage.borrow(), now) {
+                worker.send_piece(now);
+                pieces += 1;
+            }
+        }
+        assert_eq!(pieces, 4);
+    }
+
+    #[test]
+    fn what_is_in_the_stage_after_a_piece_is_committed() {
+        let worker = Worker::alone();
+        let is_wanted = || pin!(worker.wanted.notified()).enable();
+        worker.send_piece(worker.node.clock.now());
+        assert!(!is_wanted());
+        worker.stage.borrow_mut().logged = true;
+        worker.stage.borrow_mut().own(EntryKind::MISSED, &[]);
+        worker.send_piece(worker.node.clock.now());
+        assert!(is_wanted());
     }
 }
