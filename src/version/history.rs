@@ -108,18 +108,18 @@ impl History {
         if is_planted(Wrong::HistoryIsFlat) {
             from = Hlc(0);
         }
-        if from > to {
-            return;
-        }
-        let is_behind = |last: &Span| (last.actor, above(last.to)) < (actor, from);
-        if self.spans.last().is_none_or(is_behind) {
-            self.spans.push(Span { actor, from, to });
-        } else if !self.lengthen(actor, from, to) {
+        if from <= to && !self.lengthen(actor, from, to) {
             self.insert_among(actor, from, to);
         }
     }
 
+    #[inline(never)]
     fn insert_among(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) {
+        let is_behind = |last: &Span| (last.actor, above(last.to)) < (actor, from);
+        if self.spans.last().is_none_or(is_behind) {
+            // So a history is read.
+            return self.spans.push(Span { actor, from, to });
+        }
         // The spans from `start` to `end` overlap the new one or touch it: they become one.
         let start = self
             .spans
