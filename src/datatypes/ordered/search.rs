@@ -16,7 +16,7 @@ use super::separators::Separators;
 const NEAR: usize = 6;
 
 /// So many items of one prefix are looked at one after the other.
-const SHARED: usize = 3;
+const SHARED: usize = 4;
 
 /// Where an item stands, or would stand.
 #[derive(Debug)]
@@ -90,30 +90,35 @@ impl<'n> Sought<'n> {
     #[inline]
     pub(super) fn by_prefix<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
         let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
-        let is_there = items
-            .get(at)
-            .is_some_and(|item| item.prefix() == self.prefix);
-        if is_there { Ok(at) } else { Err(at) }
+        match items.get(at) {
+            Some(item) if item.prefix() == self.prefix => Ok(at),
+            _ => Err(at),
+        }
     }
 
     /// The item in a leaf, or where it would be.
     #[inline]
     pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        let first = self.by_prefix(items)?;
-        // Few share a prefix, as a rule, and the rest of the leaf is far.
-        for (at, item) in (first..).zip(items.range(first..)) {
-            match (item.prefix(), item.name()).cmp(&(self.prefix, self.name)) {
-                Ordering::Less if at < first + SHARED => {}
-                Ordering::Less => return self.by_halves(items),
+        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
+        match items.get(at).filter(|item| item.prefix() == self.prefix) {
+            Some(item) if item.name() == self.name => Ok(at),
+            Some(_) => self.by_name(items, at),
+            None => Err(at),
+        }
+    }
+
+    /// The same where others have its prefix, from `first` on: few, as a rule, and the rest of the leaf is far.
+    #[inline(never)]
+    fn by_name<T: Item>(&self, items: &Leaf<T>, first: usize) -> Result<usize, usize> {
+        let order = |item: &T| (item.prefix(), item.name()).cmp(&(self.prefix, self.name));
+        for (at, item) in (first..).zip(items.range(first..)).take(SHARED) {
+            match order(item) {
+                Ordering::Less => {}
                 Ordering::Equal => return Ok(at),
                 Ordering::Greater => return Err(at),
             }
         }
-        Err(items.len())
-    }
-
-    fn by_halves<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        items.binary_search_by(|item| (item.prefix(), item.name()).cmp(&(self.prefix, self.name)))
+        items.binary_search_by(order)
     }
 
     /// The child of an inner node that has, or would have, the item. From now on it is looked for there.

@@ -38,10 +38,15 @@ impl Separators {
     #[inline]
     pub(super) fn up_to(&self, prefix: u64, name: &[u8]) -> usize {
         let less = self.prefixes.partition_point(|one| *one < prefix);
-        if self.prefix(less) != Some(prefix) {
-            return less;
+        if self.prefix(less) == Some(prefix) {
+            return self.by_name(less, prefix, name);
         }
-        // Names are far: only those of this prefix are looked at.
+        less
+    }
+
+    /// The same where some have this very prefix, behind `less` others. Names are far: only theirs are looked at.
+    #[cold]
+    fn by_name(&self, less: usize, prefix: u64, name: &[u8]) -> usize {
         let names = self.names.get(less..self.with(prefix)).unwrap_or_default();
         less + names.partition_point(|one| **one <= *name)
     }
