@@ -69,18 +69,9 @@ pub fn encode_context(
     actors: &ActorTable,
     secret: &ContextKey,
 ) -> String {
-    let mut groups: SmallVec<[(Actor, SmallVec<[Interval; 2]>); 4]> = SmallVec::new();
-    let mut current: Option<ActorIndex> = None;
-    for (index, interval) in history.iter() {
-        let Some(actor) = actors.actor(index) else {
-            continue;
-        };
-        match groups.last_mut() {
-            Some(group) if current == Some(index) => group.1.push(interval),
-            _ => groups.push((actor, SmallVec::from_slice(&[interval]))),
-        }
-        current = Some(index);
-    }
+    let groups = history.by_actor();
+    let groups = groups.filter_map(|(index, intervals)| Some((actors.actor(index)?, intervals)));
+    let mut groups: SmallVec<[_; 4]> = groups.collect();
     if groups.is_empty() {
         return String::new();
     }
@@ -90,9 +81,9 @@ pub fn encode_context(
     token.push(FORMAT);
     token.extend_from_slice(&fingerprint(database, key, secret));
     put_varint(&mut token, groups.len() as u64);
-    for (actor, intervals) in &groups {
+    for (actor, intervals) in groups {
         token.extend_from_slice(&actor.0.to_le_bytes());
-        put_intervals(&mut token, intervals.iter().copied());
+        put_intervals(&mut token, intervals);
     }
     let tag = tag(&token, secret);
     token.extend_from_slice(&tag);

@@ -148,7 +148,10 @@ pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
     if reader.bytes(2).ok()? != [FORMAT, 0] {
         return None;
     }
-    skip_history(&mut reader).ok()?;
+    for _ in 0..reader.varint().ok()? {
+        reader.varint().ok()?;
+        reader.intervals(|_| {}).ok()?;
+    }
     if reader.bytes(4).ok()? != ONE_STRING || reader.byte().ok()? & !TELLING != 0 {
         return None;
     }
@@ -211,6 +214,7 @@ pub(in crate::record) fn decode_renamed(
     Ok(history)
 }
 
+/// Passes over a history and checks nothing of it: for a look ahead, on which nothing rests.
 pub(in crate::record) fn skip_history(reader: &mut Reader<'_>) -> Result<(), CodecError> {
     for _ in 0..reader.varint()? {
         reader.varint()?;

@@ -175,15 +175,16 @@ pub fn append_delta(
     key: &[u8],
     delta: &[u8],
 ) {
-    let key_length = key.len().max(1).ilog2() as usize / 7 + 1;
-    let length = 11 + key_length + key.len() + delta.len();
+    let key_length = varint(key.len() as u64);
+    let length = 11 + key_length.len() + key.len() + delta.len();
     out.reserve(length + 8);
     out.extend_from_slice(&[EntryKind::DELTA.0, flags]);
     append_varint(out, length as u64);
     out.extend_from_slice(&partition.0.to_le_bytes());
     out.push(database.0);
     out.extend_from_slice(&token.0.to_le_bytes());
-    append_bytes(out, key);
+    out.extend_from_slice(&key_length);
+    out.extend_from_slice(key);
     out.extend_from_slice(delta);
 }
 
