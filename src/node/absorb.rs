@@ -218,19 +218,16 @@ impl Locked<'_> {
             return Ok(absorbed);
         }
         let Incoming { place, key, .. } = *incoming;
-        let mut theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
+        let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
         if Collection::is_needed_for(&theirs) {
             return self.absorb_whole(incoming, theirs);
         }
-        if self.keyspace.is_flushed(self.database, &theirs) {
+        let Some(theirs) = self
+            .keyspace
+            .flushed_by(self.database, |marker| theirs.unflushed(marker))
+        else {
             return Ok(Absorbed::Known);
-        }
-        let flushed = self.keyspace.flushed.load();
-        if let Some(marker) = flushed.get(usize::from(self.database.0))
-            && theirs.dots().any(|dot| marker.covers(dot))
-        {
-            theirs = super::flush::stripped(theirs, marker);
-        }
+        };
         let adds = told::adds(&theirs);
         let arrived: Vec<Dot> = theirs.dots().collect();
         let mut ours = match self.record_bytes_at(place, key) {
@@ -246,9 +243,8 @@ impl Locked<'_> {
             return Ok(Absorbed::Known);
         }
         self.trim(place, &mut ours, &before);
-        let last = ours.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         let hidden = !adds && self.stands_behind(&arrived, &ours);
-        self.put(place, key, &ours, last, mine);
+        self.put(place, key, &ours, ours.last(), mine);
         Ok(Absorbed::Changed { hidden })
     }
 
@@ -282,10 +278,8 @@ impl Locked<'_> {
     }
 
     pub(super) fn is_flushed_dot(&self, dot: Dot) -> bool {
-        let flushed = self.keyspace.flushed.load();
-        flushed
-            .get(usize::from(self.database.0))
-            .is_some_and(|marker| !marker.is_empty() && marker.covers(dot))
+        self.keyspace
+            .flushed_by(self.database, |marker| marker.covers(dot))
     }
 
     /// The stored bytes of a resident key whose place is known.

@@ -3,7 +3,7 @@
 //! operation, a replica that was away. Two rounds make one: each member fixes what it has minted, then
 //! the joined vector is made known to all.
 //!
-//! What is always true: a marker only grows; a dot above it lives, whatever was flushed beside it.
+//! What is always true: a marker only grows; a dot above it lives, or stays removed, whatever was flushed beside it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::partition::Space;
 use super::witness::{self, Happened};
 use super::{Locked, Node};
 use crate::record::{self, Collection, Peek, Record};
-use crate::store::table::entry;
+use crate::store::table::{Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token};
-use crate::version::{Dot, Floor};
+use crate::version::Floor;
 
 /// What one member says when a flush begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,43 +137,6 @@ impl Node {
     }
 }
 
-/// What becomes of an entry.
-enum Fate {
-    Stays,
-    Goes,
-    /// Some of its versions are flushed.
-    Shrinks(Record),
-}
-
-fn fate(bytes: &[u8], marker: &Floor) -> Fate {
-    match record::peek(bytes) {
-        Ok(Peek::Simple(simple)) if marker.covers(simple.dot) => Fate::Goes,
-        Ok(Peek::Simple(simple)) if !simple.dots().any(|dot| marker.covers(dot)) => Fate::Stays,
-        Ok(Peek::Collection(_)) | Err(_) => Fate::Stays,
-        Ok(Peek::Simple(_) | Peek::General) => match record::decode(bytes) {
-            Ok(record) => {
-                let covered = |dot: Dot| marker.covers(dot);
-                if record.is_flushed(marker) {
-                    Fate::Goes
-                } else if record.dots().any(covered) {
-                    Fate::Shrinks(stripped(record, marker))
-                } else {
-                    Fate::Stays
-                }
-            }
-            Err(_) => Fate::Stays,
-        },
-    }
-}
-
-/// The record without its flushed versions: their dots stay covered.
-pub(super) fn stripped(record: Record, marker: &Floor) -> Record {
-    let mut kept = Record::default();
-    // How far counters were seen stays: increments may go on between the two rounds of a flush.
-    kept.merge_into(marker, record, Floor::NONE);
-    kept
-}
-
 impl Locked<'_> {
     /// Raises the markers of databases, and takes away what they cover. All partitions are locked.
     pub(super) fn flush_below(&mut self, markers: &[(Database, Floor)]) -> Left {
@@ -234,7 +197,13 @@ impl Locked<'_> {
         let (database, mut bytes, mut dirty) = (self.database, 0, 0);
         let mut emptied = self.partition_mut(id).space_mut(database).empty();
         let actors = self.keyspace().actors.lock().clone();
-        let mut live: Vec<(Token, Box<[u8]>, Record, Hlc)> = Vec::new();
+        let mut live: Vec<(Token, Box<[u8]>, Record)> = Vec::new();
+        let mut keep = |slot: &Slot, left: Record| {
+            if !left.is_flushed(marker) {
+                live.push((slot.token, slot.entry.key().into(), left));
+            }
+        };
+        let mut stale = false;
         let mut partial: Vec<(Token, Box<[u8]>, Box<Collection>)> = Vec::new();
         for slot in emptied.table.iter() {
             let size = slot.entry.bytes() as isize;
@@ -249,37 +218,23 @@ impl Locked<'_> {
                 };
                 bytes += collection.settled_bytes() as isize;
                 dirty += collection.dirty_bytes() as isize;
+                stale |= collection.is_kept();
                 if collection.is_below(marker) {
+                    let past = Record::from_parts(collection.clock().clone(), Vec::new());
                     free_collection(collection);
-                    continue;
-                }
-                if collection.is_partial() {
+                    keep(slot, past);
+                } else if collection.is_partial() {
                     collection.doubt();
                     partial.push((slot.token, slot.entry.key().into(), collection));
-                    continue;
+                } else {
+                    collection.strip(marker, &actors);
+                    keep(slot, collection.record());
                 }
-                collection.strip(marker, &actors);
-                let last = collection.dots().map(|dot| dot.hlc).max();
-                if let Some(last) = last {
-                    live.push((
-                        slot.token,
-                        slot.entry.key().into(),
-                        collection.record(),
-                        last,
-                    ));
-                }
-                continue;
+            } else if let Some(left) = record::unflushed(slot.entry.record(), marker)
+                && let Ok(left) = record::decode(&left)
+            {
+                keep(slot, left);
             }
-            let record = match fate(slot.entry.record(), marker) {
-                Fate::Goes => continue,
-                Fate::Shrinks(record) => record,
-                Fate::Stays => match record::decode(slot.entry.record()) {
-                    Ok(record) => stripped(record, marker),
-                    Err(_) => continue,
-                },
-            };
-            let last = record.dots().map(|dot| dot.hlc).max().unwrap_or_default();
-            live.push((slot.token, slot.entry.key().into(), record, last));
         }
         for (token, key, collection) in partial {
             let Some(mut entry) = emptied.table.remove(token, &key) else {
@@ -307,12 +262,12 @@ impl Locked<'_> {
             fanout.on = false;
             on
         });
-        for (token, key, record, last) in &live {
+        for (token, key, record) in &live {
             let place = Place {
                 partition: id,
                 token: *token,
             };
-            self.put(place, key, record, *last, false);
+            self.put(place, key, record, record.last(), false);
         }
         if let (Some(on), Some(fanout)) = (fanning, &mut self.stage.fanout) {
             fanout.on = on;
@@ -321,7 +276,9 @@ impl Locked<'_> {
         self.stage
             .changes
             .retain(|change| change.partition != id || change.database != database);
-        self.partition_mut(id).space_mut(database).keys
+        let space = self.partition_mut(id).space_mut(database);
+        space.stale |= stale;
+        space.keys
     }
 }
 

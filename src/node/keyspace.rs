@@ -17,7 +17,7 @@ use super::handoff::Handoff;
 use super::partition::Partition;
 use super::policy::Policies;
 use super::staged::Staged;
-use crate::types::{ActorIndex, Hlc, PartitionId, Token, WallMs, slot_of};
+use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 
 /// What a keyspace is made from.
@@ -290,19 +290,15 @@ impl Keyspace {
         }
     }
 
-    /// Is all of this record flushed?
-    pub fn is_flushed(
-        &self,
-        database: crate::types::Database,
-        record: &crate::record::Record,
-    ) -> bool {
+    /// Asks the marker of a database's flushes; it is empty where there was none.
+    #[inline]
+    pub fn flushed_by<T>(&self, database: Database, ask: impl FnOnce(&Floor) -> T) -> T {
         let flushed = self.flushed.load();
-        let marker = flushed.get(usize::from(database.0));
-        marker.is_some_and(|marker| record.is_flushed(marker))
+        ask(flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE))
     }
 
     /// Keys of one database; expired ones count until they are reaped.
-    pub fn count(&self, database: crate::types::Database) -> u64 {
+    pub fn count(&self, database: Database) -> u64 {
         self.partition_ids()
             .map(|id| self.lock(id).space(database).map_or(0, |s| s.keys))
             .sum()

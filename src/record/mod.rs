@@ -9,11 +9,12 @@
 //! - [`Record::merge_into`] is the one function by which state arrives, on every path. Whoever
 //!   stores the result calls [`Record::trim`] with the partition's floor.
 //! - `write`: what a mint does to a record. `counter`: what increments do, and how they add up. `view`:
-//!   what a reader is shown. `codec`: bytes.
+//!   what a reader is shown. `flush`: what a flush leaves. `codec`: bytes.
 
 pub mod codec;
 pub mod collection;
 pub mod counter;
+mod flush;
 mod hyperloglog;
 mod merge;
 mod patch;
@@ -35,6 +36,7 @@ pub use codec::{
 };
 pub use collection::Collection;
 pub use counter::Counts;
+pub use flush::unflushed;
 pub use merge::merge;
 pub use patch::Patch;
 pub use view::{SIBLINGS_MAX, SIBLINGS_WARN};
@@ -223,17 +225,15 @@ impl Record {
         versions.max_by_key(|version| version.dot)
     }
 
+    /// The latest time that it knows of, be it of a version or of what was removed.
+    pub fn last(&self) -> Hlc {
+        let dots = self.dots().map(|dot| dot.hlc);
+        dots.fold(self.history.last(), Hlc::max)
+    }
+
     /// Whether there is neither history nor cell: the same as having no record.
     pub fn is_empty(&self) -> bool {
         self.history.is_empty() && self.cells.is_empty()
-    }
-
-    /// Has a flush taken all of it? A past without versions says what is dead: only a flush of all of that makes it
-    /// idle.
-    pub fn is_flushed(&self, marker: &Floor) -> bool {
-        let mut dots = self.dots().peekable();
-        let any = dots.peek().is_some() || self.history.is_below(marker);
-        !marker.is_empty() && any && dots.all(|dot| marker.covers(dot))
     }
 
     /// Drops the part of the history that `floor` implies. A record of one live version keeps the

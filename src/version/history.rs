@@ -268,6 +268,12 @@ impl History {
         kept
     }
 
+    /// The latest time that it covers, of any actor.
+    pub fn last(&self) -> Hlc {
+        let ends = self.spans.iter().map(|span| span.to);
+        ends.max().unwrap_or_default()
+    }
+
     /// Whether the floor implies all of it.
     pub fn is_below(&self, floor: &Floor) -> bool {
         self.spans

@@ -11,7 +11,7 @@ use crate::record::collection::delta::{self, Delta, Put};
 use crate::record::{self, Collection, Peek, Record};
 use crate::store::log::EntryKind;
 use crate::store::table::entry::{ABSENT, MINE};
-use crate::types::{ActorIndex, Hlc};
+use crate::types::ActorIndex;
 use crate::version::{Floor, History};
 
 impl Locked<'_> {
@@ -60,7 +60,7 @@ impl Locked<'_> {
             );
         }
         let (at, shape) = ((place, key, Some(number)), Shape::Delta(&encoded));
-        self.settle(at, collection, (last_of(&put.history), mine), shape);
+        self.settle(at, collection, (put.history.last(), mine), shape);
         self.recall(place, ours, put.history.top(me));
         true
     }
@@ -154,7 +154,7 @@ impl Locked<'_> {
             let empty = Collection::new(History::default(), generation, element_key);
             Box::new(empty)
         });
-        let last = last_of(&arrival.history);
+        let last = arrival.history.last();
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
         let replaced = (is_large(&collection) || collection.is_partial())
@@ -179,11 +179,6 @@ impl Locked<'_> {
         self.recall(place, tops.0, tops.1);
         Ok(Absorbed::Changed { hidden: false })
     }
-}
-
-fn last_of(history: &History) -> Hlc {
-    let ends = history.iter().map(|(_, interval)| interval.to);
-    ends.max().unwrap_or_default()
 }
 
 /// A delta with our numbers for its actors.

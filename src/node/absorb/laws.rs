@@ -171,6 +171,8 @@ const SET: u8 = 0;
 const DELETE: u8 = 2;
 const INCR: u8 = 4;
 const ADD: u8 = 9;
+const PUSH: u8 = 13;
+const POP: u8 = 15;
 const FLUSH: u8 = 17;
 const HEAR: u8 = 18;
 
@@ -268,6 +270,24 @@ fn increments_between_the_rounds_of_a_flush_count_alike() {
     let all = hold_at_last(&steps, &[0]);
     assert!(all[0].iter().any(|cell| cell.contains("amount: 1")));
     assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
+}
+
+/// A key went with its flushed value, though it was all that knew of a later removal.
+#[test]
+fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
+    for first in [INCR, SET, PUSH, ADD] {
+        let steps = [
+            (0, 0, 0, first, 0),
+            (0, 0, 0, FLUSH, 0),
+            (1, 0, 0, PUSH, 0),
+            (1, 0, 0, POP, 0),
+        ];
+        for order in 0..256 {
+            let order = [0, 2, 4, 6].map(|shift| order >> shift & 3);
+            let all = hold_at_last(&steps, &order);
+            assert!(all.iter().all(Vec::is_empty), "{first} {order:?}: {all:?}");
+        }
+    }
 }
 
 /// An owner among several.

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use super::{Page, portable};
 use crate::node::Node;
 use crate::node::durable::{Gathered, Makings};
-use crate::node::flush::stripped;
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::Known;
 use crate::record::collection::stored::Head;
@@ -222,7 +221,7 @@ impl Reading {
         if !record.dots().any(|dot| marker.covers(dot)) {
             return Some(bytes);
         }
-        let left = stripped(record, marker);
+        let left = record.unflushed(marker)?;
         (left.dots().next().is_some()).then(|| encoded(&left))
     }
 }

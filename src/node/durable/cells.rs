@@ -1,5 +1,6 @@
 //! Collections on their way into the tree and out of it: a head under the key's name, cells behind it.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 
 use crate::node::keyspace::Keyspace;
@@ -250,17 +251,18 @@ impl Gathered {
     }
 }
 
-/// Is all that the tree has under a name flushed?
-pub(in crate::node) fn is_flushed(keyspace: &Keyspace, database: Database, bytes: &[u8]) -> bool {
-    let flushed = keyspace.flushed.load();
-    let Some(marker) = flushed.get(usize::from(database.0)) else {
-        return false;
-    };
-    if marker.is_empty() {
-        return false;
-    }
-    if Head::is(bytes) {
-        return Head::decode(bytes).is_ok_and(|head| head.is_flushed(marker));
-    }
-    record::decode(bytes).is_ok_and(|decoded| keyspace.is_flushed(database, &decoded))
+/// What flushes have left of what the tree has under a name: of a record, or of a head, whose cells are judged
+/// as they are read.
+pub(in crate::node) fn unflushed<'a>(
+    keyspace: &Keyspace,
+    database: Database,
+    bytes: &'a [u8],
+) -> Option<Cow<'a, [u8]>> {
+    keyspace.flushed_by(database, |marker| {
+        if marker.is_empty() || !Head::is(bytes) {
+            return record::unflushed(bytes, marker);
+        }
+        let is_flushed = Head::decode(bytes).is_ok_and(|head| head.is_flushed(marker));
+        (!is_flushed).then_some(Cow::Borrowed(bytes))
+    })
 }

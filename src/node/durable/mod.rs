@@ -47,7 +47,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
 
 pub use cache::CacheHold;
-pub(in crate::node) use cells::{Gathered, Makings, is_flushed};
+pub(in crate::node) use cells::{Gathered, Makings, unflushed};
 pub use mend::{Checked, Mended, check, mend, open_directory, open_patiently};
 pub use recover::{DurableConfig, OpenError, open};
 pub use renew::{adopt, read_through, salvage};

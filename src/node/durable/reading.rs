@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::cells::{self, Found, Makings, is_flushed};
+use super::cells::{self, Found, Makings, unflushed};
 use super::loader::{Extent, FLAWED_PAUSE, Loads};
 use super::more;
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::partition::Space;
-use crate::record::{self, Collection};
+use crate::record::{self, Collection, Record};
 use crate::store::key::append_record_key;
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
@@ -145,16 +145,24 @@ pub(super) fn install_found(
     found: Option<Found>,
 ) -> bool {
     let entry = match found {
-        Some(Found::Record(bytes)) if !is_flushed(keyspace, database, &bytes) => {
-            cold_entry(keyspace, key, &bytes)
+        Some(Found::Record(bytes)) => {
+            unflushed(keyspace, database, &bytes).map(|left| cold_entry(keyspace, key, &left))
         }
-        Some(Found::Collection(collection)) => {
-            let Some(collection) = unflushed(keyspace, database, collection) else {
-                return false;
-            };
-            cold_collection(keyspace, space, (token, key), collection)
-        }
-        _ => return false,
+        Some(Found::Collection(mut collection)) => keyspace.flushed_by(database, |marker| {
+            if !marker.is_empty() {
+                collection.strip(marker, &keyspace.actors.lock());
+            }
+            if !collection.is_plain() {
+                return Some(cold_collection(keyspace, space, (token, key), collection));
+            }
+            let left = collection.into_plain().unflushed(marker)?;
+            space.stale = true;
+            Some(in_place_of_collection(keyspace, key, &left))
+        }),
+        None => None,
+    };
+    let Some(entry) = entry else {
+        return false;
     };
     keyspace.add_sums(entry.bytes() as isize, 0);
     super::cache::index_expiry(space, token, &entry);
@@ -162,21 +170,15 @@ pub(super) fn install_found(
     true
 }
 
-/// What a flush has left of a collection.
-fn unflushed(
-    keyspace: &Keyspace,
-    database: Database,
-    mut collection: Box<Collection>,
-) -> Option<Box<Collection>> {
-    let flushed = keyspace.flushed.load();
-    if let Some(marker) = flushed
-        .get(usize::from(database.0))
-        .filter(|m| !m.is_empty())
-    {
-        let actors = keyspace.actors.lock();
-        collection.strip(marker, &actors);
-    }
-    (!collection.is_plain()).then_some(collection)
+/// An entry over what a flush has left of a collection that has no element any more. It is dirty: the tree is to
+/// have it instead of the head.
+fn in_place_of_collection(keyspace: &Keyspace, key: &[u8], left: &Record) -> Entry {
+    let mut encoded = Vec::new();
+    record::encode(left, &mut encoded);
+    let mut entry = cold_entry(keyspace, key, &encoded);
+    entry.change_state(entry::DIRTY, 0);
+    keyspace.add_sums(0, entry.bytes() as isize);
+    entry
 }
 
 /// A clean entry that stands for a collection of the tree.

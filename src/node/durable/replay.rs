@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::lost::Nameless;
-use self::putting::{put, put_back};
-use self::states::{counted, is_after, is_flushed, joined};
+use self::putting::{flush, put, put_back};
+use self::states::{counted, is_after, joined};
 use super::counts::Counts;
 use super::hashes::Hashed;
 use super::known::Known;
@@ -220,18 +220,7 @@ impl Replay {
         self.counts.clear(&[database]);
         for spaces in self.spaces.values_mut() {
             if let Some(space) = spaces.get_mut(&database) {
-                let (table, collections) = (&mut space.table, &mut space.collections);
-                table.retain(|_, entry| {
-                    if let Ok(Peek::Collection(number)) = record::peek(entry.record()) {
-                        let flushed = collections.get_mut(number);
-                        let flushed = flushed.is_some_and(|found| is_flushed(found, marker));
-                        if flushed {
-                            collections.remove(number);
-                        }
-                        return !flushed;
-                    }
-                    !record::decode(entry.record()).is_ok_and(|it| it.is_flushed(marker))
-                });
+                flush(space, marker, &self.actors);
             }
         }
     }
@@ -248,12 +237,11 @@ impl Replay {
         if self.is_lost(bytes) {
             return;
         }
-        if let Some(marker) = self.flushed.get(usize::from(database.0))
-            && !marker.is_empty()
-            && record::decode(bytes).is_ok_and(|record| record.is_flushed(marker))
-        {
+        // It may have been staged before the flush, and logged after it.
+        let Some(left) = record::unflushed(bytes, self.marker(database)) else {
             return;
-        }
+        };
+        let bytes = &*left;
         self.counts.change(partition, database, i64::from(change));
         let place = (partition, database, token);
         self.recall(place, key, is_after(bytes, self.last));

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::cells::{head_of, is_flushed};
+use super::cells::{head_of, unflushed};
 use super::collect::lives_for_ever;
 use super::{Durable, meta};
 use crate::coordinator::floor::Floors;
@@ -215,15 +215,18 @@ impl Durable {
         // Whoever is reading the tree's older state must not take it for the present.
         partition.evictions += 1;
         let space = partition.space_mut(place.database);
-        if !Head::is(bytes) && space.table.get(place.token, key).is_none() {
-            space.hashes.toggle(place.token, bytes);
+        if !Head::is(bytes)
+            && space.table.get(place.token, key).is_none()
+            && let Some(left) = unflushed(&self.keyspace, place.database, bytes)
+        {
+            space.hashes.toggle(place.token, &left);
         }
     }
 
     /// A collection that a flush has killed goes, and its cells with the next step. One past its deadline
     /// is reaped as any key is.
     fn judge_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8], now: WallMs) -> Verdict {
-        if !is_flushed(&self.keyspace, place.database, bytes) {
+        if unflushed(&self.keyspace, place.database, bytes).is_some() {
             let actors = || self.keyspace.actors.lock().clone();
             let deadline = Head::decode(bytes)
                 .ok()
@@ -257,13 +260,14 @@ impl Durable {
         if Head::is(bytes) {
             return self.judge_head(&place, key, bytes, now);
         }
-        if lives_for_ever(bytes) && self.keyspace.flushed.load().is_empty() {
+        let left = unflushed(&self.keyspace, place.database, bytes);
+        let (flushed, bytes) = (left.is_none(), left.as_deref().unwrap_or(bytes));
+        if !flushed && lives_for_ever(bytes) {
             return Verdict::Keep;
         }
         let Ok(decoded) = record::decode(bytes) else {
             return Verdict::Keep;
         };
-        let flushed = self.keyspace.is_flushed(place.database, &decoded);
         let partition = self.keyspace.lock(place.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
@@ -287,11 +291,7 @@ impl Durable {
         if decoded.has_value() && decoded.is_dead(now) {
             return Verdict::Reap(place.database, key.to_vec());
         }
-        if lives_for_ever(bytes) {
-            Verdict::Keep
-        } else {
-            Verdict::Later
-        }
+        Verdict::Later
     }
 }
 

@@ -7,6 +7,7 @@ mod collections;
 mod counters;
 mod ends;
 mod floors;
+mod flush;
 mod given_up;
 mod handoff;
 mod hashes;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use super::{Stretch, behind};
-use crate::node::durable::Durable;
+use crate::node::durable::{Durable, unflushed};
 use crate::node::keyspace::Keyspace;
 use crate::node::locked::Locked;
 use crate::record::collection::stored::Head;
@@ -67,18 +67,11 @@ fn shown_in_tree(
     bytes: &[u8],
     now: WallMs,
 ) -> Option<Kind> {
-    if Head::is(bytes) {
-        let head = Head::decode(bytes).ok()?;
-        let flushed = keyspace.flushed.load();
-        let marker = flushed.get(usize::from(database.0));
-        if marker.is_some_and(|marker| head.is_flushed(marker)) {
-            return None;
-        }
+    let left = unflushed(keyspace, database, bytes)?;
+    if Head::is(&left) {
+        let head = Head::decode(&left).ok()?;
         return head.shown_kind(now, || keyspace.actors.lock().clone());
     }
-    let decoded = record::decode(bytes).ok()?;
-    if keyspace.is_flushed(database, &decoded) {
-        return None;
-    }
+    let decoded = record::decode(&left).ok()?;
     decoded.shown_kind(now, &keyspace.actors.lock())
 }

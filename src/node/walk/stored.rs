@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::absorb::digest_of;
-use crate::node::durable::{Durable, is_flushed};
+use crate::node::durable::{Durable, unflushed};
 use crate::node::keyspace::Keyspace;
 use crate::record::collection::stored::{Head, StoredDigest};
 use crate::store::key::{
@@ -90,9 +90,13 @@ impl Reading<'_> {
         let Some((key, bytes)) = parse_record_value(at.name, value) else {
             return;
         };
-        if known(key) || is_flushed(self.keyspace, self.database, bytes) {
+        if known(key) {
             return;
         }
+        let Some(left) = unflushed(self.keyspace, self.database, bytes) else {
+            return;
+        };
+        let bytes = &*left;
         match Head::is(bytes).then(|| Head::decode(bytes)) {
             Some(Ok(head)) => {
                 let digest = StoredDigest::of(&head, self.marker);

@@ -230,7 +230,11 @@ fn a_flush_empties_what_it_names_and_nothing_else() {
     drop(flushed);
     fixture.set("k1", "new", None);
     let minted = fixture.run(|l| l.record(b"k1")).expect("decodes");
-    assert!(!fixture.keyspace.is_flushed(Database(0), &minted));
+    assert!(
+        !fixture
+            .keyspace
+            .flushed_by(Database(0), |marker| minted.is_flushed(marker))
+    );
     fixture.run(|l| l.flush(&[Database(0), Database(1)], false));
     assert_eq!(fixture.bytes(), 0);
 }

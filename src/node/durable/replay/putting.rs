@@ -1,10 +1,13 @@
 //! Puts what an entry has led to into the table of its partition.
 
+use std::borrow::Cow;
+
 use super::states::counted;
 use crate::node::partition::Space;
-use crate::record::{self, Collection};
+use crate::record::{self, Collection, Peek};
 use crate::store::table::{Entry, entry};
 use crate::types::Token;
+use crate::version::{ActorTable, Floor};
 
 /// Puts a record into the table that has none of this key.
 pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
@@ -54,5 +57,40 @@ pub(super) fn put_back(
         None => space
             .table
             .insert(token, Entry::new(key, set, bytes.len(), fill)),
+    }
+}
+
+/// Takes out of a table what a flush kills.
+pub(super) fn flush(space: &mut Space, marker: &Floor, actors: &ActorTable) {
+    let (mut records, mut collections) = (Vec::new(), Vec::new());
+    space.table.retain(|token, entry| {
+        let of = || (token, entry.key().to_vec());
+        if let Ok(Peek::Collection(number)) = record::peek(entry.record()) {
+            collections.extend(space.collections.remove(number).map(|found| (of(), found)));
+            return false;
+        }
+        match record::unflushed(entry.record(), marker) {
+            Some(Cow::Borrowed(_)) => return true,
+            Some(Cow::Owned(left)) => records.push((of(), left)),
+            None => {}
+        }
+        false
+    });
+    for ((token, key), left) in records {
+        put(space, token, &key, &left);
+    }
+    for ((token, key), mut collection) in collections {
+        if collection.is_below(marker) {
+            if collection.clock().is_below(marker) {
+                continue;
+            }
+            drop(collection.empty(collection.generation()));
+        } else if !collection.is_partial() {
+            collection.strip(marker, actors);
+        } else if !collection.is_above(marker) {
+            // Which of the others it has killed is seen when all of them are read.
+            collection.doubt();
+        }
+        put_back(space, token, &key, None, collection);
     }
 }

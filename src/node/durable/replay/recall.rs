@@ -8,8 +8,8 @@ use super::{Named, Replay, space_of};
 use crate::node::collections::serial;
 use crate::node::durable::cells::{self, Found, Makings, learn, read_cells};
 use crate::node::partition::Cells;
-use crate::record::Collection;
 use crate::record::collection::Arrival;
+use crate::record::{self, Collection};
 use crate::store::key::append_record_key;
 use crate::store::tree::TreeError;
 
@@ -38,7 +38,9 @@ impl Replay {
                 put_back(space, token, key, None, found);
             }
             Some(Found::Record(bytes)) if !is_after => {
-                put(space_of(&mut self.spaces, place), token, key, &bytes);
+                if let Some(left) = record::unflushed(&bytes, self.marker(database)) {
+                    put(space_of(&mut self.spaces, place), token, key, &left);
+                }
             }
             _ => {}
         }

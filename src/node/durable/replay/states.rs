@@ -1,6 +1,6 @@
 //! Two states of one key, as its entries in the log have them.
 
-use crate::record::{self, Collection, Peek};
+use crate::record::{self, Peek};
 use crate::store::table::entry;
 use crate::types::Hlc;
 use crate::version::Floor;
@@ -11,19 +11,6 @@ pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
         Ok(Peek::Simple(simple)) => simple.dot.hlc > last,
         _ => record::decode(bytes).is_ok_and(|record| record.dots().any(|dot| dot.hlc > last)),
     }
-}
-
-/// Does a flush leave nothing of a collection?
-pub(super) fn is_flushed(collection: &mut Collection, marker: &Floor) -> bool {
-    if collection.is_partial() {
-        // Which of the others it has killed is seen when all of them are read.
-        if !collection.is_above(marker) {
-            collection.doubt();
-        }
-        return collection.is_below(marker);
-    }
-    let any = collection.dots().next().is_some() || collection.clock().is_below(marker);
-    any && collection.dots().all(|dot| marker.covers(dot))
 }
 
 pub(super) fn counted(bytes: &[u8]) -> u8 {

@@ -59,6 +59,15 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
+/// Stops it, and is the one who closes its tree: until then that still removes files of its own.
+fn close(store: Store) {
+    let tree = Arc::clone(&store.durable.tree);
+    store.stop();
+    while Arc::strong_count(&tree) > 1 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 fn life(store: &Store) -> Actor {
     let actors = store.keyspace.actors.lock();
     actors.actor(store.keyspace.actor()).expect("named")
@@ -162,13 +171,13 @@ fn an_older_tree_and_one_that_does_not_open_are_accepted() {
         let store = Store::open(&of_several(path));
         store.set("a", "1");
         store.drain();
-        store.stop();
+        close(store);
         copy(&path.join("tree"), &older);
         let store = Store::open(&of_several(path));
         store.set("b", "2");
         store.drain();
         store.set("c", "3");
-        store.stop();
+        close(store);
         spoil(path.join("tree"), &older);
         accept(path);
         let store = Store::open(&of_several(path));
