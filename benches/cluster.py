@@ -42,7 +42,7 @@ PACE = 0.002
 LOAD_ROWS = ["%s-p%d" % (test, depth) for test in ("set", "get") for depth in (1, 16, 64)]
 # Beside a plain SET at pipeline 16.
 BESIDE_SET = {"incr": 0.9, "sadd": 0.9, "hset": 0.6, "zadd": 0.6, "lpush": 0.6}
-OTHER_ROWS = ["everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large"]
+OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large"]
 
 
 class Cluster:
@@ -88,6 +88,12 @@ class Cluster:
 
     def cpu_seconds(self):
         return sum(node.cpu_seconds() for node in self.nodes)
+
+    def schedule(self, policy):
+        """As if the nodes had been started by chrt (docs/decisions/nodes-on-one-machine.md)."""
+        for node in self.nodes:
+            for thread in os.listdir("/proc/%d/task" % node.process.pid):
+                os.sched_setscheduler(int(thread), policy, os.sched_param(0))
 
     def drain(self):
         return max(node.drain() for node in self.nodes)
@@ -144,7 +150,7 @@ class Bench:
 
     def run(self):
         wanted = self.options.rows
-        three = [row for row in wanted if row in LOAD_ROWS + ["everysec", *BESIDE_SET, "large"]]
+        three = [row for row in wanted if row in LOAD_ROWS + ["set-p1-batch", "everysec", *BESIDE_SET, "large"]]
         if three:
             cluster = Cluster(self.options, 3)
             try:
@@ -165,6 +171,10 @@ class Bench:
             if row in LOAD_ROWS:
                 test, _, depth = row.partition("-p")
                 self.load(cluster, row, test, int(depth))
+            elif row == "set-p1-batch":
+                cluster.schedule(os.SCHED_BATCH)
+                self.load(cluster, row, "set", 1)
+                cluster.schedule(os.SCHED_OTHER)
             elif row in BESIDE_SET:
                 self.beside(row, [(cluster, row, 16), (cluster, "set", 16)], BESIDE_SET[row])
             elif row == "everysec":

@@ -49,5 +49,7 @@ mod quorums;
 mod repair;
 #[path = "cluster/scenarios.rs"]
 mod scenarios;
+#[path = "cluster/shown.rs"]
+mod shown;
 #[path = "cluster/waiting.rs"]
 mod waiting;

@@ -28,10 +28,6 @@ const SEED: &str = "148921384";
 /// So many more from the seed that `DIFFERENTIAL_SEED` names, another one each day in CI.
 const FRESH_COMMANDS: &str = "10000";
 
-/// Not among those: commands that are known to differ for some arguments (`compat/differential/README.md`).
-const KNOWN_TO_DIFFER: &str = "GEOHASH,GEORADIUS,GEORADIUS_RO,GEORADIUSBYMEMBER,\
-                               GEORADIUSBYMEMBER_RO,GEOSEARCH,GEOSEARCHSTORE";
-
 #[test]
 fn real_clients_and_applications_pass() {
     set_up();
@@ -53,7 +49,7 @@ fn random_commands_are_answered_as_redis_answers_them() {
     let mut draws = vec![vec!["--commands", COMMANDS, "--seed", SEED]];
     if let Ok(seed) = &fresh {
         let mut draw = vec!["--commands", FRESH_COMMANDS, "--seed", seed.as_str()];
-        draw.extend(["--without", KNOWN_TO_DIFFER, "--no-replies"]);
+        draw.push("--no-replies");
         draws.push(draw);
     }
     for engine in ["memory", "fjall"] {

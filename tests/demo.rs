@@ -71,8 +71,13 @@ fn both_sides_of_a_partition_write_and_hints_bring_a_killed_node_up_to_date() {
     let versions = after(&said, "\\on all GETVERSIONS cart");
     assert_eq!(versions.matches("\"milk\"").count(), 5, "{said}");
     assert_eq!(versions.matches("\"bread\"").count(), 5, "{said}");
-    let resolved = after(&said, "\\on all GET cart");
+    let put = said.find("\"milk,bread\"").expect("it is typed");
+    let resolved = after(&said[put..], "\\on all GETVERSIONS cart");
     assert_eq!(resolved.matches("\"milk,bread\"").count(), 5, "{said}");
+    assert!(
+        !resolved.contains("\"milk\"") && !resolved.contains("\"bread\""),
+        "{said}"
+    );
     assert_eq!(
         said.matches("nothing acknowledged is lost").count(),
         5,

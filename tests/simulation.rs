@@ -21,6 +21,8 @@ mod deadlines;
 mod flushes;
 #[path = "simulation/oracle.rs"]
 mod oracle;
+#[path = "simulation/quorums.rs"]
+mod quorums;
 #[path = "simulation/sessions.rs"]
 mod sessions;
 
@@ -28,7 +30,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use dynamo::sim::{Outcome, Wrong, simulate};
+use dynamo::sim::{Outcome, Violation, Wrong, simulate};
 use parking_lot::Mutex;
 
 /// The server's own: a run is a million small allocations.
@@ -113,7 +115,7 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::TransferIsUnverified, 43, SEEN),
     (Wrong::FallbackExtends, 19, LOST),
     (Wrong::RunsGoByActor, 19, COUNTED),
-    (Wrong::FloorBeforeExchange, 20, LOST),
+    (Wrong::FloorBeforeExchange, 70, LOST),
     (Wrong::ForgetsWhenAllAgree, 21, RETURNS),
     (Wrong::ClearedIsAVector, 22, LOST),
     (Wrong::LeavesLackCells, 22, "owners converge"),
@@ -129,18 +131,17 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::ClearedIsAVector, 22, COVERED),
     (Wrong::FloorIsScalar, 5, COVERED),
     (Wrong::MergeMiscounts, 1, "a collection is counted right"),
+    (Wrong::CellsShareADot, 1, "no dot is minted twice"),
 ];
 
 /// Fresh seeds among which a wrong rule must be caught.
 const FRESH: u64 = 500;
 
 /// Does this seed catch the rule, by this promise? What was broken, which is not without the rule.
-fn caught(seed: u64, wrong: Wrong, promise: &str) -> Option<String> {
-    let outcome = simulate(seed, Some(wrong));
-    let mut broken = outcome.violations.iter();
+fn caught(seed: u64, wrong: Wrong, promise: &str) -> Option<Violation> {
+    let mut broken = simulate(seed, Some(wrong)).violations.into_iter();
     let broken = broken.find(|one| one.invariant.starts_with(promise))?;
-    let text = format!("{}: {}", broken.invariant, broken.text);
-    is_clean(seed).then_some(text)
+    is_clean(seed).then_some(broken)
 }
 
 /// Does a seed break nothing by the right rules? Several wrong ones share each.
@@ -168,14 +169,26 @@ fn each<T: Sync>(all: &[T], act: impl Fn(&T) + Sync) {
 
 #[test]
 fn every_wrong_rule_is_caught() {
+    let lines = Mutex::new(Vec::new());
     each(RECORDED, |(wrong, recorded, promise)| {
-        if caught(*recorded, *wrong, promise).is_some() {
-            return;
-        }
-        let other = (1..=FRESH).find(|seed| caught(*seed, *wrong, promise).is_some());
-        let other = other.unwrap_or_else(|| panic!("no seed catches {wrong:?} by {promise:?}"));
-        report::say(&format!("record {wrong:?}, {promise:?}: seed {other}"));
+        let mut seeds = std::iter::once(*recorded).chain(1..=FRESH);
+        let found = seeds.find_map(|seed| Some((seed, caught(seed, *wrong, promise)?)));
+        let (seed, broken) =
+            found.unwrap_or_else(|| panic!("no seed catches {wrong:?} by {promise:?}"));
+        let moved = if seed == *recorded {
+            ""
+        } else {
+            " (record it)"
+        };
+        let line = format!("\n    {wrong:?}: seed {seed}{moved}: {}", broken.invariant);
+        lines.lock().push(line);
     });
+    let mut lines = lines.into_inner();
+    lines.sort();
+    report::say(&format!(
+        "wrong rules, and the promise that each broke:{}",
+        lines.concat()
+    ));
 }
 
 /// `SIM_CONTROLS=500`: the first fresh seed that catches each wrong rule; `SIM_WRONG` names some.
@@ -191,13 +204,16 @@ fn wrong_rules_on_fresh_seeds() {
         only.as_ref()
             .is_none_or(|only| only.split(',').any(|name| name == format!("{wrong:?}")))
     });
+    let missed = Mutex::new(Vec::new());
     each(&wanted, |wrong| {
         let found = (first..first + most).find_map(|seed| Some((seed, caught(seed, *wrong, "")?)));
         match found {
-            Some((seed, broken)) => println!("    {wrong:?}: seed {seed}: {broken}"),
-            None => println!("    {wrong:?}: NOT CAUGHT in {most} seeds"),
+            Some((seed, broken)) => println!("    {wrong:?}: seed {seed}: {}", broken.invariant),
+            None if RECORDED.iter().any(|(known, ..)| known == wrong) => missed.lock().push(*wrong),
+            None => println!("    {wrong:?}: not caught, as docs/simulation.md says"),
         }
     });
+    assert_eq!(missed.into_inner(), [], "not caught in {most} seeds");
 }
 
 #[test]
@@ -270,6 +286,13 @@ fn report(outcomes: &[Outcome], first: u64, took: Duration) {
         sum(|outcome| outcome.acknowledged),
         sum(|outcome| outcome.delivered),
         sum(|outcome| outcome.simulated_ms) / 1_000,
+    );
+    let least = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).min().unwrap_or_default();
+    report += &format!(
+        "\n    the least of a run: {} requests, {} faults, {} seconds",
+        least(|outcome| outcome.requests),
+        least(|outcome| outcome.faults.values().sum()),
+        least(|outcome| outcome.simulated_ms) / 1_000,
     );
     let faults = faults.iter();
     report.extend(faults.map(|(name, count)| format!("\n    {count:>6} {name}")));

@@ -11,13 +11,12 @@ mod common;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use common::server::{Launch, binary};
+use common::server::{Launch, binary, page};
 use common::wire::Reply;
 use dynamo::membership::{Item, MemberEntry, Persisted, Status};
 use dynamo::types::NodeId;
@@ -34,24 +33,6 @@ fn dynamo(args: &[&str]) -> Output {
 fn reasons(output: &str) -> Vec<&str> {
     let told = |line: &&str| line.starts_with("dynamo: ");
     output.lines().filter(told).collect()
-}
-
-/// Status and body of a page.
-fn page(port: u16, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .unwrap();
-    write!(
-        stream,
-        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-    )
-    .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, body.to_owned())
 }
 
 #[test]

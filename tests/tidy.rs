@@ -315,6 +315,26 @@ fn pure_code_names_no_outside_world() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
+/// So the simulator, which drives nodes as servers do, can have no way of its own to decide a write.
+#[test]
+fn the_table_is_the_nodes_alone() {
+    let mut wrong = Vec::new();
+    for (path, text) in sources() {
+        if is_test_file(&path) || matches!(module_of(&path).as_str(), "node" | "store") {
+            continue;
+        }
+        let names = |line: &str| {
+            ["store::table", "space_mut("]
+                .iter()
+                .any(|word| line.contains(word))
+        };
+        for (number, _) in code(&text).filter(|(_, line)| names(line)) {
+            wrong.push(format!("{}:{number}: ask `Locked` instead", path.display()));
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
 #[test]
 fn every_file_says_what_it_is_and_is_short() {
     let mut wrong = Vec::new();

@@ -73,7 +73,8 @@ impl Bench {
         }
     }
 
-    fn take_in(&mut self, log: &[u8], from: &Self) {
+    /// Takes in what another has staged.
+    pub(super) fn take_in(&mut self, log: &[u8], from: &Self) {
         let keyspace = &self.node.keyspace;
         let theirs = from.node.keyspace.actors.lock().clone();
         let actors: Vec<ActorIndex> = (0..)
@@ -191,5 +192,34 @@ pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
             (format!("[{}]", all.join(", ")), rest)
         }
         _ => panic!("no RESP2 reply: {line}"),
+    }
+}
+
+/// Two nodes that agree on what `before` has done part; each does its own; when they have met, both show the
+/// same. Whichever of the two made the beginning, and whichever is asked first.
+pub(super) fn apart(before: &[&str], one: &[&str], other: &[&str], shown: &[(&str, &str)]) {
+    for swapped in [false, true] {
+        let mut pair = Bench::apart();
+        for line in before {
+            pair[usize::from(swapped)].run(line);
+        }
+        Bench::meet(&mut pair);
+        // The other's writes are the later ones.
+        for ((bench, lines), later) in pair.iter_mut().zip([one, other]).zip([5, 10]) {
+            bench.pass(later);
+            for line in lines {
+                let reply = bench.run(line);
+                assert!(!reply.starts_with("-ERR"), "{line}: {reply}");
+            }
+        }
+        Bench::meet(&mut pair);
+        for bench in &mut pair {
+            bench.check(shown);
+        }
+        // Nothing changes by hearing it again, and both count on from there.
+        Bench::meet(&mut pair);
+        for bench in &mut pair {
+            bench.check(shown);
+        }
     }
 }

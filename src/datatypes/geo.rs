@@ -46,8 +46,13 @@ impl Place {
 
     /// The middle of a score's cell.
     pub fn from_score(score: f64) -> Self {
-        // Scores that ZADD put here may be anything: the cast keeps them in range.
-        let area = Cell::from_bits(score as u64, STEP_MAX).area();
+        // Scores that ZADD put here may be anything. C leaves their cast open; this is what it does on x86-64.
+        let bits = match score {
+            ..0.0 => (score as i64).cast_unsigned(),
+            _ if score >= u64::MAX as f64 => 0,
+            _ => score as u64,
+        };
+        let area = Cell::from_bits(bits, STEP_MAX).area();
         let middle =
             |axis: &Range<f64>, most: f64| f64::midpoint(axis.start, axis.end).clamp(-most, most);
         Self {
@@ -276,12 +281,17 @@ impl Cell {
         }
     }
 
-    /// The cell so many steps away, around the map.
+    /// The cell so many steps away, around the map. What lies on its very edge, at longitude 180, is in a column
+    /// beyond the last, and stays there.
     fn beside(self, east: i8, north: i8) -> Self {
         let mask = (1u32 << self.step) - 1;
+        let moved = |at: u32, by: i8| match by {
+            0 => at,
+            _ => at.wrapping_add_signed(by.into()) & mask,
+        };
         Self {
-            column: self.column.wrapping_add_signed(east.into()) & mask,
-            row: self.row.wrapping_add_signed(north.into()) & mask,
+            column: moved(self.column, east),
+            row: moved(self.row, north),
             step: self.step,
         }
     }

@@ -319,18 +319,22 @@ pub(in crate::node) fn digest_in(
 /// The same of an encoded record.
 #[inline]
 pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
-    let hash = |dot: Dot| Some(dot_hash(*actors.get(dot.actor.0 as usize)?, dot.hlc));
     let live = match record::peek(bytes) {
-        Ok(Peek::Simple(simple)) => simple.dots().try_fold(0, |sum, dot| Some(sum ^ hash(dot)?)),
+        Ok(Peek::Simple(simple)) => digest_of_dots(simple.dots(), actors),
         _ => match record::plain_dot(bytes) {
-            Some(dot) => hash(dot),
-            None => record::decode(bytes)
-                .ok()?
-                .dots()
-                .try_fold(0, |sum, dot| Some(sum ^ hash(dot)?)),
+            Some(dot) => digest_of_dots(std::iter::once(dot), actors),
+            None => digest_of_dots(record::decode(bytes).ok()?.dots(), actors),
         },
     };
     Some(live? ^ super::planted::leaf(bytes))
+}
+
+/// The same of a plain record that has these versions.
+#[inline]
+pub(super) fn digest_of_dots(mut dots: impl Iterator<Item = Dot>, actors: &[Actor]) -> Option<u64> {
+    dots.try_fold(0, |sum, dot| {
+        Some(sum ^ dot_hash(*actors.get(dot.actor.0 as usize)?, dot.hlc))
+    })
 }
 
 /// Spreads one dot over 64 bits. Clients choose neither half, so a mixer is enough.

@@ -118,6 +118,16 @@ impl Handoff {
         machines.missed_changed = true;
     }
 
+    /// Has room for so many bytes of hints, and none yet.
+    #[cfg(test)]
+    pub fn bound_hints(&self, max_bytes: u64) {
+        let limits = HintLimits {
+            max_bytes,
+            ..hint_limits()
+        };
+        self.0.lock().book = HintBook::with_faults(limits, Owners::default(), hint_faults());
+    }
+
     /// Keeps a hint; its log entry joins the group. False: refused, and it counts for nothing.
     pub fn take(&self, hint: Hint, stage: &mut Stage) -> bool {
         match self.0.lock().book.take(hint) {

@@ -157,10 +157,16 @@ impl Partition {
     }
 
     /// The trees, if they have everything, and nothing that the disk will show after a start is not in them: what was
-    /// forgotten is in no group of the log.
+    /// forgotten is in no group of the log, and a collection in doubt may have flushed cells.
     pub(super) fn whole_hashes(&self, databases: u8) -> Option<Vec<(Database, &HashTree)>> {
         let mut dirty = self.spaces().flat_map(|(_, space)| space.table.dirty());
-        if self.unhashed(databases).is_some() || dirty.any(|entry| entry.is(entry::ABSENT)) {
+        let mut collections = self
+            .spaces()
+            .flat_map(|(_, space)| space.collections.iter());
+        if self.unhashed(databases).is_some()
+            || dirty.any(|entry| entry.is(entry::ABSENT))
+            || collections.any(Collection::is_doubtful)
+        {
             return None;
         }
         let all = (0..databases).map(Database);

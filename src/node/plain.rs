@@ -96,6 +96,7 @@ impl Locked<'_> {
     ) {
         /// A past of three actors and what names a version.
         const HEAD_BYTES: usize = 64;
+        let last = history.last().max(version.dot.hlc);
         let history = if self.drops_past(&history) {
             history.without_floor(&self.floor_at(place.partition))
         } else {
@@ -104,7 +105,7 @@ impl Locked<'_> {
         let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
         Plain { history, version }.encode(&mut encoded);
         let shown = (version.value.is_some(), version.expiry);
-        self.put_encoded(place, key, encoded, shown, version.dot.hlc, mine);
+        self.put_encoded(place, key, encoded, shown, last, mine);
     }
 }
 
@@ -187,6 +188,30 @@ mod tests {
                 prop_assert_eq!(after, ours);
             }
         }
+    }
+
+    /// A flush that covers all of a space empties it unseen: what a past says of later removals went with it.
+    #[test]
+    fn a_past_counts_for_how_new_a_space_is() {
+        let mut fixture = Fixture::new(4, false);
+        fixture.set("k", "ours", None);
+        let later = Hlc(fixture.keyspace.clock.last().0 + (1 << 30));
+        let mut history = History::default();
+        history.insert(ActorIndex(9), Interval::up_to(later));
+        let place = fixture.keyspace.place(b"k");
+        let version = Simple {
+            dot: Dot::new(ActorIndex(9), Hlc(5)),
+            stamp: Hlc(5),
+            expiry: None,
+            value: Some(b"theirs"),
+            counted: None,
+        };
+        let newest = fixture.run(|locked| {
+            locked.put_plain(place, b"k", history, version, false);
+            let space = locked.partition(place.partition).space(locked.database);
+            space.map(|space| space.newest)
+        });
+        assert_eq!(newest, Some(later));
     }
 
     #[test]

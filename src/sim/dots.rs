@@ -4,9 +4,9 @@
 //!
 //! It keeps books of its own. A write supersedes what its context names; without one, what its node held and holds no
 //! longer. What the write says of itself in its history counts for nothing. Deadlines and flushes end values as well.
-//! Having the copies in hand, it also sees whether a collection counts as many elements as it has.
+//! Having the copies in hand, it also sees whether a collection counts as many elements as it has, and that no dot is minted twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use super::machine::Machine;
@@ -36,6 +36,8 @@ pub(super) struct Dots {
     books: BTreeMap<Key, Book>,
     /// The key of each value that is owed, in the order in which floors rise over them.
     keys: BTreeMap<(PartitionId, Name), Key>,
+    /// All that were ever minted.
+    minted: BTreeSet<Name>,
     /// The highest markers of flushes.
     flushed: BTreeMap<(Database, Actor), Hlc>,
     /// The latest that any wall clock has shown, less the simulation's time then.
@@ -111,6 +113,16 @@ impl Dots {
                 for (name, deadline) in copy.live.iter().filter(|(name, _)| !held.contains(name)) {
                     book.owed.insert(*name, *deadline);
                     self.keys.insert((partition, *name), key.clone());
+                    if !self.minted.insert(*name) {
+                        self.broken.get_or_insert_with(|| Violation {
+                            invariant: "no dot is minted twice",
+                            text: format!(
+                                "{} ms, {}: {name:?}",
+                                simulated_ms(),
+                                key.1.escape_ascii()
+                            ),
+                        });
+                    }
                 }
                 return true;
             }

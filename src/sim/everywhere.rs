@@ -112,7 +112,7 @@ impl Director {
 async fn ask_again(host: Host, commands: &[String], replies: &mut [Reply]) {
     for (command, reply) in commands.iter().zip(replies) {
         let is_refused = matches!(reply, Reply::Error(text)
-            if text.starts_with("TRYAGAIN") || text.starts_with("NOQUORUM R="));
+            if text.starts_with("TRYAGAIN"));
         if is_refused && let Ok(again) = Link::to(host).ask(&[words(command)]).await {
             *reply = again.into_iter().next().unwrap_or_else(|| reply.clone());
         }

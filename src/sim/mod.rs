@@ -33,4 +33,5 @@ mod world;
 
 pub use crate::types::planted::Wrong;
 pub use direct::{Outcome, simulate};
+pub use oracle::Violation;
 pub use script::{Cluster, script};

@@ -12,6 +12,8 @@ use super::parts::{database_of, listed, listing, part_of};
 use super::reply::{Reply, versions, words};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::rng::Sampler;
+use crate::node::view::Route;
+use crate::types::NodeId;
 
 /// After all is healed owners have so long for what is read. Every other key is left alone: what nobody
 /// reads has until [`DRAINED`] to be repaired.
@@ -304,6 +306,25 @@ impl Director {
                 let text = format!("node {host} has left, and nobody told it to");
                 self.violate("a member stays", text);
             }
+        }
+        self.have_one_ring();
+    }
+
+    /// All members take the same nodes for the owners of each partition.
+    fn have_one_ring(&mut self) {
+        let mut rings: BTreeMap<Vec<Vec<NodeId>>, Vec<_>> = BTreeMap::new();
+        for (host, node) in self.nodes() {
+            let view = node.view.load();
+            let owners = |route: &Route| {
+                let known = route.owners.iter().filter_map(|owner| view.node(*owner));
+                known.map(|known| known.id).collect()
+            };
+            let ring = view.routes.iter().map(owners).collect();
+            rings.entry(ring).or_default().push(host);
+        }
+        if rings.len() > 1 {
+            let text = format!("these agree among themselves: {:?}", rings.values());
+            self.violate("all rings are equal", text);
         }
     }
 }

@@ -48,6 +48,7 @@ fn five_nodes_with_three_copies() {
     several_seats(&mut wires);
     pipelines(&mut wires);
     collections_of_several_seats(&mut wires);
+    counts_and_orders_of_several_seats(&mut wires);
     transactions(&mut wires);
     chosen_databases(&mut wires);
     scripts(&mut wires);
@@ -92,6 +93,7 @@ fn all_keys(wires: &mut [Wire]) {
         assert_eq!(walked.len(), 300, "each once");
         assert_eq!(walked.into_iter().collect::<BTreeSet<_>>(), names);
         let listed = texts(ask(wire, "KEYS k*"));
+        assert_eq!(listed.len(), 300, "each once");
         assert_eq!(listed.into_iter().collect::<BTreeSet<_>>(), names);
         let chosen = String::from_utf8(ask(wire, "RANDOMKEY").bytes().unwrap());
         assert!(names.contains(&chosen.unwrap()));
@@ -187,6 +189,38 @@ fn pipelines(wires: &mut [Wire]) {
             assert_eq!(ask(wire, &format!("GET chosen{turn}")), bulk("v"));
             assert_eq!(ask(wire, "SELECT 0"), Reply::ok());
         }
+    }
+}
+
+/// Commands that read more keys than they write, or than they name.
+fn counts_and_orders_of_several_seats(wires: &mut [Wire]) {
+    for (n, wire) in wires.iter_mut().enumerate() {
+        let [a, b, c] = ["u", "v", "w"].map(|name| format!("{name}:{n}"));
+        let sorted = ["third", "second", "first"].map(bulk);
+        check(
+            wire,
+            &[
+                (&format!("PFADD {a} 1 2"), Reply::Integer(1)),
+                (&format!("PFADD {b} 2 3"), Reply::Integer(1)),
+                (&format!("PFCOUNT {a} {b}"), Reply::Integer(3)),
+                (&format!("PFMERGE {c} {a} {b}"), Reply::ok()),
+                (&format!("PFCOUNT {c}"), Reply::Integer(3)),
+                (&format!("DEL {a} {b} {c}"), Reply::Integer(3)),
+                (&format!("RPUSH {a} 1 2 3"), Reply::Integer(3)),
+                ("MSET by:1 30 by:2 20 by:3 10", Reply::ok()),
+                ("MSET is:1 first is:2 second is:3 third", Reply::ok()),
+                (
+                    &format!("SORT {a} BY by:* GET is:*"),
+                    Reply::Array(sorted.to_vec()),
+                ),
+                (&format!("SORT {a} BY by:* STORE {b}"), Reply::Integer(3)),
+                (&format!("LINDEX {b} 0"), bulk("3")),
+                (
+                    &format!("DEL {a} {b} by:1 by:2 by:3 is:1 is:2 is:3"),
+                    Reply::Integer(8),
+                ),
+            ],
+        );
     }
 }
 

@@ -42,8 +42,8 @@ pub(crate) struct Fault<'a> {
     /// How often something fails: each time writes under way have an unknown outcome. After a single
     /// failure all is well once it was noticed.
     pub(crate) failures: usize,
-    /// A process has died with writes on their way, or has lost records: what nobody else knows to be
-    /// missing comes back with the keys that are read.
+    /// A node has lost records: they come back with the keys that are read. That the others do, too, is
+    /// for the tests of repair to show.
     pub(crate) is_read_back: bool,
 }
 

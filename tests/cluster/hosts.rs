@@ -32,8 +32,8 @@ impl Hosts {
         }
         let id = std::process::id();
         let hosts = Self {
-            prefix: format!("dyn{id}"),
-            net: (id % 250) as u8,
+            prefix: format!("dyn{id}x{count}"),
+            net: ((id as usize + count) % 250) as u8,
             count,
         };
         ip(&format!("netns add {}s", hosts.prefix))?;

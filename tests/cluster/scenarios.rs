@@ -9,7 +9,7 @@ use super::hosts::Hosts;
 use super::nodes::{Cluster, Engine};
 use crate::common::report::say;
 
-/// A fault that nobody dies of.
+/// A fault that costs nobody its data.
 fn cut<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     Fault {
         name,
@@ -19,8 +19,8 @@ fn cut<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     }
 }
 
-/// A fault that costs a process its life.
-fn death<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
+/// A fault that does.
+fn loss<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     Fault {
         is_read_back: true,
         ..cut(name, without_quorum)
@@ -28,12 +28,12 @@ fn death<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
 }
 
 fn killed(cluster: &mut Cluster, n: usize) {
-    suffer(
-        cluster,
-        &death("killed", &[n]),
-        |c| c.kill(n),
-        |c| c.restart(n),
-    );
+    let gone = [n];
+    let fault = match cluster.engine {
+        Engine::Memory => loss("killed", &gone),
+        Engine::Fjall => cut("killed", &gone),
+    };
+    suffer(cluster, &fault, |c| c.kill(n), |c| c.restart(n));
 }
 
 fn paused(cluster: &mut Cluster, n: usize) {
@@ -57,17 +57,21 @@ fn isolated(cluster: &mut Cluster, n: usize) {
     );
 }
 
-/// Who can be heard by some but not by all agrees with nobody on the seats: a node that cannot reach a
-/// seat passes a write to the next owner, which still sees the seat and refuses. The two ends of a link that is
-/// cut by itself are not held to availability; all others are, though the seat moves to and fro between the two.
+/// The two ends of a link that is cut by itself still reach W nodes, and take writes: the seat moves to and fro between
+/// them, and whoever does not reach it has a third owner pass its writes on.
 fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
-    let ends = [from, to];
     suffer(
         cluster,
-        &cut("deaf", &ends),
+        &cut("deaf", &[]),
         |c| c.cut_one_way(from, to),
         Cluster::heal,
     );
+}
+
+/// Both halves of five reach W nodes: both take every write.
+fn halves(cluster: &mut Cluster) {
+    let halve = |c: &mut Cluster| c.separate(&[0, 1], &[2, 3, 4]);
+    suffer(cluster, &cut("halves", &[]), halve, Cluster::heal);
 }
 
 fn flapping(cluster: &mut Cluster) {
@@ -82,7 +86,7 @@ fn flapping(cluster: &mut Cluster) {
     };
     let fault = Fault {
         failures: 6,
-        ..cut("flapping", &[0, 1])
+        ..cut("flapping", &[])
     };
     suffer(cluster, &fault, flap, Cluster::heal);
 }
@@ -104,7 +108,7 @@ fn three_nodes_with_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     killed(cluster, 0);
-    let all = death("all killed", &[0, 1, 2]);
+    let all = cut("all killed", &[0, 1, 2]);
     let kill_all = |c: &mut Cluster| (0..3).for_each(|n| c.kill(n));
     suffer(cluster, &all, kill_all, |c| {
         (0..3).for_each(|n| c.restart(n));
@@ -119,7 +123,7 @@ fn wiped(cluster: &mut Cluster, n: usize) {
         c.empty_disk(n);
         c.restart(n);
     };
-    suffer(cluster, &death("wiped", &[n]), wipe, |_| {});
+    suffer(cluster, &loss("wiped", &[n]), wipe, |_| {});
 }
 
 fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
@@ -135,7 +139,7 @@ fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
     let gone = [n];
     let fault = Fault {
         failures: 2,
-        ..death("rolled back", &gone)
+        ..loss("rolled back", &gone)
     };
     suffer(cluster, &fault, roll_back, |_| {});
 }
@@ -144,9 +148,7 @@ fn rolled_back(cluster: &mut Cluster, n: usize, copy: &std::path::Path) {
 fn five_nodes_without_a_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 5, Engine::Memory);
-    // Both halves reach W nodes: both take every write.
-    let halves = |c: &mut Cluster| c.separate(&[0, 1], &[2, 3, 4]);
-    suffer(cluster, &cut("halves", &[]), halves, Cluster::heal);
+    halves(cluster);
     isolated(cluster, 3);
     deaf(cluster, 4, 0);
 }
@@ -157,7 +159,7 @@ fn five_nodes_with_a_disk() {
     let cluster = &mut Cluster::start(directory.path(), 5, Engine::Fjall);
     killed(cluster, 2);
     paused(cluster, 4);
-    // Who keeps hints for a node that is away is killed itself, and has them still.
+    // Who keeps hints for a node that is away is killed itself, with writes on their way.
     let kill_holder = |c: &mut Cluster| {
         c.kill(1);
         sleep(Duration::from_millis(1_500));
@@ -166,20 +168,36 @@ fn five_nodes_with_a_disk() {
     };
     let fault = Fault {
         failures: 2,
-        ..death("hints", &[1, 3])
+        ..cut("hints", &[1, 3])
     };
     suffer(cluster, &fault, kill_holder, |c| c.restart(1));
 }
 
 /// Links that lose packets without a word, as between machines.
 #[test]
-fn three_hosts_of_their_own() {
-    let hosts = match Hosts::new(3) {
-        Ok(hosts) => hosts,
-        Err(reason) => return say(&format!("SKIPPED, no hosts of their own: {reason}")),
+fn hosts_of_their_own() {
+    on_hosts(3, |cluster| {
+        isolated(cluster, 2);
+        deaf(cluster, 0, 1);
+    });
+    on_hosts(5, |cluster| {
+        halves(cluster);
+        flapping(cluster);
+        killed(cluster, 4);
+    });
+}
+
+fn on_hosts(count: usize, faults: impl FnOnce(&mut Cluster)) {
+    let hosts = match Hosts::new(count) {
+        Ok(hosts) => Some(hosts),
+        Err(reason) => return say(&format!("SKIPPED, no {count} hosts of their own: {reason}")),
     };
     let directory = tempfile::tempdir().unwrap();
-    let cluster = &mut Cluster::start_on(directory.path(), 3, Engine::Memory, Some(hosts), &[]);
-    isolated(cluster, 2);
-    deaf(cluster, 0, 1);
+    faults(&mut Cluster::start_on(
+        directory.path(),
+        count,
+        Engine::Memory,
+        hosts,
+        &[],
+    ));
 }

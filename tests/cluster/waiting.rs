@@ -173,14 +173,30 @@ fn another_type(cluster: &Cluster) {
 /// An invitation wakes whoever waits, not the look every five seconds.
 fn woken_from_afar(cluster: &Cluster) {
     const ROUNDS: u32 = 16;
+    const WAITS: [(&str, &str); 8] = [
+        ("BLPOP NONE KEY 0", "RPUSH KEY x"),
+        ("BRPOP NONE KEY 0", "LPUSH KEY x"),
+        ("BLMOVE KEY NONE LEFT RIGHT 0", "RPUSH KEY x"),
+        ("BRPOPLPUSH KEY NONE 0", "RPUSH KEY x"),
+        ("BLMPOP 0 2 NONE KEY LEFT", "RPUSH KEY x"),
+        ("BZPOPMIN NONE KEY 0", "ZADD KEY 1 x"),
+        ("BZPOPMAX NONE KEY 0", "ZADD KEY 1 x"),
+        ("BZMPOP 0 2 NONE KEY MIN", "ZADD KEY 1 x"),
+    ];
+    let x = format!("{:?}", Reply::Bulk(Some(b"x".to_vec())));
     let began = Instant::now();
-    for round in 0..ROUNDS {
-        let (here, there) = (round as usize % 3, (round as usize + 1) % 3);
-        let (mut waiting, key) = (cluster.wire(here), format!("far:{round}"));
-        send(&mut waiting, &format!("BLPOP none:{round} {key} 0"));
+    for (round, (wait, add)) in (0..ROUNDS as usize).zip(WAITS.iter().cycle()) {
+        let (here, there) = (round % 3, (round + 1) % 3);
+        let (key, none) = (format!("far:{round}"), format!("none:{round}"));
+        let named = |command: &str| command.replace("KEY", &key).replace("NONE", &none);
+        let (mut waiting, mut other) = (cluster.wire(here), cluster.wire(there));
+        send(&mut waiting, &named(wait));
         until_waiting(cluster, here, 1);
-        push(&mut cluster.wire(there), &key, "x");
-        assert_eq!(popped(waiting.read().unwrap()), (key, "x".to_owned()));
+        assert_eq!(other.ask(&named(add)).unwrap(), Reply::Integer(1));
+        let got = format!("{:?}", waiting.read().unwrap());
+        assert!(got.contains(&x), "{wait}: {got}");
+        assert_eq!(other.ask(&named("EXISTS KEY")).unwrap(), Reply::Integer(0));
+        other.ask(&named("DEL NONE")).unwrap();
     }
     let took = began.elapsed();
     assert!(took < ROUNDS * Duration::from_secs(1), "{took:?}");

@@ -13,7 +13,7 @@ use crate::env::Clock;
 use crate::node::Deadline;
 use crate::node::view::{NodeIndex, Route, View};
 use crate::peer::FrameReader;
-use crate::store::log::append_record;
+use crate::store::log::{append_opaque, append_record};
 use crate::types::Hlc;
 use crate::version::wire::put_varint;
 
@@ -253,4 +253,29 @@ fn operations_are_refused_where_the_tree_is_far_behind() {
     assert_eq!(refused(1 << 20), [1]);
     assert_eq!(refused(-(1 << 20)), []);
     node.durable.as_ref().expect("it has a log").stop();
+}
+
+/// Whoever sent it is told, and does not count it; what is kept already stays.
+#[test]
+fn a_hint_beyond_the_bound_is_refused() {
+    let node = node();
+    node.keyspace.handoff.bound_hints(1_500);
+    let (mut stage, now) = (Stage::unlogged(), node.clock.wall());
+    let mut operations = vec![1, 2];
+    for key in [b"a", b"b"] {
+        let place @ Place { partition, token } = node.keyspace.place(key);
+        let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut stage);
+        locked.lock_one(key);
+        locked.set(key, &[0; 1_000], Deadline::Unset).expect("sets");
+        let record = locked.encoded_at(place, key).expect("a record");
+        let mut hint = 3u128.to_le_bytes().to_vec();
+        append_record(&mut hint, 0, partition, Database(0), token, key, &record);
+        append_opaque(&mut operations, EntryKind::HINT, &hint);
+    }
+    let mut served = Served::of(NodeId(2));
+    served.actors = vec![node.keyspace.actor()];
+    assert_eq!(served.apply(&node, &operations, &mut stage, now), Ok(()));
+    assert_eq!(served.refused, [2]);
+    let (hints, _) = node.keyspace.handoff.metrics(Hlc(0));
+    assert_eq!((hints.count, hints.refused), (1, 1));
 }

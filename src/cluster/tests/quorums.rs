@@ -48,6 +48,29 @@ fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
 }
 
 #[test]
+fn what_would_pile_up_for_a_slow_peer_is_refused() {
+    let mut world = World::of_three();
+    world.peers[0].plane.on_their_way_max = 1_000;
+    world.cut.insert((0, 1));
+    assert_eq!(
+        world.run(0, &["SET", "long", &"v".repeat(2_000)]),
+        "+OK\r\n"
+    );
+    let kept = world.peers[0].plane.unacknowledged_bytes(index(0, 1));
+    for asked in [0, 2] {
+        assert_eq!(
+            world.run(asked, &["SET", "k", "v"]),
+            "-TRYAGAIN a node that keeps this key is too far behind; nothing was written\r\n"
+        );
+    }
+    assert_eq!(world.peers[0].own("k"), "$-1\r\n");
+    assert_eq!(world.peers[0].plane.unacknowledged_bytes(index(0, 1)), kept);
+    world.heal();
+    world.pump();
+    assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
+}
+
+#[test]
 fn what_a_write_needs_is_what_its_key_or_its_client_asks_for() {
     let mut world = World::of_three();
     world.set_view(0, &[0, 1]);

@@ -1,6 +1,6 @@
 //! `HyperLogLogs` through the dispatcher, on one node and on two that meet.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::{Bench, apart};
 
 const NOT_ONE: &str = "-WRONGTYPE Key is not a valid HyperLogLog string value.";
 
@@ -78,4 +78,20 @@ fn two_that_were_added_to_apart_are_one() {
     pair[1].check(&[("PFCOUNT k", ":7"), ("DEL k", ":1")]);
     Bench::meet(&mut pair);
     pair[0].check(&[("EXISTS k", ":0")]);
+}
+
+/// The other rows of `docs/types.md`.
+#[test]
+fn what_else_happens_beside_an_add() {
+    let before = ["PFADD k a", "PFADD other x y"];
+    for (one, other, shown) in [
+        ("PFADD k b", "PFMERGE k other", ("PFCOUNT k", ":4")),
+        ("PFADD k b", "COPY other k REPLACE", ("PFCOUNT k", ":4")),
+        ("PFADD k b", "DEL k", ("EXISTS k", ":0")),
+        ("DEL k", "PFADD k b", ("PFCOUNT k", ":2")),
+        ("PFADD k b", "SET k text", ("GET k", "text")),
+        ("SET k text", "PFADD k b", ("PFCOUNT k", ":2")),
+    ] {
+        apart(&before, &[one], &[other], &[shown]);
+    }
 }

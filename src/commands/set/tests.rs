@@ -1,6 +1,6 @@
 //! Sets through the dispatcher, as Redis 7.2 answers.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::{Bench, apart};
 
 #[test]
 fn members_come_and_go() {
@@ -340,5 +340,21 @@ fn changes_on_both_sides_of_a_cut_merge() {
         for bench in &mut pair {
             assert_eq!(bench.run(asked), *answer, "{left:?} || {right:?}: {asked}");
         }
+    }
+}
+
+#[test]
+fn of_two_deadlines_the_later_command_holds() {
+    for (one, other, deadline) in [
+        (
+            "EXPIREAT s 1800000900",
+            "EXPIREAT s 1800000100",
+            ":1800000100",
+        ),
+        ("EXPIREAT s 1800000100", "PERSIST s", ":-1"),
+        ("PERSIST s", "EXPIREAT s 1800000100", ":1800000100"),
+    ] {
+        let before = ["SADD s x", "EXPIREAT s 1800000500"];
+        apart(&before, &[one], &[other], &[("EXPIRETIME s", deadline)]);
     }
 }

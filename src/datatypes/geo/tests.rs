@@ -38,6 +38,16 @@ fn what_is_off_the_map() {
     }
 }
 
+#[test]
+fn a_place_on_the_edge_of_the_map_is_found_around_itself() {
+    let place = Place {
+        longitude: LONGITUDE_MAX,
+        latitude: 10.0,
+    };
+    let cover = Shape::Circle { radius: 1_000.0 }.cover(place);
+    assert!(cover.iter().any(|scores| scores.contains(&place.score())));
+}
+
 fn place() -> impl Strategy<Value = Place> {
     (-180.0..180.0, -LATITUDE_MAX..LATITUDE_MAX).prop_map(|(longitude, latitude)| Place {
         longitude,

@@ -8,6 +8,7 @@ use super::Durable;
 use crate::env::clock::sleep;
 use crate::env::rng::Sampler;
 use crate::node::free::free_collection;
+use crate::node::hashes::Hashes;
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::{Partition, Space};
 use crate::record::{self, Peek, Simple};
@@ -151,6 +152,10 @@ impl Durable {
             self.keyspace.add_sums(-(gone.settled_bytes() as isize), 0);
             if let Some(at) = gone.indexed() {
                 space.expiring.remove(&(at, token));
+            }
+            if gone.is_doubtful() {
+                // It is in the hash tree with cells that it will not have when it comes back.
+                space.hashes = Hashes::default();
             }
             free_collection(gone);
         }

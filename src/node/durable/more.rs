@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::Durable;
 use super::cache::is_evictable;
 use super::cells::{self, Found, Makings};
+use super::reading::{enter, in_place_of_collection};
 use super::stretches::Part;
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::partition::{Known, Space};
@@ -13,6 +14,7 @@ use crate::record::collection::Lack;
 use crate::record::collection::stored::Head;
 use crate::record::{self, Collection, Peek};
 use crate::store::key::append_record_key;
+use crate::store::table::entry;
 use crate::store::tree::{Tree, TreeError};
 use crate::types::{Database, Token};
 
@@ -99,8 +101,37 @@ pub(super) fn complete(
         collection.strip(marker, &actors);
     }
     drop(actors);
+    if collection.is_plain() {
+        return end(keyspace, space, (token, key), number);
+    }
     space.hashes.enter(token, collection);
     keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
+}
+
+/// A flush has left no element of a collection, which is out of the hash tree: a plain record takes its place.
+fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), number: Option<u32>) {
+    let collection = number.and_then(|number| space.collections.remove(number));
+    let Some((collection, mark)) = collection.zip(space.table.remove(token, key)) else {
+        return;
+    };
+    let dirty = if mark.is(entry::DIRTY) {
+        mark.bytes()
+    } else {
+        0
+    };
+    keyspace.add_sums(
+        -((collection.settled_bytes() + mark.bytes()) as isize),
+        -((collection.dirty_bytes() + dirty) as isize),
+    );
+    if let Some(at) = collection.indexed() {
+        space.expiring.remove(&(at, token));
+    }
+    let left = in_place_of_collection(keyspace, space, key, &collection.into_plain());
+    space.keys = space
+        .keys
+        .saturating_sub(u64::from(!left.is(entry::COUNTED)));
+    space.hashes.toggle(token, left.record());
+    enter(keyspace, space, token, left);
 }
 
 impl Durable {

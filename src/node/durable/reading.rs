@@ -156,23 +156,33 @@ pub(super) fn install_found(
                 return Some(cold_collection(keyspace, space, (token, key), collection));
             }
             let left = collection.into_plain().unflushed(marker)?;
-            space.stale = true;
-            Some(in_place_of_collection(keyspace, key, &left))
+            Some(in_place_of_collection(keyspace, space, key, &left))
         }),
         None => None,
     };
     let Some(entry) = entry else {
         return false;
     };
+    enter(keyspace, space, token, entry);
+    true
+}
+
+/// Puts an entry into a table that has none of its key.
+pub(super) fn enter(keyspace: &Keyspace, space: &mut Space, token: Token, entry: Entry) {
     keyspace.add_sums(entry.bytes() as isize, 0);
     super::cache::index_expiry(space, token, &entry);
     space.table.insert(token, entry);
-    true
 }
 
 /// An entry over what a flush has left of a collection that has no element any more. It is dirty: the tree is to
 /// have it instead of the head.
-fn in_place_of_collection(keyspace: &Keyspace, key: &[u8], left: &Record) -> Entry {
+pub(super) fn in_place_of_collection(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    key: &[u8],
+    left: &Record,
+) -> Entry {
+    space.stale = true;
     let mut encoded = Vec::new();
     record::encode(left, &mut encoded);
     let mut entry = cold_entry(keyspace, key, &encoded);

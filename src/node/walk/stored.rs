@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::node::absorb::digest_of;
+use crate::node::absorb::{digest_of, digest_of_dots};
 use crate::node::durable::{Durable, unflushed};
 use crate::node::keyspace::Keyspace;
 use crate::record::collection::stored::{Head, StoredDigest};
@@ -125,10 +125,14 @@ impl Reading<'_> {
     }
 
     fn close(&mut self) {
-        if let Some((token, key, _, digest)) = self.open.take()
-            && let Some(digest) = digest.value(self.actors)
-        {
-            self.found.push((token, key, digest));
-        }
+        let Some((token, key, _, stored)) = self.open.take() else {
+            return;
+        };
+        let digest = match (stored.value(self.actors), stored.left()) {
+            (Some(digest), _) => digest,
+            (None, []) => return,
+            (None, left) => digest_of_dots(left.iter().copied(), self.actors),
+        };
+        self.found.push((token, key, digest));
     }
 }

@@ -149,6 +149,8 @@ pub struct StoredDigest<'m> {
     marker: &'m Floor,
     /// Some part has a live cell: without any the collection is no more.
     lives: bool,
+    /// What lives of the cells that are one to a kind.
+    single: SmallVec<[Dot; 1]>,
 }
 
 impl<'m> StoredDigest<'m> {
@@ -158,9 +160,14 @@ impl<'m> StoredDigest<'m> {
             digest: Digest::default(),
             marker,
             lives: false,
+            single: SmallVec::new(),
         };
         for cell in &head.single {
             stored.take(&cell.versions);
+            let dots = cell.versions.iter().map(|version| version.dot);
+            stored
+                .single
+                .extend(dots.filter(|dot| !marker.covers(*dot)));
         }
         stored
     }
@@ -185,6 +192,11 @@ impl<'m> StoredDigest<'m> {
     /// See [`Collection::digest`]. `None`: there is no such collection any more.
     pub fn value(&self, actors: &[Actor]) -> Option<Option<u64>> {
         self.lives.then(|| self.digest.value(actors))
+    }
+
+    /// The versions of the plain record that is left then.
+    pub fn left(&self) -> &[Dot] {
+        &self.single
     }
 }
 

@@ -1,36 +1,7 @@
 //! Counters: as Redis shows them, and with two nodes that cannot hear each other. The scenarios are the rows
 //! of `docs/types.md` that speak of increments, of strings, hashes and sorted sets.
 
-use crate::commands::testing::Bench;
-
-/// Two nodes that agree on what `before` has done part; each does its own; when they have met, both show the
-/// same. Whichever of the two made the beginning, and whichever is asked first.
-fn apart(before: &[&str], one: &[&str], other: &[&str], shown: &[(&str, &str)]) {
-    for swapped in [false, true] {
-        let mut pair = Bench::apart();
-        for line in before {
-            pair[usize::from(swapped)].run(line);
-        }
-        Bench::meet(&mut pair);
-        // The other's writes are the later ones.
-        for ((bench, lines), later) in pair.iter_mut().zip([one, other]).zip([5, 10]) {
-            bench.pass(later);
-            for line in lines {
-                let reply = bench.run(line);
-                assert!(!reply.starts_with("-ERR"), "{line}: {reply}");
-            }
-        }
-        Bench::meet(&mut pair);
-        for bench in &mut pair {
-            bench.check(shown);
-        }
-        // Nothing changes by hearing it again, and both count on from there.
-        Bench::meet(&mut pair);
-        for bench in &mut pair {
-            bench.check(shown);
-        }
-    }
-}
+use crate::commands::testing::{Bench, apart};
 
 #[test]
 fn increments_on_both_sides_add_up() {

@@ -6,6 +6,7 @@ use crate::node::expire::Ended;
 use crate::node::fixture::Fixture;
 use crate::record::Kind;
 use crate::store::log::{Body, DeltaRef, Entries};
+use crate::types::planted::{Wrong, plant};
 use crate::types::{Actor, ActorIndex, WallMs};
 
 /// What one node staged, taken in by another: the first entry's key, deltas and records.
@@ -120,7 +121,7 @@ fn a_delta_of_another_node_is_merged_and_counted() {
 }
 
 /// A delete that has seen all of a large set costs what it says, wherever it arrives; one that has not
-/// leaves what it had not seen (counterexample F2).
+/// leaves what it had not seen.
 #[test]
 fn a_delete_of_a_large_set_takes_what_it_saw() {
     for unseen in [false, true] {
@@ -157,7 +158,7 @@ fn equal_copies_have_equal_digests_and_a_delete_wins_over_what_it_saw() {
     let theirs = b.run(|l| l.digest_at(place, b"s", &[Actor(7), Actor(8)]));
     assert!(ours.is_some_and(|digest| digest != 0));
     assert_eq!(ours, theirs);
-    // F2: DEL at A, an add at B that it has not seen.
+    // DEL at A, an add at B that it has not seen.
     add(&mut b, "unseen");
     a.delete("s");
     deliver(&mut a, &mut b);
@@ -176,6 +177,27 @@ fn pair() -> [Fixture; 2] {
 fn expire(fixture: &mut Fixture, at: Option<WallMs>) {
     let set = fixture.run(|l| l.set_expiry(b"s", at));
     assert!(set.expect("a set"));
+}
+
+/// A's earlier add is lost on its way, its later one comes; the delete must not take the one for seen with the other.
+#[test]
+fn f2_a_delete_leaves_an_earlier_add_that_it_has_missed() {
+    for wrong in [None, Some(Wrong::ClearedIsAVector)] {
+        plant(wrong);
+        let [mut a, mut c] = pair();
+        add(&mut a, "x");
+        let late = std::mem::take(&mut a.stage.log);
+        add(&mut a, "y");
+        pass(&mut a, &mut c);
+        c.stage.log.clear();
+        c.delete("s");
+        pass(&mut c, &mut a);
+        a.stage.log = late;
+        pass(&mut a, &mut c);
+        let is_kept = members(&mut a) == ["x"] && members(&mut c) == ["x"];
+        assert_eq!(is_kept, wrong.is_none());
+    }
+    plant(None);
 }
 
 /// It was away while others prolonged a deadline that it knew: it let the cells go by itself a minute after, and took

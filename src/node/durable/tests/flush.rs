@@ -1,8 +1,12 @@
 //! A node hears late of a flush, when it has writes from before it and from after it: in the table, in the log alone,
 //! or in the tree alone.
 
+use super::hashes::roots;
+use super::partial::LARGE;
+use super::sweep::soon;
 use super::*;
 use crate::node::absorb::Incoming;
+use crate::node::partition::Known;
 use crate::record::collection::delta::Delta;
 use crate::record::{Kind, Payload, Record};
 use crate::types::{Actor, ActorIndex};
@@ -59,6 +63,22 @@ fn dots(store: &Store) -> Vec<Dot> {
     record.iter().flat_map(Record::dots).collect()
 }
 
+/// What the flush stages is not committed: the marker alone has to do.
+fn hear_marker(store: &Store, marker: Floor) {
+    let mut stage = store.keyspace.stage(true);
+    let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
+    locked.lock_all();
+    let left = locked.flush_below(&[(Database(0), marker)]);
+    store
+        .durable
+        .log_flush(&[Database(0)], &left)
+        .expect("logs");
+    drop(locked);
+    store
+        .keyspace
+        .add_sums(stage.table_bytes, stage.dirty_bytes);
+}
+
 /// A key of one kind is flushed, and `later` happens, before the node hears of the flush. `check` is given what
 /// `later` has made.
 fn hears_late(
@@ -68,7 +88,7 @@ fn hears_late(
 ) {
     let directory = tempfile::tempdir().expect("a directory");
     let mut several = config(directory.path());
-    several.alone = false;
+    (several.alone, several.cache_bytes) = (false, 0);
     let again = |store: Store| {
         store.stop();
         Store::open(&several)
@@ -82,19 +102,7 @@ fn hears_late(
         store.drain();
         store = again(store);
     }
-    // What the flush stages is not committed: the marker alone has to do.
-    let mut stage = store.keyspace.stage(true);
-    let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
-    locked.lock_all();
-    let left = locked.flush_below(&[(Database(0), marker)]);
-    store
-        .durable
-        .log_flush(&[Database(0)], &left)
-        .expect("logs");
-    drop(locked);
-    store
-        .keyspace
-        .add_sums(stage.table_bytes, stage.dirty_bytes);
+    hear_marker(&store, marker);
     match course {
         Course::Resident | Course::Cold => {}
         Course::Killed => store = again(store),
@@ -104,7 +112,19 @@ fn hears_late(
             store = again(store);
         }
     }
+    roots(&store);
     check(&store, &after);
+    is_hashed_right(store, &several);
+}
+
+/// With one more write of the key the hash trees are what they are when they are built anew.
+fn is_hashed_right(store: Store, config: &DurableConfig) {
+    roots(&store);
+    store.set("k", "last");
+    let kept = roots(&store);
+    store.stop();
+    let store = Store::open(config);
+    assert_eq!(roots(&store), kept);
     store.stop();
 }
 
@@ -145,5 +165,41 @@ fn what_was_removed_after_it_stays_removed() {
             hear(store, added);
             assert_eq!(dots(store), [], "{case:?}");
         });
+    }
+}
+
+/// Which cells of a set that is here in part a flush has killed is seen when all are read. Left without any it went on
+/// counting; and if it left the table before, the hash tree kept those that were killed.
+#[test]
+fn a_large_set_in_doubt_comes_out_right() {
+    for (is_removed, is_evicted) in [(true, false), (false, true)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut several = config(directory.path());
+        (several.alone, several.cache_bytes) = (false, 0);
+        let store = Store::open(&several);
+        store.add("k", 0..LARGE);
+        let marker = [(store.keyspace.actor(), store.keyspace.clock.last())];
+        store.drain();
+        store.stop();
+        let store = Store::open(&several);
+        let mut hold = store.runtime.block_on(store.durable.hold_cache());
+        assert!(store.change_one("k", LARGE, true));
+        assert!(!is_removed || store.change_one("k", LARGE, false));
+        hear_marker(&store, marker.into_iter().collect());
+        roots(&store);
+        if is_evicted {
+            store.drain();
+            hold = None;
+            let place = store.keyspace.place(b"k");
+            soon("it stays in the table", || {
+                let partition = store.keyspace.lock(place.partition);
+                matches!(partition.look(Database(0), place.token, b"k"), Known::Cold)
+            });
+        }
+        let left = if is_removed { vec![] } else { vec![LARGE] };
+        assert_eq!(store.members("k"), left);
+        assert_eq!(store.keyspace.count(Database(0)), left.len() as u64);
+        drop(hold);
+        is_hashed_right(store, &several);
     }
 }

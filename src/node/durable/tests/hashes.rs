@@ -16,7 +16,7 @@ fn present(store: &Store) -> Vec<u64> {
     store.keyspace.hashes(&rows, 2, |_| false)
 }
 
-fn roots(store: &Store) -> Vec<u64> {
+pub(super) fn roots(store: &Store) -> Vec<u64> {
     for id in store.keyspace.partition_ids() {
         for _ in 0..10_000 {
             match store.keyspace.hash_page(id, 2) {

@@ -13,7 +13,7 @@ use crate::store::key::partition_range;
 use crate::version::Floor;
 
 /// The sweep looks ten times a second.
-fn soon(what: &str, mut holds: impl FnMut() -> bool) {
+pub(super) fn soon(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..1_000 {
         if holds() {
             return;

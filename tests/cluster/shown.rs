@@ -1,0 +1,67 @@
+//! What a cluster shows of itself while a node is away: to `dynamo admin`, in INFO and at `/metrics`.
+
+use super::nodes::{Cluster, Engine, figure, name, number};
+use super::operations::says;
+use crate::common::server::page;
+use crate::common::wire::Reply;
+
+/// Of a metric without labels.
+fn metric(cluster: &Cluster, n: usize, name: &str) -> usize {
+    let (_, text) = page(cluster.address(n).1 + 2_000, "/metrics");
+    let mut lines = text.lines();
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.expect(name).parse().unwrap()
+}
+
+#[test]
+fn hints_are_shown_and_outlive_their_holder() {
+    const AWAY: usize = 4;
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ["http.enabled=true"];
+    let mut cluster = Cluster::start_on(directory.path(), 5, Engine::Fjall, None, &settings);
+    cluster.until_settled();
+    let (_, port) = cluster.address(0);
+    let keys: Vec<String> = (0..100).map(|n| format!("key:{n}")).collect();
+    let mut owned = cluster.owners(&keys);
+    owned.retain(|_, owners| owners.contains(&AWAY));
+    assert!(says(port, &["status"], 0).contains("\"reachable\":5"));
+    cluster.kill(AWAY);
+    cluster.until("it is given up", |wire| {
+        number(&wire.ask("RING STATUS").unwrap(), "reachable") == 4
+    });
+    let mut wire = cluster.wire(0);
+    for key in &keys {
+        assert_eq!(wire.ask(&format!("SET {key} v")).unwrap(), Reply::ok());
+    }
+    let hints = |cluster: &Cluster, n| figure(&mut cluster.wire(n), "hints");
+    let all = |cluster: &Cluster| (0..AWAY).map(|n| hints(cluster, n)).sum::<usize>();
+    cluster.until("each write has its hint", |_| all(&cluster) == owned.len());
+
+    assert!(says(port, &["status"], 2).contains("\"reachable\":4"));
+    let (key, owners) = owned.first_key_value().unwrap();
+    for verb in [["owners", key].as_slice(), &["explain", key], &["map"]] {
+        let said = says(port, verb, 0);
+        let is_named = |owner: &usize| said.contains(&name(*owner));
+        assert!(owners.iter().all(is_named), "{verb:?}: {said}");
+    }
+    let holder = (0..AWAY).max_by_key(|n| hints(&cluster, *n)).unwrap();
+    let held = hints(&cluster, holder);
+    let said = says(cluster.address(holder).1, &["hints"], 0);
+    assert!(
+        said.contains(&name(AWAY)) && said.contains(&format!("\"hints\":{held}")),
+        "{said}"
+    );
+    assert_eq!(metric(&cluster, holder, "dynamo_hints"), held);
+    assert!(metric(&cluster, 0, "dynamo_forwarded_commands_total") > keys.len() / 2);
+    assert!(metric(&cluster, 0, "dynamo_gossip_rounds_total") > 0);
+
+    cluster.kill(holder);
+    cluster.restart(holder);
+    assert_eq!(hints(&cluster, holder), held);
+    cluster.restart(AWAY);
+    cluster.until("hints are delivered", |wire| figure(wire, "hints") == 0);
+    assert_eq!(
+        metric(&cluster, holder, "dynamo_hints_delivered_total"),
+        held
+    );
+}

@@ -1,0 +1,80 @@
+//! Quorums as clients meet them: who takes a write, how long it takes, and what settings change.
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::script;
+
+use super::scenarios::{NOTICED_MS, key_of};
+
+/// Two owners that do not hear each other take the seat from each other once a second. Whose turn it was not named a seat
+/// that it did not reach, and its clients waited for that second or were refused.
+#[test]
+fn both_ends_of_a_cut_link_take_every_write_at_once() {
+    for nodes in [3, 5] {
+        script(nodes, |cluster| async move {
+            let key = key_of(&cluster, |owners| owners[..2] == [0, 1]);
+            cluster.deafen(0, 1);
+            cluster.wait_ms(NOTICED_MS).await;
+            for round in 0..400 {
+                let (node, began) = ((round % 2) as u8, simulated_ms());
+                let said = cluster.ask(node, &format!("INCR {key}")).await;
+                let took = simulated_ms() - began;
+                assert!(
+                    !said.starts_with('-') && took < 100,
+                    "{round}: {said} after {took} ms"
+                );
+            }
+            cluster.heal();
+            cluster.wait_ms(NOTICED_MS).await;
+            assert_eq!(cluster.ask(0, &format!("GET {key}")).await, "400");
+        });
+    }
+}
+
+#[test]
+fn the_quorums_of_a_pipeline_overlap() {
+    script(3, |cluster| async move {
+        for other in [1, 2] {
+            cluster.slow(0, other, 20);
+            cluster.slow(other, 0, 20);
+        }
+        for (verb, value, reply) in [("SET", " v", "OK"), ("GET", "", "v")] {
+            let commands: Vec<String> = (0..100).map(|n| format!("{verb} k{n}{value}")).collect();
+            let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
+            let began = simulated_ms();
+            assert_eq!(cluster.ask_all(0, &commands).await, [reply; 100]);
+            let round_trips = (simulated_ms() - began) / 40;
+            assert!((1..=3).contains(&round_trips), "{verb}: {round_trips}");
+        }
+    });
+}
+
+#[test]
+fn a_node_alone_is_read_by_who_asks_for_no_more() {
+    script(3, |cluster| async move {
+        assert_eq!(
+            cluster.ask_all(0, &["QUORUM W 3", "SET k v"]).await[1],
+            "OK"
+        );
+        cluster.part(&[0]);
+        cluster.wait_ms(NOTICED_MS).await;
+        let asked = ["GET k", "READONLY", "GET k", "READWRITE", "GET k"];
+        let refused = "-NOQUORUM R=2 not met (answered 1)";
+        let said = cluster.ask_all(0, &asked).await;
+        assert_eq!(said, [refused, "OK", "v", "OK", refused]);
+    });
+}
+
+#[test]
+fn a_quorum_that_is_set_at_one_node_holds_at_all() {
+    script(3, |cluster| async move {
+        assert_eq!(cluster.ask(0, "CONFIG SET cluster.w 3").await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.kill(0);
+        cluster.wait_ms(NOTICED_MS).await;
+        let refused = "-CLUSTERDOWN W=3 cannot be met (reachable 2); nothing was written";
+        assert_eq!(cluster.ask(1, "SET k v").await, refused);
+        assert_eq!(cluster.ask(1, "CONFIG SET cluster.w 2").await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(2, "SET k v").await, "OK");
+    });
+}
