@@ -57,6 +57,12 @@ fn tell(outcome: &Outcome) {
     }
 }
 
+/// The oracle of dots took the deadline of a set whose last member had gone for a value, and missed it.
+#[test]
+fn a_deadline_without_elements_may_be_forgotten() {
+    assert!(is_clean(2_081_100_314));
+}
+
 #[test]
 fn a_seed_gives_the_same_run_twice() {
     for seed in 1..4 {
@@ -267,6 +273,11 @@ fn promises_hold_on_fresh_seeds() {
         .map(|outcome| outcome.seed)
         .collect();
     assert!(bad.is_empty(), "replay with SIM_SEED: {bad:?}");
+    for outcome in outcomes {
+        let faults: u64 = outcome.faults.values().sum();
+        let is_full = outcome.requests >= 300 && faults >= 10 && outcome.simulated_ms >= 100_000;
+        assert!(is_full, "seed {} tries too little", outcome.seed);
+    }
 }
 
 fn report(outcomes: &[Outcome], first: u64, took: Duration) {
@@ -286,13 +297,6 @@ fn report(outcomes: &[Outcome], first: u64, took: Duration) {
         sum(|outcome| outcome.acknowledged),
         sum(|outcome| outcome.delivered),
         sum(|outcome| outcome.simulated_ms) / 1_000,
-    );
-    let least = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).min().unwrap_or_default();
-    report += &format!(
-        "\n    the least of a run: {} requests, {} faults, {} seconds",
-        least(|outcome| outcome.requests),
-        least(|outcome| outcome.faults.values().sum()),
-        least(|outcome| outcome.simulated_ms) / 1_000,
     );
     let faults = faults.iter();
     report.extend(faults.map(|(name, count)| format!("\n    {count:>6} {name}")));

@@ -25,6 +25,8 @@ pub type Stretch = (Actor, RangeInclusive<Hlc>);
 pub struct KeyCopy {
     /// Its versions that have a value, each with its deadline.
     pub live: Vec<(Name, Option<WallMs>)>,
+    /// Is any of them more than the deadline of a collection?
+    pub has_value: bool,
     /// What its history covers, and the floor of its partition.
     pub covered: Vec<Stretch>,
     /// Of a collection: how many elements SCARD and its kin would answer, and how many it has.
@@ -174,6 +176,7 @@ impl Keyspace {
         };
         Some(KeyCopy {
             live: versions.filter_map(named).collect(),
+            has_value: record.has_value(),
             covered: stretches(record.history(), &partition.floor, &actors),
             elements: (counted, listed),
         })

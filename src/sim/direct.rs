@@ -12,7 +12,7 @@ use super::history::{Ended, Event};
 use super::machine::Machine;
 use super::operate::{Operator, present};
 use super::oracle::Violation;
-use super::plan::{BROKEN, Fault, Plan, QUIET, Strike};
+use super::plan::{BROKEN, Fault, LEAST_FAULTS, Plan, QUIET, Strike};
 use super::strike::{mend, strike};
 use super::world::{Machines, is_flooded, panics, run, wrong_copy};
 use crate::env::clock::{simulated_ms, sleep};
@@ -221,6 +221,7 @@ impl Director {
                 mend(&machines, &fault);
             }));
         }
+        self.make_up();
         if let Some(lost) = self.plan.lost.clone() {
             let left = until.saturating_sub(simulated_ms() + lost.cut_ms);
             sleep(Duration::from_millis(left)).await;
@@ -238,6 +239,16 @@ impl Director {
         }
         operator.abort();
         self.end_faults();
+    }
+
+    /// Where faults came too late, or found nobody, connections break instead: no run has fewer than it should.
+    fn make_up(&mut self) {
+        let struck: u64 = self.outcome.faults.values().sum();
+        let there = present(&self.machines);
+        let pairs = there.iter().zip(there.iter().cycle().skip(1)).cycle();
+        for (one, other) in pairs.take(LEAST_FAULTS.saturating_sub(struck as usize)) {
+            self.strike(&Fault::Reset(*one, *other), ", to make up");
+        }
     }
 
     /// Lets a fault strike, and writes it down; it counts if it is about somebody.

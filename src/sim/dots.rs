@@ -148,6 +148,11 @@ impl Dots {
         keys.dedup();
         self.broken = keys.iter().find_map(|key| {
             let copy = node.keyspace.witnessed(key.0, &key.1)?;
+            // A deadline that outlives the last element is that of no key: it is forgotten like a tombstone.
+            if let Some(book) = self.books.get_mut(key).filter(|_| !copy.has_value) {
+                book.owed
+                    .retain(|name, _| copy.live.iter().all(|(live, _)| live != name));
+            }
             let (invariant, what) = match (self.lost(key, &copy), copy.elements) {
                 (Some((actor, hlc)), _) => (
                     "what is covered is live or superseded",

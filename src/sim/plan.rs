@@ -99,6 +99,9 @@ pub(super) const QUIET: Duration = Duration::from_secs(10);
 /// Time in which faults begin.
 pub(super) const BROKEN: Duration = Duration::from_mins(1);
 
+/// No run has fewer.
+pub(super) const LEAST_FAULTS: usize = 10;
+
 /// The fewest there may be: walks over all of them are short.
 pub(super) const PARTITIONS: u16 = 64;
 
@@ -137,7 +140,7 @@ impl Plan {
                 _ => chance.below(4_000) as i64 - 2_000,
             })
             .collect();
-        let count = 10 + chance.below(8);
+        let count = LEAST_FAULTS + chance.below(8);
         let each = BROKEN.as_millis() as usize / count;
         // Two copies outlive the loss of one; a second loss may be that of the last.
         let mut losses = 1;
