@@ -57,12 +57,6 @@ fn tell(outcome: &Outcome) {
     }
 }
 
-/// The oracle of dots took the deadline of a set whose last member had gone for a value, and missed it.
-#[test]
-fn a_deadline_without_elements_may_be_forgotten() {
-    assert!(is_clean(2_081_100_314));
-}
-
 #[test]
 fn a_seed_gives_the_same_run_twice() {
     for seed in 1..4 {

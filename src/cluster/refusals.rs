@@ -1,4 +1,4 @@
-//! Whom a write goes to once the node that was taken for its seat has refused it, or is not reached: another owner, which passes it
+//! Whom a write goes to once the node that was taken for its seat has refused it: another owner, which passes it
 //! on if it knows better. Who owns nothing of a partition hears of no claim to it; and where two owners do not
 //! hear each other, the seat is not always the first that everybody else can reach.
 
@@ -27,35 +27,23 @@ impl Plane {
         *until = (*until).max(now_us + ELSEWHERE_US / 2);
     }
 
-    /// Whom a write goes to: the seat, as far as this node knows; its owners in turn once that has refused, or where
-    /// they may reach it and this node does not. Not one that is drained, which coordinates nothing and may be about
-    /// to stop with the write on its way, nor one that warms up, which may take longer than the write has.
-    #[inline]
+    /// Whom a write goes to: the seat, as far as this node knows, or its owners in turn once that has refused. Not
+    /// one that is drained, which coordinates nothing and may be about to stop with the write on its way, nor one that
+    /// warms up, which may take longer than the write has.
     pub(super) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {
-        let seat = self.view.route(partition).seat;
-        let is_near = seat.is_none_or(|seat| seat == NodeIndex::ME || self.is_up(seat));
-        if is_near && self.refusals.0.is_empty() || seat == Some(NodeIndex::ME) {
-            return seat;
-        }
-        self.in_turn(partition).or(seat)
-    }
-
-    fn in_turn(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.view.route(partition);
         let refusals = self.refusals.0.get(&partition);
-        let refusals = refusals.filter(|(_, until)| *until > self.pass_us);
-        let times = refusals.map_or(0, |(times, _)| *times);
-        let seat = route.seat.filter(|seat| self.is_up(*seat));
-        if times == 0 && seat == route.seat {
-            return seat;
-        }
+        let times = refusals.filter(|(_, until)| *until > self.pass_us);
+        let Some((times, _)) = times.filter(|_| route.seat != Some(NodeIndex::ME)) else {
+            return route.seat;
+        };
         let rests = |owner| self.view.node(owner).is_none_or(Known::rests);
         let asked = |owner: &&NodeIndex| {
             let other = **owner != NodeIndex::ME && Some(**owner) != route.seat;
             other && self.is_up(**owner) && !rests(**owner)
         };
         let others = route.owners.iter().filter(asked).copied();
-        let mut all = seat.into_iter().chain(others);
+        let mut all = route.seat.into_iter().chain(others);
         let count = all.clone().count();
         all.nth(times % count.max(1))
     }

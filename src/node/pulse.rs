@@ -108,6 +108,15 @@ impl Pulses {
         (actor != 0).then(|| (Actor(actor), Hlc(pulse.hlc.load(Ordering::Acquire))))
     }
 
+    /// Has the control task of this node not come by for so long that others may have given the node up?
+    #[inline]
+    pub fn has_stood_still(&self, now_us: u64) -> bool {
+        /// About as long as they wait.
+        const STANDSTILL_US: u64 = 400_000;
+        let (_, last_us) = self.of(NodeIndex::ME);
+        last_us != 0 && now_us.saturating_sub(last_us) > STANDSTILL_US
+    }
+
     /// When it was asked and heard; asked after heard: it owes an answer.
     pub fn of(&self, peer: NodeIndex) -> (u64, u64) {
         let pulse = self.0.get(usize::from(peer.0));

@@ -133,7 +133,8 @@ impl Forwarded {
             && let Some(ask) = left.pop_front()
         {
             if looked_at == 0 && !left.is_empty() {
-                if left.len() > TOGETHER && self.worker.is_piece_due(tools.stage, tools.instant) {
+                let may_part = left.len() > TOGETHER && !batch.has_sent;
+                if may_part && self.worker.is_piece_due(tools.stage, tools.instant) {
                     left.push_front(ask);
                     return true;
                 }

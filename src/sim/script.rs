@@ -173,6 +173,13 @@ impl Cluster {
         self.at(node, Machine::kill);
     }
 
+    /// SIGSTOP for so long.
+    pub async fn stand_still(&self, node: Host, ms: u64) {
+        self.at(node, |machine| machine.stopped = true);
+        self.wait_ms(ms).await;
+        self.at(node, Machine::go_on);
+    }
+
     /// The power goes; unsynced bytes with it.
     pub fn lose_power(&self, node: Host) {
         self.at(node, |machine| machine.lose_power(Survival::Synced));

@@ -58,7 +58,7 @@ fn isolated(cluster: &mut Cluster, n: usize) {
 }
 
 /// The two ends of a link that is cut by itself still reach W nodes, and take writes: the seat moves to and fro between
-/// them, and whoever does not reach it has a third owner pass its writes on.
+/// them.
 fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
     suffer(
         cluster,

@@ -5,8 +5,7 @@ use dynamo::sim::script;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// Two owners that do not hear each other take the seat from each other once a second. Whose turn it was not named a seat
-/// that it did not reach, and its clients waited for that second or were refused.
+/// Two owners that do not hear each other take the seat from each other once a second.
 #[test]
 fn both_ends_of_a_cut_link_take_every_write_at_once() {
     for nodes in [3, 5] {
@@ -26,6 +25,28 @@ fn both_ends_of_a_cut_link_take_every_write_at_once() {
             cluster.heal();
             cluster.wait_ms(NOTICED_MS).await;
             assert_eq!(cluster.ask(0, &format!("GET {key}")).await, "400");
+        });
+    }
+}
+
+/// It had not heard that another had taken its seat meanwhile, and decided by its own copy until one of its writes was
+/// answered with that news: a number was given out twice, and pushes stood before those that it had missed.
+#[test]
+fn a_seat_that_has_stood_still_reads_before_it_writes() {
+    // The command waits for it, or comes when it has woken.
+    for is_waiting in [true, false] {
+        script(3, move |cluster| async move {
+            let incr = format!("INCR {}", key_of(&cluster, |owners| owners[0] == 0));
+            assert_eq!(cluster.ask(0, &incr).await, "1");
+            let meanwhile = async {
+                cluster.wait_ms(NOTICED_MS).await;
+                assert_eq!(cluster.ask(1, &incr).await, "2");
+                cluster
+                    .wait_ms(if is_waiting { 0 } else { NOTICED_MS + 10 })
+                    .await;
+                assert_eq!(cluster.ask(0, &incr).await, "3");
+            };
+            tokio::join!(cluster.stand_still(0, 2 * NOTICED_MS), meanwhile);
         });
     }
 }

@@ -34,7 +34,9 @@ impl Hook<'_> {
         let consulted = std::mem::take(&mut self.consulted);
         // What waits for another command is read for at once: so a pipeline waits once, and not once for each command.
         let mut waits = self.pass.order.has_postponed(&self.partitions);
-        if !waits && !self.plane.view.unseated {
+        // Then the seat machine has yet to hear of it, and the view is older than it looks.
+        let doubts = self.plane.node.pulses.has_stood_still(self.plane.pass_us);
+        if !waits && !doubts && !self.plane.view.unseated {
             return Before::Run;
         }
         let view = Arc::clone(&self.plane.view);
@@ -43,9 +45,10 @@ impl Hook<'_> {
         for (database, key) in named {
             keys.database = database;
             let place = self.plane.node.keyspace.place(key);
-            let standing = view.seats.standing(place.partition);
-            let Standing::Unseated { reads } = standing else {
-                continue;
+            let reads = match view.seats.standing(place.partition) {
+                Standing::Unseated { reads } => reads,
+                Standing::Seated { .. } if doubts => view.n.saturating_sub(view.w) + 1,
+                _ => continue,
             };
             let promised = view.seats.promised(place.partition);
             if reads < 2 {

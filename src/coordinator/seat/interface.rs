@@ -47,6 +47,8 @@ pub enum Input {
         /// Its coordinator.
         from: NodeId,
     },
+    /// This process has not run for so long that others may have given it up, and claimed its partitions.
+    StoodStill,
     /// [`Seats::deadline`](super::Seats::deadline) has passed.
     Ticked,
 }

@@ -105,6 +105,7 @@ impl Seats {
                 epoch,
                 from,
             } => self.wrote_foreign(at, partition, epoch, from, &mut batch),
+            Input::StoodStill => self.stood_still(at, &mut batch),
             Input::Ticked => self.ticked(at, &mut batch),
         }
         self.refresh(now, &mut batch);
@@ -201,6 +202,16 @@ impl Seats {
                 batch.claim(node, claim.hlc, partition);
             }
             self.evaluate(at, partition, None, batch);
+        }
+    }
+
+    /// Nobody tells a seat that it is none any more until it writes, and that write would be decided blindly.
+    fn stood_still(&mut self, at: At, batch: &mut Batch) {
+        for partition in numbered(self.places.len()) {
+            let place = self.places.get_mut(usize::from(partition.0));
+            if let Some(claim) = place.and_then(|place| place.claim.take()) {
+                self.evaluate(at, partition, Some(claim), batch);
+            }
         }
     }
 

@@ -37,6 +37,7 @@ use self::layouts::Layouts;
 use self::links::Outgoing;
 use crate::cluster::Seating;
 use crate::cluster::view::Indexes;
+use crate::coordinator::seat;
 use crate::coordinator::transition::Input;
 use crate::env::clock::sleep;
 use crate::env::rng;
@@ -250,12 +251,17 @@ impl Control {
                     if count == 0 {
                         return;
                     }
-                    self.hear_all(heard.drain(..));
                 }
                 () = node.seats.some() => {}
                 () = node.facts.some() => {}
                 () = node.desk.some() => {}
                 () = sleep(wait) => {}
+            }
+            if node.pulses.has_stood_still(node.mono_us()) {
+                self.seat(seat::Input::StoodStill);
+            }
+            if !heard.is_empty() {
+                self.hear_all(heard.drain(..));
             }
             self.tick();
         }

@@ -28,6 +28,8 @@ pub(super) struct Batch {
     pub(super) output: Vec<u8>,
     pub(super) pass: Pass,
     pub(super) wrote: bool,
+    /// A command was passed on. The rest leaves with it, in one frame: the next node keeps the order of no more.
+    pub(super) has_sent: bool,
     /// What the next command must wait for.
     pub(super) stopped: Option<Ended>,
     pub(super) wanted: Option<(Database, Box<[u8]>)>,
@@ -66,6 +68,7 @@ impl Batch {
     /// The command at this place has run, as far as it goes.
     pub(super) fn ran(&mut self, place: usize, ran: Ran) -> Ended {
         self.wrote |= ran.wrote;
+        self.has_sent |= matches!(ran.ended, Ended::Sent);
         if ran.refused {
             self.refuse(place);
         }

@@ -116,3 +116,33 @@ fn what_has_not_begun_when_its_connection_ends_never_does() {
         LocalSet::new().block_on(&runtime.expect("a runtime"), held_back);
     }
 }
+
+/// The second piece of a pipeline that was passed on overtook the first, where that waited for a disk.
+#[test]
+fn what_is_passed_on_leaves_in_one_piece() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime.expect("a runtime").block_on(async {
+        let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
+        let forwarded = Forwarded::new(Rc::clone(&worker), Rc::new(wire), NodeId(2));
+        for (ended, parts) in [(Ended::Replied, true), (Ended::Sent, false)] {
+            let (mut batch, wrote, refused) = (Batch::default(), false, false);
+            batch.ran(
+                0,
+                Ran {
+                    ended,
+                    wrote,
+                    refused,
+                },
+            );
+            let mut left = (0..100).map(|_| ask(&["GET", "k"])).collect();
+            let has_parted = forwarded.with_tools(|tools| {
+                worker.is_piece_due(tools.stage, tools.instant);
+                tools.instant += Duration::from_secs(1);
+                forwarded.run_piece(&mut left, &mut batch, tools)
+            });
+            assert_eq!((has_parted, left.is_empty()), (parts, !parts));
+        }
+    });
+}

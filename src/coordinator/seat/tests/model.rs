@@ -32,6 +32,7 @@ fn chaos(sim: &mut Sim) {
                     }
                 }
             }
+            11 => sim.wake(a),
             _ => {}
         }
         for _ in 0..sim.rng.below(8) {

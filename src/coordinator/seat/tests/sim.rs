@@ -317,6 +317,13 @@ impl Sim {
         }
     }
 
+    /// A node takes itself to have stood still.
+    pub(super) fn wake(&mut self, at: usize) {
+        if self.machines[at].alive {
+            self.step(at, Input::StoodStill);
+        }
+    }
+
     /// A detector errs: the truth comes a little later.
     pub(super) fn suspect(&mut self, by: usize, of: usize) {
         if by != of && self.machines[by].alive && self.machines[by].down.insert(of) {
