@@ -45,6 +45,8 @@ pub(super) struct Asked {
     pub(super) key: Box<[u8]>,
     pub(super) digest: u64,
     pub(super) sent: SmallVec<[(NodeIndex, u64); 2]>,
+    /// Believed to answer, and asked once a connection to them stands: the write would wait for that, too.
+    pub(super) unlinked: SmallVec<[NodeIndex; 2]>,
     /// Answers that are still wanted.
     pub(super) wanted: u8,
     /// What they must promise.
@@ -68,6 +70,13 @@ impl Asked {
 
     /// Looks what has come. True: enough, or no more will.
     pub(super) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
+        for to in std::mem::take(&mut self.unlinked) {
+            if plane.is_up(to) {
+                self.ask(plane, to);
+            } else if !last && plane.node.view.load().is_reachable(to) {
+                self.unlinked.push(to);
+            }
+        }
         for (to, number) in std::mem::take(&mut self.sent) {
             match plane.take_compared(to, number, last || self.wanted == 0) {
                 Standing::Waiting => self.sent.push((to, number)),
@@ -82,7 +91,7 @@ impl Asked {
                 Standing::Answered(_) | Standing::Lost | Standing::Unsent => {}
             }
         }
-        if self.wanted > 0 && !self.sent.is_empty() {
+        if self.wanted > 0 && !(self.sent.is_empty() && self.unlinked.is_empty()) {
             return false;
         }
         plane.forget_reads(&mut self.sent);

@@ -6,8 +6,9 @@ use std::time::Duration;
 use super::direct::formed;
 use super::link::Link;
 use super::machine::{Machine, Shape};
-use super::plan::PARTITIONS;
+use super::plan::{Fault, PARTITIONS};
 use super::reply::{Reply, versions};
+use super::strike::strike;
 use super::world::{Machines, panics, run, wrong_copy};
 use crate::config::Durability;
 use crate::env::clock::{simulated_ms, sleep};
@@ -150,6 +151,11 @@ impl Cluster {
             more_ms: 1,
         };
         with(|network| network.set_delay(from, to, Some(delay)));
+    }
+
+    /// The connections between two break.
+    pub fn reset(&self, one: Host, other: Host) {
+        strike(&self.machines, &Fault::Reset(one, other));
     }
 
     /// Every cut is healed.

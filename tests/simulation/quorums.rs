@@ -33,14 +33,18 @@ fn both_ends_of_a_cut_link_take_every_write_at_once() {
 /// answered with that news: a number was given out twice, and pushes stood before those that it had missed.
 #[test]
 fn a_seat_that_has_stood_still_reads_before_it_writes() {
-    // The command waits for it, or comes when it has woken.
-    for is_waiting in [true, false] {
+    // The command waits for it, or comes when it has woken; its connections may have broken meanwhile.
+    for (is_waiting, is_reset) in [(true, false), (false, false), (true, true)] {
         script(3, move |cluster| async move {
             let incr = format!("INCR {}", key_of(&cluster, |owners| owners[0] == 0));
             assert_eq!(cluster.ask(0, &incr).await, "1");
             let meanwhile = async {
                 cluster.wait_ms(NOTICED_MS).await;
                 assert_eq!(cluster.ask(1, &incr).await, "2");
+                if is_reset {
+                    cluster.reset(0, 1);
+                    cluster.reset(0, 2);
+                }
                 cluster
                     .wait_ms(if is_waiting { 0 } else { NOTICED_MS + 10 })
                     .await;

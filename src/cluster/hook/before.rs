@@ -81,16 +81,22 @@ impl Hook<'_> {
             key: key.into(),
             digest,
             sent: SmallVec::new(),
+            unlinked: SmallVec::new(),
             wanted: reads.saturating_sub(own),
             epoch: wanted_epoch(&view.seats, me, place.partition),
             ahead: Vec::new(),
         };
-        for to in view.route(place.partition).owners.iter().copied() {
-            if to != NodeIndex::ME && self.plane.is_up(to) {
+        let owners = view.route(place.partition).owners.iter().copied();
+        let others = owners.filter(|to| *to != NodeIndex::ME && view.is_reachable(*to));
+        for to in others.clone() {
+            if self.plane.is_linked(to) {
                 asked.ask(self.plane, to);
             }
         }
-        if asked.sent.is_empty() {
+        if asked.sent.is_empty() && view.w > 1 {
+            asked.unlinked.extend(others);
+        }
+        if asked.sent.is_empty() && asked.unlinked.is_empty() {
             return false;
         }
         self.push(Waits::Before(asked));
