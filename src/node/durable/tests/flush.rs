@@ -143,7 +143,8 @@ fn of_two_siblings_the_later_is_left() {
             sibling
         };
         hears_late(case, later, |store, sibling| {
-            assert_eq!(dots(store), Vec::from_iter(sibling.dots()), "{case:?}");
+            let later: Vec<Dot> = sibling.dots().collect();
+            assert_eq!(dots(store), later, "{case:?}");
         });
     }
 }
