@@ -45,7 +45,7 @@ pub(super) struct Asked {
     pub(super) key: Box<[u8]>,
     pub(super) digest: u64,
     pub(super) sent: SmallVec<[(NodeIndex, u64); 2]>,
-    /// Believed to answer, and asked once a connection to them stands: the write would wait for that, too.
+    /// Believed to answer, and asked once a connection to one of them stands: the write would wait for that, too.
     pub(super) unlinked: SmallVec<[NodeIndex; 2]>,
     /// Answers that are still wanted.
     pub(super) wanted: u8,
@@ -70,13 +70,15 @@ impl Asked {
 
     /// Looks what has come. True: enough, or no more will.
     pub(super) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
-        for to in std::mem::take(&mut self.unlinked) {
-            if plane.is_up(to) {
-                self.ask(plane, to);
-            } else if !last && plane.node.view.load().is_reachable(to) {
-                self.unlinked.push(to);
+        if last || self.unlinked.iter().any(|to| plane.is_up(*to)) {
+            for to in std::mem::take(&mut self.unlinked) {
+                if plane.is_up(to) {
+                    self.ask(plane, to);
+                }
             }
         }
+        self.unlinked
+            .retain(|to| plane.node.view.load().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
             match plane.take_compared(to, number, last || self.wanted == 0) {
                 Standing::Waiting => self.sent.push((to, number)),

@@ -37,11 +37,18 @@ impl Pulse {
 /// By node index, in microseconds since some moment before the node started: what was asked in the same
 /// millisecond as something else was heard is not answered by that. This node itself is heard of by its own control task.
 #[derive(Debug)]
-pub struct Pulses(Box<[Pulse]>);
+pub struct Pulses {
+    all: Box<[Pulse]>,
+    /// When the control task is overdue.
+    due_us: AtomicU64,
+}
 
 impl Default for Pulses {
     fn default() -> Self {
-        Self((0..NODES).map(|_| Pulse::default()).collect())
+        Self {
+            all: (0..NODES).map(|_| Pulse::default()).collect(),
+            due_us: AtomicU64::new(u64::MAX),
+        }
     }
 }
 
@@ -49,7 +56,7 @@ impl Pulses {
     /// Something that wants an answer has gone to a peer. Kept is the first of what is unanswered.
     #[inline]
     pub fn asked(&self, peer: NodeIndex, now_us: u64) {
-        if let Some(pulse) = self.0.get(usize::from(peer.0))
+        if let Some(pulse) = self.all.get(usize::from(peer.0))
             && pulse.asked_us.load(Ordering::Relaxed) <= pulse.heard_us.load(Ordering::Relaxed)
         {
             pulse.asked_us.store(now_us.max(1), Ordering::Relaxed);
@@ -59,14 +66,14 @@ impl Pulses {
     /// A peer has answered.
     #[inline]
     pub fn heard(&self, peer: NodeIndex, now_us: u64) {
-        if let Some(pulse) = self.0.get(usize::from(peer.0)) {
+        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             pulse.heard_us.store(now_us.max(1), Ordering::Relaxed);
         }
     }
 
     /// A peer's present life, before anything is heard of it: what an earlier one was heard of is not its own.
     pub fn lives(&self, peer: NodeIndex, actor: Actor, hlc: Hlc) {
-        if let Some(pulse) = self.0.get(usize::from(peer.0)) {
+        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             let mut former = pulse.former.lock();
             if pulse.actor.load(Ordering::Acquire) != actor.0 {
                 pulse.begin(actor, &mut former);
@@ -78,7 +85,7 @@ impl Pulses {
     /// A peer's member entry names this life. The one that it named before is over, also for a node that the peer does
     /// not reach to say so itself. What a handshake has shown may be later than the entry, and stays.
     pub fn named(&self, peer: NodeIndex, actor: Actor) {
-        if let Some(pulse) = self.0.get(usize::from(peer.0)) {
+        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             let mut former = pulse.former.lock();
             let before = pulse.entry.swap(actor.0, Ordering::AcqRel);
             let is_present = before != 0 && pulse.actor.load(Ordering::Acquire) == before;
@@ -90,36 +97,38 @@ impl Pulses {
 
     /// The actor of a peer's life before the present one, and the last hybrid time heard from it.
     pub fn former(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
-        *self.0.get(usize::from(peer.0))?.former.lock()
+        *self.all.get(usize::from(peer.0))?.former.lock()
     }
 
     /// A frame of a peer carried this hybrid time: what it holds was minted up to then.
     #[inline]
     pub fn heard_at(&self, peer: NodeIndex, hlc: Hlc) {
-        if let Some(pulse) = self.0.get(usize::from(peer.0)) {
+        if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             pulse.hlc.fetch_max(hlc.0, Ordering::Relaxed);
         }
     }
 
     /// The actor of a peer's present life and the last hybrid time heard from it, if it was ever heard.
     pub fn minted(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
-        let pulse = self.0.get(usize::from(peer.0))?;
+        let pulse = self.all.get(usize::from(peer.0))?;
         let actor = pulse.actor.load(Ordering::Acquire);
         (actor != 0).then(|| (Actor(actor), Hlc(pulse.hlc.load(Ordering::Acquire))))
     }
 
-    /// Has the control task of this node not come by for so long that others may have given the node up?
+    /// The control task comes by again before this, unless the node stands still.
+    pub fn expect(&self, due_us: u64) {
+        self.due_us.store(due_us, Ordering::Release);
+    }
+
+    /// Is it overdue? Then others may have given this node up.
     #[inline]
     pub fn has_stood_still(&self, now_us: u64) -> bool {
-        /// About as long as they wait.
-        const STANDSTILL_US: u64 = 400_000;
-        let (_, last_us) = self.of(NodeIndex::ME);
-        last_us != 0 && now_us.saturating_sub(last_us) > STANDSTILL_US
+        now_us > self.due_us.load(Ordering::Acquire)
     }
 
     /// When it was asked and heard; asked after heard: it owes an answer.
     pub fn of(&self, peer: NodeIndex) -> (u64, u64) {
-        let pulse = self.0.get(usize::from(peer.0));
+        let pulse = self.all.get(usize::from(peer.0));
         pulse.map_or((0, 0), |pulse| {
             (
                 pulse.asked_us.load(Ordering::Relaxed),

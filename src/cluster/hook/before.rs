@@ -47,7 +47,7 @@ impl Hook<'_> {
             let place = self.plane.node.keyspace.place(key);
             let reads = match view.seats.standing(place.partition) {
                 Standing::Unseated { reads } => reads,
-                Standing::Seated { .. } if doubts => view.n.saturating_sub(view.w) + 1,
+                Standing::Seated { .. } if doubts => view.widest.saturating_sub(view.w) + 1,
                 _ => continue,
             };
             let promised = view.seats.promised(place.partition);
@@ -93,7 +93,12 @@ impl Hook<'_> {
                 asked.ask(self.plane, to);
             }
         }
-        if asked.sent.is_empty() && view.w > 1 {
+        let w = || {
+            let of_key = self.plane.node.keyspace.policies.load().of(key).w;
+            let of_client = self.asks.1.and_then(|quorum| quorum.w);
+            of_client.or(of_key).unwrap_or(view.w)
+        };
+        if asked.sent.is_empty() && w() > 1 {
             asked.unlinked.extend(others);
         }
         if asked.sent.is_empty() && asked.unlinked.is_empty() {

@@ -33,7 +33,7 @@ const SEED_TALK: Duration = Duration::from_secs(2);
 
 /// A control task may be at its disk for so long, in microseconds, and probes are answered for it. One that takes longer
 /// has no part in the cluster for now: others are to do without it.
-const AT_WORK_US: u64 = 2_000_000;
+pub(super) const AT_WORK_US: u64 = 2_000_000;
 
 /// What this node proves that it knows, and what it takes from others.
 pub(super) fn secrets(config: &Config) -> Secrets {

@@ -34,10 +34,9 @@ pub(crate) use links::{accepted, local_of};
 pub(crate) use memory::Memory;
 
 use self::layouts::Layouts;
-use self::links::Outgoing;
+use self::links::{AT_WORK_US, Outgoing};
 use crate::cluster::Seating;
 use crate::cluster::view::Indexes;
-use crate::coordinator::seat;
 use crate::coordinator::transition::Input;
 use crate::env::clock::sleep;
 use crate::env::rng;
@@ -59,6 +58,9 @@ const PULSE: Duration = Duration::from_millis(20);
 
 /// and how often while nothing is asked of anybody: what is asked first is then noticed so late.
 const IDLE_PULSE: Duration = Duration::from_millis(100);
+
+/// Asleep for longer, in microseconds, this process has stood still for about as long as others wait for it.
+const ASLEEP_US: u64 = 400_000;
 
 /// What the task hears.
 #[derive(Debug)]
@@ -232,6 +234,7 @@ impl Control {
         loop {
             // For as long as it is at work others answer probes for it.
             node.pulses.heard(NodeIndex::ME, node.mono_us());
+            self.come_by(ASLEEP_US);
             let now = self.now();
             let due = [
                 self.gossip.deadline(),
@@ -257,9 +260,7 @@ impl Control {
                 () = node.desk.some() => {}
                 () = sleep(wait) => {}
             }
-            if node.pulses.has_stood_still(node.mono_us()) {
-                self.seat(seat::Input::StoodStill);
-            }
+            self.come_by(AT_WORK_US);
             if !heard.is_empty() {
                 self.hear_all(heard.drain(..));
             }

@@ -28,6 +28,15 @@ impl Control {
         self.act(acts);
     }
 
+    /// The task will be here again within so long. If it is late itself the machine hears of that first: until then
+    /// workers do not trust its last word.
+    pub(super) fn come_by(&mut self, within_us: u64) {
+        if self.node.pulses.has_stood_still(self.node.mono_us()) {
+            self.seat(Input::StoodStill);
+        }
+        self.node.pulses.expect(self.node.mono_us() + within_us);
+    }
+
     /// A seat frame.
     pub(super) fn seat_said(&mut self, from: NodeId, body: &[u8]) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
