@@ -277,7 +277,10 @@ fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
     let mut overdue = Vec::new();
     let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
     if !overdue.is_empty() {
-        let all_there = keyspace.floors.all_there.load(Ordering::Relaxed);
+        // The very first view is that of a node on its own, whatever it is a part of.
+        let view = worker.node.view.load();
+        let all_there =
+            view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
         let grace = if all_there { 0 } else { keyspace.grace_ms() };
         if worker.plane.borrow_mut().end(stage, &overdue, grace) > 0 {
             worker.want_fan_out();
@@ -314,6 +317,27 @@ mod tests {
         let handoff = &node.keyspace.handoff;
         handoff.note_partition(NodeId(2), PartitionId(0), stage);
         assert!(!calm.have_all_heard(node));
+    }
+
+    /// It waited a minute after its start, as if others could have moved the deadline.
+    #[test]
+    fn who_is_alone_ends_a_collection_at_once() {
+        let worker = Worker::alone();
+        let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
+        let then = WallMs(node.clock.wall().0 - 2_000);
+        let mut view = View::clone(&node.view.load());
+        view.number += 1;
+        node.view.store(Arc::new(view));
+        let mut locked = Locked::new(&node.keyspace, Database(0), then, stage);
+        locked.lock_one(b"s");
+        let set = locked.change(b"s", crate::record::Kind::Set);
+        set.expect("a set").add(b"m");
+        let ends = locked.set_expiry(b"s", Some(WallMs(then.0 + 1_000)));
+        assert_eq!(ends, Ok(true));
+        drop(locked);
+        assert_eq!(node.keyspace.count(Database(0)), 1);
+        reap(&worker, stage, node.clock.wall());
+        assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
     /// Its owners were taken for dead while partitions were let go of, and what this node had just taken for them went.

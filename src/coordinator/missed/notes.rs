@@ -236,7 +236,11 @@ impl OwnerNotes {
         );
         for (partition, sequence) in self.partitions.extract_if(.., |id, _| is_stray(*id)) {
             strays.partitions.insert(partition);
-            effects.push(forget_partition(owner, partition, sequence));
+            match &mut self.exchanging {
+                // Should that fail its note stands again: the log must not have forgotten it.
+                Some((under_way, noted)) if *under_way == partition => *noted = sequence,
+                _ => effects.push(forget_partition(owner, partition, sequence)),
+            }
         }
     }
 }

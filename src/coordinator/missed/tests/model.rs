@@ -313,6 +313,56 @@ proptest! {
     }
 }
 
+/// A partition was taken from an owner while it was exchanged, and given back; the exchange failed. Its note stood again,
+/// and for all that was missed afterwards, though the log had forgotten it.
+#[test]
+fn a_note_that_stands_again_is_in_the_log() {
+    let miss = |owner, number| Op::Miss { owner, number };
+    let ops = [
+        miss(1, 8),
+        miss(0, 7),
+        miss(1, 0),
+        miss(1, 2),
+        miss(1, 3),
+        Op::Up { owner: 0 },
+        miss(0, 0),
+        Op::Up { owner: 1 },
+        miss(1, 0),
+        miss(1, 1),
+        Op::Up { owner: 0 },
+        miss(0, 6),
+        Op::Change { lists: 71 },
+        Op::Up { owner: 0 },
+        Op::Tick { ms: 10_000 },
+        Op::Fail { place: 0 },
+        Op::Change { lists: 89 },
+        Op::Tick { ms: 1227 },
+        Op::Fail { place: 4 },
+        Op::Change { lists: 126 },
+        Op::Arrive { place: 0 },
+        Op::Tick { ms: 8773 },
+        Op::Change { lists: 105 },
+        Op::Change { lists: 3 },
+        Op::Acknowledge { place: 0 },
+        Op::Fail { place: 0 },
+        miss(0, 0),
+        miss(0, 0),
+        Op::Fail { place: 2 },
+        miss(0, 0),
+        miss(0, 0),
+        miss(0, 0),
+        miss(0, 0),
+        miss(0, 0),
+        miss(0, 0),
+        miss(0, 0),
+        miss(1, 0),
+        Op::Restart { lost: 0 },
+    ];
+    for me in [A, NodeId(9)] {
+        assert_eq!(run(me, &ops, MissedFaults::default()), Ok(()));
+    }
+}
+
 fn is_caught(faults: MissedFaults) -> bool {
     let config = Config {
         cases: 1_000,
