@@ -344,10 +344,9 @@ impl Elsewhere for Hook<'_> {
             let (mut w, mut dw) = (None, None);
             if !policies.is_empty() {
                 // Of several keys the strictest counts, be it one that no policy speaks of.
-                let view = &self.plane.view;
-                for policy in read.map(|key| policies.of(key)) {
-                    w = w.max(policy.w.or(Some(view.w)));
-                    dw = dw.max(policy.dw.or(Some(view.dw)));
+                for key in read {
+                    w = w.max(Some(self.w_of(None, key)));
+                    dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
                 }
             }
             drop(policies);

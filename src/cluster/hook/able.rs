@@ -35,17 +35,22 @@ impl Hook<'_> {
             .filter(|(command, argv)| is_to_write(node, command, *argv));
         let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
         let keyspace = &node.keyspace;
-        let policies = keyspace.policies.load();
         let (w, reached) = keys.find_map(|key| {
-            let w = quorum_of(session).w.or(policies.of(key).w);
+            let w = self.w_of(quorum_of(session).w, key);
             // One copy is this node's own, whoever owns the key.
-            let w = Some(w.unwrap_or(view.w).min(view.widest)).filter(|w| *w > 1)?;
+            let w = Some(w.min(view.widest)).filter(|w| *w > 1)?;
             view.route(keyspace.partition_of(key)).short_of(w)
         })?;
         self.count_unreachable();
         let text =
             format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written");
         Some(text.into())
+    }
+
+    /// The W of a write to a key: what its client has asked for, or its policy, or the cluster's.
+    pub(super) fn w_of(&self, asked: Option<u8>, key: &[u8]) -> u8 {
+        let of_key = || self.plane.node.keyspace.policies.load().of(key).w;
+        asked.or_else(of_key).unwrap_or(self.plane.view.w)
     }
 
     fn is_full(&self, route: &Route) -> bool {

@@ -93,12 +93,8 @@ impl Hook<'_> {
                 asked.ask(self.plane, to);
             }
         }
-        let w = || {
-            let of_key = self.plane.node.keyspace.policies.load().of(key).w;
-            let of_client = self.asks.1.and_then(|quorum| quorum.w);
-            of_client.or(of_key).unwrap_or(view.w)
-        };
-        if asked.sent.is_empty() && w() > 1 {
+        let of_client = self.asks.1.and_then(|quorum| quorum.w);
+        if asked.sent.is_empty() && self.w_of(of_client, key) > 1 {
             asked.unlinked.extend(others);
         }
         if asked.sent.is_empty() && asked.unlinked.is_empty() {
