@@ -229,7 +229,7 @@ fn promises_hold_on_fresh_seeds() {
         let wrong = wrong.and_then(|name| named(&name));
         let outcome = simulate(seed, wrong);
         println!(
-            "seed {seed}: {} requests, {} acknowledged, {} ms, trace {:016x}",
+            "seed {seed}: {} requests, {} outcomes acknowledged, {} ms, trace {:016x}",
             outcome.requests, outcome.acknowledged, outcome.simulated_ms, outcome.trace
         );
         if let Ok(key) = std::env::var("SIM_KEY") {
@@ -281,7 +281,7 @@ fn report(outcomes: &[Outcome], first: u64, took: Duration) {
         *faults.entry(name).or_default() += count;
     }
     let mut report = format!(
-        "seeds {first} to {}: {} runs in {:.1} s ({:.0} a minute), {} requests ({} acknowledged), \
+        "seeds {first} to {}: {} runs in {:.1} s ({:.0} a minute), {} requests of clients by chance, {} outcomes acknowledged in all, \
          {} messages, {} simulated seconds",
         first + outcomes.len() as u64 - 1,
         outcomes.len(),

@@ -31,9 +31,9 @@ pub struct Outcome {
     pub seed: u64,
     /// What was broken.
     pub violations: Vec<Violation>,
-    /// Requests of clients.
+    /// Requests of the clients that act by chance.
     pub requests: u64,
-    /// Of them answered without an error.
+    /// What the oracle was told of as acknowledged: one for each key or element of a request, and the judge's own reads too.
     pub acknowledged: u64,
     /// Faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
