@@ -121,15 +121,14 @@ pub fn last_count(argv: Argv<'_>) -> usize {
     count.map_or(1, |count| usize::try_from(count).unwrap_or(0))
 }
 
-/// The ranks from `start` to `stop` of a list or a sorted set, or the place where they would begin if it grew.
+/// The ranks from `start` to `stop` of a list or a sorted set.
 pub fn reach_of_ranks(kind: Kind, (start, stop): (i64, i64), asking: Asking<'_>) -> Reach {
     let len = asking.collection.count(kind);
     let within = |at: i64, behind: i64| {
         let at = if at < 0 { at + len as i64 } else { at };
         at.saturating_add(behind).clamp(0, len as i64) as usize
     };
-    let (start, end) = (within(start, 0), within(stop, 1));
-    Reach::ranks(kind, start.min(end)..start.max(end), len)
+    Reach::Ranks(kind, within(start, 0)..within(stop, 1))
 }
 
 /// How many elements a command draws.

@@ -7,13 +7,14 @@ mod foresee;
 mod known;
 mod unknown;
 
-pub(in crate::commands) use cold::{Earlier, first_cold, named};
+pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub use foresee::{Foreseen, foresee};
 pub(in crate::commands) use unknown::{printed, unknown_subcommand, wrong_subcommand};
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use self::cold::first_cold;
 use self::count::{count, count_look_ups};
 use super::context::{Context, Flow, Outcome, Wait};
 use super::elsewhere::{Alone, Before, Elsewhere, Routed};
@@ -218,12 +219,15 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         if self.node.may_be_cold()
             && !keys.is_unlocked()
-            && let Some((database, key)) =
-                first_cold(self.node, keys, command, argv, &Earlier::NOTHING)
+            && let Some((database, key)) = first_cold(self.node, keys, command, argv)
         {
             return Ended::Load(database, key.into());
         }
-        if self.node.may_be_cold() && sort::first_cold(keys, command, argv).is_some() {
+        if self.node.may_be_cold()
+            && let Some(key) = sort::first_cold(keys, command, argv)
+        {
+            keys.forget_places();
+            keys.take_wanted(&key);
             return Ended::Split;
         }
         if let Some(elsewhere) = self.elsewhere.as_mut().filter(|_| command.write) {

@@ -96,6 +96,13 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
     }
 }
 
+/// Could these bytes be a position, in a list of less than 2^48 pushes?
+pub fn is_one(bytes: &[u8]) -> bool {
+    let number = bytes.first().map_or(0, |head| 1 + bytes_behind(*head));
+    let zero = bytes.len().checked_sub(17).filter(|at| *at > 0);
+    (1..=7).contains(&number) && zero.and_then(|at| bytes.get(at)) == Some(&0)
+}
+
 #[inline]
 fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
     let mut end = [0; 17];

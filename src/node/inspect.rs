@@ -205,6 +205,6 @@ impl Locked<'_> {
             Ok(Peek::Collection(number)) => space.collections.get(number),
             _ => None,
         };
-        Some(found.bytes() + beside.map_or(0, record::Collection::bytes))
+        Some(found.bytes() + beside.map_or(0, record::Collection::bytes_of_all))
     }
 }

@@ -2,6 +2,7 @@
 //! straight from the table; writes are in [`super::write`].
 
 mod cold;
+mod excerpts;
 mod shown;
 
 use parking_lot::MutexGuard;

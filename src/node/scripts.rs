@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use parking_lot::{Mutex, RwLock};
-
-use crate::types::Database;
+use parking_lot::RwLock;
 
 /// A script's name: the SHA-1 of its text in lower-case hexadecimal digits.
 pub type Name = [u8; 40];
@@ -20,12 +18,7 @@ pub struct Scripts {
     known: RwLock<Known>,
     flushes: AtomicU64,
     running: AtomicUsize,
-    /// Keys that scripts have found on the disk too late to begin again.
-    wanted: Mutex<Vec<(Database, Box<[u8]>)>>,
 }
-
-/// Keys that wait to be read for scripts, at most.
-const WANTED_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 struct Known {
@@ -35,19 +28,6 @@ struct Known {
 }
 
 impl Scripts {
-    /// A key is to be brought into the table.
-    pub fn want(&self, database: Database, key: Box<[u8]>) {
-        let mut wanted = self.wanted.lock();
-        if wanted.len() < WANTED_MAX {
-            wanted.push((database, key));
-        }
-    }
-
-    /// Those keys.
-    pub fn take_wanted(&self) -> Vec<(Database, Box<[u8]>)> {
-        std::mem::take(&mut self.wanted.lock())
-    }
-
     /// The text of a script.
     pub fn get(&self, name: &Name) -> Option<Arc<[u8]>> {
         self.known.read().texts.get(name).cloned()

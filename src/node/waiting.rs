@@ -177,7 +177,7 @@ impl Locked<'_> {
             return;
         };
         // A key that has left the table meanwhile may have something: whoever comes loads it.
-        if self.has_some(key, kind) || self.first_cold(std::iter::once(key)).is_some() {
+        if self.has_some(key, kind) || self.lacks_cells(key, std::iter::empty()) {
             let now = self.now;
             let next = self.line_of(key).invite(key, kind, now);
             self.stage.invited.extend(next);

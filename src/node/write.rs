@@ -2,6 +2,7 @@
 //! stage the log entry. A record of one version whose past is its own actor's takes the short way and
 //! never leaves its encoding; everything else is decoded and goes through [`Record::write`].
 
+mod contexts;
 mod entering;
 mod expiring;
 
@@ -13,9 +14,7 @@ use smallvec::SmallVec;
 use super::keyspace::Place;
 use super::locked::{Locked, Refusal};
 use super::shared::AHEAD_BYTES;
-use crate::record::{
-    self, Collection, Kind, Payload, Peek, Record, SIBLINGS_MAX, SIBLINGS_WARN, Simple,
-};
+use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
 use crate::store::table::{Content, Edit, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId, WallMs};
@@ -61,67 +60,6 @@ impl Locked<'_> {
         }
         self.overwrite(key, None, None, None)?;
         Ok(true)
-    }
-
-    /// PUTCTX and DELCTX: supersedes exactly what `context` has seen. Returns the record after the
-    /// write and the dot of the new version.
-    pub fn write_with_context(
-        &mut self,
-        key: &[u8],
-        context: &History,
-        value: Option<&[u8]>,
-        expiry: Option<WallMs>,
-    ) -> Result<(Record, Dot), Refusal> {
-        let mut record = self.record(key)?;
-        if record.has_runs_beyond(context) {
-            let place = self.place(key);
-            let mint = self.mint_for(place, key, record.history());
-            record.settle(mint, &self.keyspace.actors.lock());
-        }
-        let before = record.sibling_count();
-        let after = record.sibling_count_after(context);
-        if after > SIBLINGS_MAX && after > before {
-            return Err(Refusal::TooManySiblings(before));
-        }
-        let place = self.place(key);
-        let mint = self.mint_for(place, key, record.history());
-        self.has_seen(key, context);
-        let wrong = super::planted::context(&record, context, mint);
-        let context = wrong.as_ref().unwrap_or(context);
-        let seen = dots(&record);
-        match value {
-            Some(value) => {
-                let payload = Payload::value(value.to_vec()).expiring(expiry);
-                record.write(context, mint, Kind::String, Bytes::new(), payload);
-            }
-            None => record.delete(context, mint),
-        }
-        self.note_siblings(key, before, after);
-        self.trim(place, &mut record, &seen);
-        self.stage.exact(true);
-        self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.exact(false);
-        Ok((record, mint.dot))
-    }
-
-    /// DELCTX of one type: of its cells those go that `context` has seen.
-    pub fn delete_kind(
-        &mut self,
-        key: &[u8],
-        context: &History,
-        kind: Kind,
-    ) -> Result<(), Refusal> {
-        let mut record = self.record(key)?;
-        let place = self.place(key);
-        let mint = self.mint_for(place, key, record.history());
-        let seen = dots(&record);
-        self.has_seen(key, context);
-        record.delete_kind(context, mint, kind);
-        self.trim(place, &mut record, &seen);
-        self.stage.exact(true);
-        self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.exact(false);
-        Ok(())
     }
 
     pub(super) fn note_siblings(&self, key: &[u8], before: usize, after: usize) {

@@ -10,7 +10,6 @@ mod copies;
 mod io;
 mod luggage;
 mod moves;
-mod narrow;
 mod parting;
 mod reading;
 mod replies;

@@ -206,9 +206,6 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         node.look_at_clients();
         node.clients.follow_lines();
-        for (database, key) in node.scripts.take_wanted() {
-            node.load_soon(database, &key);
-        }
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;
         node.keyspace

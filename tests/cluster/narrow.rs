@@ -9,7 +9,13 @@ const LARGE: usize = 20_000;
 /// `@` stands before the name of a key.
 const COMMANDS: &[&str] = &[
     "SINTERCARD 2 @set @few",
+    "SINTERCARD 2 @set @set LIMIT 9",
+    "ZINTERCARD 3 @sorted @set @same LIMIT 200",
     "SDIFF @few @set",
+    "RENAMENX @set @few",
+    "SORT @sorted BY nosort LIMIT 9000 3 DESC GET # GET @none*",
+    "EVAL return(redis.call('ZADD',KEYS[1],redis.call('ZRANK',KEYS[2],'m9000'),'m')) 2 @to @sorted",
+    "EVAL return{redis.call('SMOVE',KEYS[1],KEYS[2],'m5'),redis.call('SCARD',KEYS[1])} 2 @set @few",
     "SINTERSTORE @to @set @few",
     "SINTERSTORE @to @set @none",
     "ZINTER 3 @sorted @few @set WEIGHTS 2 3 4 WITHSCORES",
@@ -31,7 +37,7 @@ fn outcome(wire: &mut Wire, command: &str, begin: &str) -> [Reply; 2] {
     [command, stored].map(|command| wire.ask(&command.replace('@', begin)).unwrap())
 }
 
-/// The keys of which any node has made a copy.
+/// The keys of which any node has been asked for all, an excerpt not being enough.
 fn dumped(wires: &mut [Wire]) -> Vec<String> {
     let mut keys = Vec::new();
     for wire in wires {
@@ -95,10 +101,10 @@ fn of_a_large_set_no_more_is_copied_than_matters() {
             );
         }
     }
-    let dumped = dumped(&mut wires);
-    let is_small = |key: &String| key.ends_with(":few") || key.ends_with(":none");
-    assert!(
-        !dumped.is_empty() && dumped.iter().all(is_small),
-        "{dumped:?}"
-    );
+    assert_eq!(dumped(&mut wires), [""; 0]);
+    // Who needs all is seen to ask for it.
+    for begin in &beginnings[1..] {
+        outcome(&mut wires[0], "ZUNIONSTORE @to 3 @same @places @few", begin);
+    }
+    assert!(dumped(&mut wires).iter().any(|key| key.ends_with(":same")));
 }

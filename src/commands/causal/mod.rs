@@ -1,5 +1,6 @@
 //! What Redis does not have: versions, contexts, conflict policies, quorums.
 
+mod excerpts;
 mod policy;
 mod quorum;
 mod table;

@@ -1,6 +1,6 @@
 //! Versions, contexts, policies, quorums: the table.
 
-use super::{policy, quorum, versions};
+use super::{excerpts, policy, quorum, versions};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const READ: CommandSpec = CommandSpec {
@@ -102,6 +102,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
             Arg::word("return", "RETURN").maybe(),
         ],
+        cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, true)),
         run: versions::putctx,
         ..WRITE
     },
@@ -118,6 +119,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("type", ArgKind::String).with("TYPE").maybe(),
             Arg::word("return", "RETURN").maybe(),
         ],
+        cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
         run: versions::delctx,
         ..WRITE
     },
@@ -211,5 +213,32 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             },
         ],
         ..LOCAL
+    },
+    CommandSpec {
+        name: "dumppart",
+        arity: 3,
+        keys: ONE_READ,
+        cells: Cells::Reach(excerpts::reach_of_dump),
+        summary: "For nodes: DUMP, or of a large collection the elements that a command has needed.",
+        complexity: "O(N), N elements asked for",
+        args: &[Arg::key("key"), Arg::new("lacked", ArgKind::String)],
+        run: excerpts::dumppart,
+        ..READ
+    },
+    CommandSpec {
+        name: "restorepart",
+        arity: 4,
+        keys: ONE_WRITE,
+        cells: Cells::Reach(excerpts::reach_of_restore),
+        summary: "For nodes: writes what a script has changed of those elements, and the key's deadline.",
+        complexity: "O(N log M), N elements changed of M",
+        args: &[
+            Arg::key("key"),
+            Arg::new("unix-time-milliseconds", ArgKind::Integer),
+            Arg::new("changes", ArgKind::String),
+        ],
+        semantics: Semantics::ReadModifyWrite,
+        run: excerpts::restorepart,
+        ..WRITE
     },
 ];

@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::commands::args::Args;
 use crate::commands::string::{Until, until};
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
+use crate::node::Locked;
 use crate::record::collection::{Reach, Value};
-use crate::record::{Kind, Record, Version};
+use crate::record::{Collection, Kind, Record, Version};
 use crate::resp::Argv;
 use crate::resp::number::format_double;
 use crate::types::WallMs;
@@ -176,6 +177,33 @@ pub(super) fn mgetversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         write_versions(context, key, &record, &history);
     }
     Ok(Flow::Done)
+}
+
+/// What PUTCTX and DELCTX need: of a collection that their context has seen all of, nothing.
+pub(super) fn first_cold<'a>(
+    keys: &mut Locked<'_>,
+    argv: Argv<'a>,
+    puts: bool,
+) -> Option<&'a [u8]> {
+    let (key, token) = (argv.get(1)?, argv.get(2)?);
+    let (keyspace, database) = (keys.keyspace(), keys.database);
+    let has = |option: &[u8]| {
+        let mut options = argv.from(3 + usize::from(puts)).iter();
+        options.any(|word| word.eq_ignore_ascii_case(option))
+    };
+    // With KEEPTTL it is refused for the type.
+    let is_refused = has(b"KEEPTTL") && keys.partly(key).is_some() && keys.exists(key) == Ok(true);
+    let reach = |collection: &Collection| {
+        let mut actors = keyspace.actors.lock().clone();
+        let (secret, intern) = (ContextKey(keyspace.context_key), |actor| {
+            actors.intern(actor).0
+        });
+        match decode_context(token, database, key, &secret, intern) {
+            Ok(seen) if has(b"TYPE") || !collection.is_all_seen_by(&seen) => Reach::All,
+            _ => Reach::Head,
+        }
+    };
+    (!is_refused && keys.lacks_reach(key, reach)).then_some(key)
 }
 
 pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

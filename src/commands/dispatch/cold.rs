@@ -1,68 +1,70 @@
 //! What must be read from the disk before a command may run: its keys, and of large collections the cells
 //! that it needs.
 
+mod walked;
+
 use std::collections::BTreeMap;
 
+use self::walked::{first_unwalked, limit};
 use crate::commands::registry::Command;
-use crate::commands::scratch::narrow::replaced;
-use crate::commands::{Asking, Cells, Group, generic};
+use crate::commands::scratch::replaced;
+use crate::commands::{Asking, Cells, Group, generic, sort};
 use crate::node::{Locked, Node};
+use crate::record::Kind;
 use crate::record::collection::Reach;
-use crate::record::{Collection, Kind};
 use crate::resp::Argv;
 use crate::types::Database;
 
-/// What runs between the look at a command's keys and the command, and may take elements that it needs.
-#[derive(Debug)]
-pub(in crate::commands) enum Earlier<'a> {
-    /// Commands of its transaction, if any: how many elements of which keys they add, take or draw at most.
-    Known(BTreeMap<(Database, &'a [u8]), Option<usize>>),
-    /// A script.
-    Anything,
-}
+/// The keys that earlier commands of a transaction write, and whether they leave nothing of what is there. What a command
+/// needs of those is known when its turn has come.
+#[derive(Debug, Default)]
+pub(in crate::commands) struct Earlier<'a>(BTreeMap<(Database, &'a [u8]), bool>);
 
 impl<'a> Earlier<'a> {
-    /// Before a command that runs by itself.
-    pub(in crate::commands) const NOTHING: Self = Self::Known(BTreeMap::new());
-
-    /// One more command, which has all that it needs.
-    pub(in crate::commands) fn note(
+    /// A key that is worth loading for the next command before the transaction begins.
+    pub(in crate::commands) fn next(
         &mut self,
         (node, keys): (&Node, &mut Locked<'_>),
         command: &Command,
         argv: Argv<'a>,
-    ) {
-        if command.spec.group == Group::Scripting {
-            *self = Self::Anything;
-        }
-        let Self::Known(all) = self else {
-            return;
-        };
-        for (database, key) in named(node, command, argv, keys.database) {
-            let reach = keys.partly(key).map_or(Reach::Head, |collection| {
-                command.spec.cells.reach(Asking {
-                    argv,
-                    collection,
-                    is_still: true,
-                })
-            });
-            if command.write || matches!(reach, Reach::Draws(..)) {
-                let moved = all.entry((database, key)).or_insert(Some(0));
-                // It adds no more than it has words.
-                let own = reach.most().and_then(|most| most.checked_add(argv.len()));
-                *moved = moved.zip(own).and_then(|(sum, own)| sum.checked_add(own));
+    ) -> Option<(Database, Box<[u8]>)> {
+        let here = keys.database;
+        let cold = next_cold(node, keys, command, argv).and_then(|(database, key)| {
+            let written: &BTreeMap<(Database, &[u8]), bool> = &self.0;
+            let is_named = matches!(command.spec.cells, Cells::Named { .. });
+            keys.database = database;
+            let is_needed = written
+                .get(&(database, &*key))
+                .is_none_or(|is_gone| !is_gone && (is_named || !keys.wants_part(&key)));
+            if is_needed {
+                return Some((database, key));
             }
+            keys.take_wanted(&key);
+            let (database, key) = first_headless(keys, named(node, command, argv, here))?;
+            Some((database, key.into()))
+        });
+        keys.database = here;
+        keys.forget_places();
+        let deletes = matches!(command.spec.name, "del" | "unlink");
+        for of in named(node, command, argv, here).filter(|_| command.write) {
+            *self.0.entry(of).or_default() |= deletes || replaced(command, argv) == Some(of.1);
         }
+        cold
     }
+}
 
-    /// How many elements of a key come or go; `None`: nobody knows.
-    fn moved(&self, database: Database, key: &[u8]) -> Option<usize> {
-        let Self::Known(all) = self else {
-            return None;
-        };
-        let all: &BTreeMap<(Database, &[u8]), _> = all;
-        all.get(&(database, key)).copied().unwrap_or(Some(0))
-    }
+/// [`first_cold`], or a key that the command names by the content of others.
+pub(in crate::commands) fn next_cold(
+    node: &Node,
+    keys: &mut Locked<'_>,
+    command: &Command,
+    argv: Argv<'_>,
+) -> Option<(Database, Box<[u8]>)> {
+    keys.forget_places();
+    let cold = first_cold(node, keys, command, argv).map(|(database, key)| (database, key.into()));
+    let cold = cold.or_else(|| Some((keys.database, sort::first_cold(keys, command, argv)?)));
+    keys.forget_places();
+    cold
 }
 
 /// A key of the command that must be loaded before it may run, and its database.
@@ -71,87 +73,115 @@ pub(in crate::commands) fn first_cold<'a>(
     keys: &mut Locked<'_>,
     command: &Command,
     argv: Argv<'a>,
-    earlier: &Earlier<'_>,
 ) -> Option<(Database, &'a [u8])> {
     let (here, cells) = (keys.database, command.spec.cells);
-    let is_still = |key| earlier.moved(here, key) == Some(0);
+    let mut all = command.keys(argv);
     let cold = match cells {
-        Cells::None | Cells::Named { .. } => command
-            .keys(argv)
-            .find(|key| keys.lacks_cells(key, cells.of(argv))),
-        Cells::Reach(_) => command.keys(argv).find(|key| {
+        Cells::None | Cells::Named { .. } => all.find(|key| keys.lacks_cells(key, cells.of(argv))),
+        Cells::All if is_of_strings(command.spec.group) => {
+            all.find(|key| keys.lacks_cells(key, std::iter::empty()))
+        }
+        Cells::Own(first_cold) => first_cold(keys, argv),
+        Cells::Reach(reach) => all.find(|key| {
             keys.lacks_reach(key, |collection| {
-                let asking = Asking {
-                    argv,
-                    collection,
-                    is_still: is_still(key),
-                };
-                // Twice: what one command adds may make the next one trim as many at the other end.
-                let moved = earlier
-                    .moved(here, key)
-                    .map(|moved| moved.saturating_mul(2));
-                moved.map_or(Reach::All, |moved| cells.reach(asking).widened(moved))
+                let is_read = collection.kinds().any(|kind| takes(command, kind))
+                    && replaced(command, argv) != Some(key);
+                let reach = is_read.then(|| reach(Asking { argv, collection }));
+                reach.and_then(Result::ok).unwrap_or(Reach::Head)
             })
         }),
-        Cells::Walked { smallest, stores } if command.keys(argv).all(is_still) => {
-            let mut all = command.keys(argv);
-            let sources = command.keys(argv).skip(usize::from(stores));
-            all.find(|key| keys.lacks_cells(key, std::iter::empty()))
-                .or_else(|| first_unwalked(keys, &sources.collect::<Vec<_>>(), smallest))
-        }
-        Cells::All if command.only_key.is_some() => keys.first_cold(command.keys(argv)),
         Cells::All | Cells::Walked { .. } => {
-            let replaced = replaced(command, argv);
-            command.keys(argv).find(|key| {
-                if replaced == Some(*key) {
-                    keys.lacks_cells(key, std::iter::empty())
-                } else {
-                    keys.first_cold(std::iter::once(*key)).is_some()
-                }
-            })
+            let headless = first_headless(keys, named(node, command, argv, here));
+            return headless.or_else(|| Some((here, first_source(node, keys, command, argv)?)));
         }
     };
-    if let Some(key) = cold {
-        return Some((here, key));
-    }
-    let (database, key) = crossing(node, command, argv)?;
-    keys.database = database;
-    let cold = keys.first_cold(std::iter::once(key));
-    keys.database = here;
-    cold.map(|key| (database, key))
+    cold.map(|key| (here, key))
 }
 
-/// The first of some sets, whose heads are here, that lacks what it takes to walk over one of them and ask the others.
-fn first_unwalked<'a>(
+fn is_of_strings(group: Group) -> bool {
+    matches!(group, Group::String | Group::Bitmap | Group::HyperLogLog)
+}
+
+/// Does it look at elements of this kind? Otherwise it is refused.
+fn takes(command: &Command, kind: Kind) -> bool {
+    let combines = matches!(command.spec.cells, Cells::All | Cells::Walked { .. });
+    match command.spec.group {
+        Group::Hash => kind == Kind::Hash,
+        Group::List => kind == Kind::List,
+        Group::Set => kind == Kind::Set,
+        Group::SortedSet | Group::Geo => kind == Kind::SortedSet || combines && kind == Kind::Set,
+        _ => true,
+    }
+}
+
+/// The first of these of which the table does not even have the head.
+fn first_headless<'a>(
     keys: &mut Locked<'_>,
-    sources: &[&'a [u8]],
-    smallest: bool,
+    mut all: impl Iterator<Item = (Database, &'a [u8])>,
+) -> Option<(Database, &'a [u8])> {
+    let here = keys.database;
+    let cold = all.find(|(database, key)| {
+        keys.database = *database;
+        keys.lacks_cells(key, std::iter::empty())
+    });
+    keys.database = here;
+    cold
+}
+
+/// The first that lacks something of the keys whose elements a command shows, moves or combines. Their heads are here.
+fn first_source<'a>(
+    node: &Node,
+    keys: &mut Locked<'_>,
+    command: &Command,
+    argv: Argv<'a>,
 ) -> Option<&'a [u8]> {
-    if sources.iter().all(|key| keys.partly(key).is_none()) {
+    let replaced = replaced(command, argv);
+    let sources = command.keys(argv).filter(|key| Some(*key) != replaced);
+    if sources.clone().all(|key| keys.partly(key).is_none()) || is_idle(node, keys, command, argv) {
         return None;
     }
-    let mut size = |key: &&[u8]| keys.any_members(key).map_or(0, |(of, kind)| of.count(kind));
-    let walked = if smallest {
-        sources.iter().min_by_key(|key| size(key))?
+    let skipped = matches!(command.spec.cells, Cells::Walked { stores: true, .. });
+    let sources: Vec<&[u8]> = if skipped {
+        command.keys(argv).skip(1).collect()
     } else {
-        sources.first()?
+        sources.collect()
     };
-    if keys.first_cold(std::iter::once(*walked)).is_some() {
-        return Some(walked);
+    let mut kinds = sources
+        .iter()
+        .filter_map(|key| keys.kind(key).ok().flatten());
+    if !kinds.all(|kind| takes(command, kind)) {
+        return None;
     }
-    let (all, kind) = keys.any_members(walked)?;
-    let members = all.elements(kind, 0..all.count(kind));
-    let members: Vec<Box<[u8]>> = members.map(|member| member.element().into()).collect();
-    let reach = |asked: &Collection| {
-        let kind = asked.kinds().next().unwrap_or(Kind::Set);
-        // Cells that stand side by side come several times as fast as those that are looked up.
-        if members.len() > asked.count(kind) / 4 {
-            return Reach::All;
+    match command.spec.cells {
+        Cells::Walked { smallest, .. } => {
+            first_unwalked(keys, &sources, smallest, limit(command, argv))
         }
-        Reach::Named(kind, members.clone())
+        // One that has expired has nothing.
+        _ => sources
+            .into_iter()
+            .find(|key| keys.exists(key) == Ok(true) && keys.lacks_reach(key, |_| Reach::All)),
+    }
+}
+
+/// Is it a RENAME, a COPY or a MOVE that does nothing: its destination is its source, or exists and is to be spared?
+fn is_idle(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>) -> bool {
+    let replaces = match command.spec.name {
+        "rename" => true,
+        "copy" => argv
+            .from(3)
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(b"REPLACE")),
+        "renamenx" | "move" => false,
+        _ => return false,
     };
-    let mut sources = sources.iter().copied();
-    sources.find(|key| keys.lacks_reach(key, reach))
+    let here = keys.database;
+    let Some((database, key)) = named(node, command, argv, here).last() else {
+        return false;
+    };
+    keys.database = database;
+    let is_spared = !replaces && keys.exists(key) == Ok(true);
+    keys.database = here;
+    is_spared || (database, Some(key)) == (here, argv.get(1))
 }
 
 /// The key that COPY or MOVE writes in a database which it names.

@@ -163,6 +163,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 .since("5.0.0"),
         ],
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::None,
         run: dump::restore,
         ..CommandSpec::DEFAULT
     },

@@ -339,13 +339,8 @@ pub(super) fn reach_of_centre<'m>(
     asking: Asking<'_>,
     mut members: impl Iterator<Item = &'m [u8]>,
 ) -> Option<Reach> {
-    let member = members
-        .find(|member| !asking.is_still || !asking.collection.knows(Kind::SortedSet, member))?;
-    Some(if asking.is_still {
-        Reach::Named(Kind::SortedSet, vec![member.into()])
-    } else {
-        Reach::All
-    })
+    let member = members.find(|member| !asking.collection.knows(Kind::SortedSet, member))?;
+    Some(Reach::Named(Kind::SortedSet, vec![member.into()]))
 }
 
 /// What GEOSEARCH needs, and GEOSEARCHSTORE.

@@ -6,7 +6,7 @@ use crate::commands::collection::reach_of_ranks;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::ListView;
 use crate::record::Kind;
-use crate::record::collection::Reach;
+use crate::record::collection::{MOST_CELLS, Reach};
 use crate::resp::Argv;
 
 pub(super) fn llen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -213,12 +213,11 @@ impl<'a> Sought<'a> {
         let count = self.count.unwrap_or(1);
         let found = self.find(list);
         let far = match found.last().filter(|_| found.len() == count) {
-            _ if !asking.is_still => usize::MAX,
             Some(index) if is_back => len - index + 1,
             Some(index) => index + 2,
+            None if count == usize::MAX => usize::MAX,
             // Each look begins at the end again.
-            None if count == usize::MAX || known > len / 8 => usize::MAX,
-            None => known * 2 + 1,
+            None => known + known.clamp(1, MOST_CELLS),
         };
         let far = far.min(self.at_most);
         let (front, back) = if is_back { (0, far) } else { (far, 0) };

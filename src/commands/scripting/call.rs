@@ -1,10 +1,11 @@
 //! `redis.call`: a command run by a script, on the locks that the script's own command holds.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use mlua::{Lua, MultiValue, Value};
 
-use super::engine::{Failure, in_time};
+use super::engine::{Failure, allow, in_time};
 use super::header::Flags;
 use super::library::line_of;
 use super::values;
@@ -29,12 +30,12 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) flags: Flags,
     /// Writes before it began.
     pub(super) writes: u64,
-    /// A key that it did not name and that is not in the table: it is to begin again with it.
+    /// A key of which it needs more than is here: it is to begin again with that.
     pub(super) cold: Option<(Database, Box<[u8]>)>,
+    /// For the disk, in its present call.
+    pub(super) waited: Duration,
     /// It has published something: that cannot be taken back either.
     pub(super) has_told: bool,
-    /// What it has flushed: the tree has nothing there that counts.
-    pub(super) flushed: Vec<Database>,
 }
 
 const NOT_HERE: CommandError =
@@ -44,6 +45,9 @@ const NOT_COPIED: CommandError = CommandError::text(
     "ERR a script over keys of several nodes finds them in the database of its client only",
 );
 
+/// No client sees it, and no script can catch it.
+pub(super) const BEGINS_AGAIN: &str = "ERR the script begins again";
+
 /// `redis.call` raises what `redis.pcall` answers with.
 pub(super) fn call(
     lua: &Lua,
@@ -52,9 +56,12 @@ pub(super) fn call(
     raises: bool,
 ) -> mlua::Result<Value> {
     in_time(lua)?;
-    match calls.borrow_mut().run(lua, words)? {
+    let calls = &mut *calls.borrow_mut();
+    let ran = calls.run(lua, words)?;
+    allow(lua, std::mem::take(&mut calls.waited));
+    match ran {
         Ok(value) => Ok(value),
-        Err(text) if raises => {
+        Err(text) if raises || calls.cold.is_some() => {
             let line = line_of(lua);
             Err(mlua::Error::external(Failure { text, line }))
         }
@@ -99,28 +106,17 @@ impl Calls<'_, '_> {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(CommandError::text(text));
         }
+        self.context.keys.database = self.context.session.database;
         self.reach(command, argv)?;
+        self.supply(command, argv)?;
         // A script that has written something is not stopped in the middle.
         let denyoom = command.denyoom && !self.flags.allows_oom && !self.has_written();
         self.has_told |= command.publishes;
-        if command.spec.name == "flushdb" {
-            self.flushed.push(self.context.session.database);
-        } else if command.spec.name == "flushall" {
-            self.flushed = (0..self.context.node.config.load().client.databases)
-                .map(Database)
-                .collect();
-        }
-        let Context {
-            keys,
-            session,
-            node,
-            ..
-        } = &mut *self.context;
+        let Context { keys, node, .. } = &mut *self.context;
         if command.write {
             node.may_write_in_script(denyoom, keys.stage)
                 .map_err(CommandError::text)?;
         }
-        keys.database = session.database;
         // The words of the last command may have stood where these do.
         keys.forget_places();
         let (from, protocol) = (self.context.reply.len(), self.context.reply.protocol());
@@ -135,8 +131,8 @@ impl Calls<'_, '_> {
         Ok(from)
     }
 
-    /// Are the keys of a command ours to touch, and in the table?
-    fn reach(&mut self, command: &'static Command, argv: Argv<'_>) -> Result<(), CommandError> {
+    /// Are the keys of a command ours to touch?
+    fn reach(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_copy = self.context.is_on_copies();
         let Context { keys, node, .. } = &mut *self.context;
         if is_copy {
@@ -156,23 +152,31 @@ impl Calls<'_, '_> {
                 return Err(NOT_HERE);
             }
         }
-        if self.cold.is_none() && node.may_be_cold() && !self.flushed.contains(&keys.database) {
-            keys.forget_places();
-            let cold =
-                dispatch::first_cold(node, keys, command, argv, &dispatch::Earlier::Anything);
-            let cold = cold.map(|(database, key)| (database, key.into()));
-            let other = || Some((keys.database, sort::first_cold(keys, command, argv)?));
-            self.cold = cold.or_else(other);
+        Ok(())
+    }
+
+    /// Gets what a command needs. A part of a large collection is read here and now: to begin again for each would take
+    /// ever longer, and never end where the script names another each time. For a whole key it begins again, if it can, so
+    /// that nobody waits with it. On copies it always can.
+    fn supply(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
+        let is_copy = self.context.is_on_copies();
+        let is_bound = self.has_written() || self.context.session.in_unit;
+        let Context { keys, node, .. } = &mut *self.context;
+        while self.cold.is_none()
+            && (is_copy || node.may_be_cold())
+            && let Some((database, key)) = dispatch::next_cold(node, keys, command, argv)
+        {
+            if is_copy || !(is_bound || keys.wants_part(&key)) {
+                self.cold = Some((database, key));
+            } else {
+                let began = node.clock.now();
+                keys.read_in_place(node, database, &key)?;
+                self.waited += node.clock.now() - began;
+            }
         }
-        match &self.cold {
-            None => Ok(()),
-            Some((_, key)) => Err(format!(
-                "ERR the key '{}' is on the disk: a script that writes before it reads such a key names \
-                 it among its KEYS",
-                key.escape_ascii()
-            )
-            .into()),
-        }
+        self.cold
+            .as_ref()
+            .map_or(Ok(()), |_| Err(CommandError::text(BEGINS_AGAIN)))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, VmState};
 
+use super::call::BEGINS_AGAIN;
 use super::library;
 use crate::env::Clock;
 use crate::node::scripts::Name;
@@ -39,11 +40,16 @@ pub(super) struct Engine {
     pub(super) run: Function,
     compiled: BTreeMap<Name, Function>,
     flushes: u64,
-    ends: Rc<Cell<Option<Instant>>>,
+    ends: Rc<Ends>,
 }
 
 /// By which clock, and when, the script that is running must have ended: Lua keeps it for what is called by it.
-struct Ends(Clock, Rc<Cell<Option<Instant>>>);
+struct Ends {
+    clock: Clock,
+    at: Cell<Option<Instant>>,
+    /// For so long it may still wait for the disk before that counts.
+    for_disk: Cell<Duration>,
+}
 
 /// A script was stopped, or one of its calls has failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -64,9 +70,14 @@ pub(super) fn with<T>(
             Some(engine) => engine,
             None => slot.insert(Engine::new(clock)?),
         };
-        engine.ends.set(Some(clock.now() + LONGEST));
+        engine.ends.at.set(Some(clock.now() + LONGEST));
+        engine.ends.for_disk.set(LONGEST);
         let done = work(engine);
-        let was_stopped = engine.ends.take().is_some_and(|ends| clock.now() >= ends);
+        let was_stopped = engine
+            .ends
+            .at
+            .take()
+            .is_some_and(|ends| clock.now() >= ends);
         if was_stopped || engine.lua.used_memory() > MEMORY / 2 {
             // Its hook stops everything, and who knows what it was at.
             *slot = None;
@@ -86,9 +97,13 @@ impl Engine {
             .load(include_str!("prelude.lua"))
             .set_name("=prelude")
             .into_function()?;
-        let (globals, run) = prelude.call(library::natives(&lua)?)?;
-        let ends = Rc::new(Cell::new(None));
-        lua.set_app_data(Ends(clock.clone(), Rc::clone(&ends)));
+        let (globals, run) = prelude.call((library::natives(&lua)?, BEGINS_AGAIN))?;
+        let ends = Rc::new(Ends {
+            clock: clock.clone(),
+            at: Cell::default(),
+            for_disk: Cell::default(),
+        });
+        lua.set_app_data(Rc::clone(&ends));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
         lua.set_hook(triggers, |lua, _| {
             if in_time(lua).is_ok() {
@@ -141,13 +156,17 @@ impl Engine {
 
 /// Ends a script whose time is over. No hook looks while Rust works for it: what may take long there asks by itself.
 pub(super) fn in_time(lua: &Lua) -> mlua::Result<()> {
-    let Some(ends) = lua.app_data_ref::<Ends>() else {
-        return Ok(());
-    };
-    let Ends(clock, ends) = &*ends;
-    match ends.get() {
-        Some(ends) if clock.now() >= ends => Err(stopped()),
-        _ => Ok(()),
+    let ends = lua.app_data_ref::<Rc<Ends>>();
+    let is_over = ends.is_some_and(|ends| ends.at.get().is_some_and(|at| ends.clock.now() >= at));
+    if is_over { Err(stopped()) } else { Ok(()) }
+}
+
+/// The script has waited so long for the disk: that is not to stop it in the middle.
+pub(super) fn allow(lua: &Lua, waited: Duration) {
+    if let Some(ends) = lua.app_data_ref::<Rc<Ends>>() {
+        let more = waited.min(ends.for_disk.get());
+        ends.for_disk.update(|left| left.saturating_sub(more));
+        ends.at.update(|at| at.map(|at| at + more));
     }
 }
 

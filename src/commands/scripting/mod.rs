@@ -15,6 +15,7 @@ mod values;
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mlua::{LuaString, Table, Value};
 
@@ -148,15 +149,17 @@ fn run(
     let (database, in_exec) = (context.session.database, context.session.in_exec);
     // Nothing waits in a script.
     context.session.in_exec = true;
-    context.session.script_since_us = Some(node.clock.wall_micros());
+    // One that runs on copies has been told when it began first.
+    let since = &mut context.session.script_since_us;
+    since.get_or_insert_with(|| node.clock.wall_micros());
     let calls = RefCell::new(Calls {
         writes: context.keys.stage.writes,
         named: argv.from(3).iter().take(keys).collect(),
         database,
         flags,
         cold: None,
+        waited: Duration::ZERO,
         has_told: false,
-        flushed: Vec::new(),
         context,
     });
     let run = |engine: &mut Engine| {
@@ -189,16 +192,11 @@ fn run(
     };
     let ran = node.scripts.run(|| engine::with(&node.clock, run));
     let calls = calls.into_inner();
-    let has_written = calls.has_written();
     let session = &mut *calls.context.session;
     (session.database, session.in_exec) = (database, in_exec);
     session.script_since_us = None;
     if let Some((database, key)) = calls.cold {
-        if !has_written && !session.in_unit {
-            return Ok(Flow::Load(database, key));
-        }
-        // Whoever tries again finds it.
-        node.scripts.want(database, key);
+        return Ok(Flow::Load(database, key));
     }
     let ran: Ran = ran.unwrap_or_else(|error| Err(format!("ERR {}", first_line(&error)).into()));
     ran.map(|()| Flow::Done)

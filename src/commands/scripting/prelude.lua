@@ -1,6 +1,6 @@
 -- What scripts see: the libraries of Lua that Redis gives them, `redis`, and nothing that outlives a run.
 -- Run once for each worker; returns what runs a script.
-local native = ...
+local native, begins_again = ...
 local error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall =
     error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall
 local loadstring, setfenv = loadstring, setfenv
@@ -18,10 +18,11 @@ local function seal(table, index)
     return view
 end
 
--- As in Redis, who catches an error of a command gets its text.
+-- As in Redis, who catches an error of a command gets its text. One that is to begin again would go on in vain.
 local function text_of(failed)
     if type(failed) == 'userdata' then
-        return native.text(failed)
+        local text = native.text(failed)
+        return text == begins_again and error(failed) or text
     elseif type(failed) == 'table' and type(rawget(failed, 'err')) == 'string' then
         return failed.err
     end

@@ -2,7 +2,7 @@
 
 use super::{eval, eval_ro, evalsha, evalsha_ro, exists, flush, help, kill, load};
 use crate::commands::spec::Run;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const CALLED: &[Arg] = &[
     Arg::new("numkeys", ArgKind::Integer),
@@ -40,6 +40,7 @@ const fn runs(
         summary,
         complexity: "Depends on the script",
         args: CALLED,
+        cells: Cells::None,
         semantics: Semantics::ReadModifyWrite,
         divergence: Some(DIVERGENCE),
         run,

@@ -389,7 +389,7 @@ fn a_script_runs_inside_a_transaction() {
 
 /// Where another node had asked for it, its client was told to name the key instead.
 #[test]
-fn a_script_begins_again_with_a_key_from_the_disk_unless_others_have_run_with_it() {
+fn a_script_that_has_done_nothing_begins_again_with_a_key_from_the_disk() {
     let mut bench = Bench::new();
     bench.check(&[("SET {u} 1", "+OK")]);
     let keyspace = &bench.node.keyspace;
@@ -399,13 +399,8 @@ fn a_script_begins_again_with_a_key_from_the_disk_unless_others_have_run_with_it
     // Nothing waits, as in a command of another node.
     bench.session.in_exec = true;
     let script = b"return redis.call('get', KEYS[1] .. ':data')";
-    let words: [&[u8]; 4] = [b"EVAL", script, b"1", b"{u}"];
-    let (ended, _) = bench.end(&words);
+    let (ended, _) = bench.end(&[b"EVAL", script, b"1", b"{u}"]);
     assert_eq!(ended, Ended::Load(Database(0), b"{u}:data"[..].into()));
-    bench.check(&[("MULTI", "+OK")]);
-    bench.end(&words);
-    let refused = bench.run("EXEC");
-    assert!(refused.contains("'{u}:data' is on the disk"), "{refused}");
 }
 
 /// One that catches every error would otherwise hold its keys for ever.

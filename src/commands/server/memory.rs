@@ -1,8 +1,21 @@
 //! MEMORY.
 
 use crate::commands::args::{Args, integer};
-use crate::commands::{CommandError, Context, Flow, Outcome, help};
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome, help};
+use crate::record::collection::Reach;
 use crate::resp::Argv;
+
+/// What MEMORY USAGE needs: some samples, unless it is to take all.
+pub(super) fn reach_of_usage(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let is_exact = asking
+        .argv
+        .from(3)
+        .iter()
+        .last()
+        .is_some_and(|samples| samples == b"0");
+    let kind = asking.collection.kinds().next().filter(|_| !is_exact);
+    Ok(kind.map_or(Reach::All, |kind| Reach::First(kind, 1)))
+}
 
 pub(super) fn memory_usage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 3);

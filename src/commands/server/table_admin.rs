@@ -1,7 +1,7 @@
 //! The server: what is done to it and seen of it; the table.
 
 use super::{latency, memory, node, slow};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -195,6 +195,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::new("count", ArgKind::Integer).with("SAMPLES").maybe(),
                 ],
                 semantics: Semantics::QuorumRead,
+                cells: Cells::Reach(memory::reach_of_usage),
                 run: memory::memory_usage,
                 ..CommandSpec::DEFAULT
             },

@@ -19,7 +19,8 @@ use super::collection::looked_up;
 use super::{Command, CommandError, Context, Flow, KeySpec, Outcome, payload};
 use crate::node::{Locked, Refusal};
 use crate::rdb;
-use crate::record::Kind;
+use crate::record::collection::Reach;
+use crate::record::{Collection, Kind};
 use crate::resp::Argv;
 
 /// An element, or what was found for one.
@@ -38,39 +39,63 @@ pub(super) fn first_cold(keys: &mut Locked<'_>, command: &Command, argv: Argv<'_
     if !names_others(command, argv) {
         return None;
     }
-    let sort = Sort::read(argv, true).ok()?;
-    let (_, elements) = elements(keys, sort.key).ok()?;
-    let names = elements.iter().flat_map(|element| sort.names(element));
-    for name in names {
-        let (Name::String(key) | Name::Field(key, _)) = name else {
-            continue;
+    let mut sort = Sort::read(argv, true).ok()?;
+    let (_, elements) = elements(keys, &mut sort).ok()?;
+    let mut names = elements.iter().flat_map(|element| sort.names(element));
+    names.find_map(|name| {
+        let (key, field) = match name {
+            Name::String(key) => (key, None),
+            Name::Field(key, field) => (key, Some((Kind::Hash, field))),
+            Name::Itself(_) | Name::Nothing => return None,
         };
         keys.forget_places();
-        if keys.first_cold(std::iter::once(&*key)).is_some() {
-            return Some(key.into());
-        }
-    }
-    None
+        keys.lacks_cells(&key, field.into_iter())
+            .then(|| key.into())
+    })
 }
 
-/// The elements as they stand; of a missing key none.
-fn elements(keys: &mut Locked<'_>, key: &[u8]) -> Result<(Option<Kind>, Vec<Text>), Refusal> {
-    let kind = keys.kind(key)?;
-    let elements = match kind {
-        None => Vec::new(),
-        Some(Kind::Set) => {
-            let set = keys.members(key)?;
-            set.map_or_else(Vec::new, |set| set.iter().map(Text::from).collect())
-        }
-        Some(Kind::SortedSet) => keys.sorted_set(key)?.map_or_else(Vec::new, |set| {
-            set.iter().map(|(member, _)| member.into()).collect()
-        }),
-        Some(_) => {
-            let list = keys.list(key)?;
-            list.map_or_else(Vec::new, |list| list.iter().map(Text::from).collect())
-        }
+/// What it needs of the keys that it names itself.
+fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> Option<&'a [u8]> {
+    let sort = Sort::read(argv, stores).ok()?;
+    let reach = |collection: &Collection| match collection.kinds().next() {
+        None | Some(Kind::Hash) => Reach::Head,
+        Some(kind) => match sort.ranks(kind, collection.count(kind)) {
+            None => Reach::All,
+            Some(ranks) if kind == Kind::Set => Reach::First(kind, ranks.end),
+            Some(ranks) => Reach::Ranks(kind, ranks),
+        },
     };
-    Ok((kind, elements))
+    if keys.lacks_reach(sort.key, reach) {
+        return Some(sort.key);
+    }
+    sort.store
+        .filter(|key| keys.lacks_cells(key, std::iter::empty()))
+}
+
+/// The elements as they stand; of a missing key none. Where they are not to be sorted, those within the LIMIT, which is
+/// done with then.
+fn elements(
+    keys: &mut Locked<'_>,
+    sort: &mut Sort<'_>,
+) -> Result<(Option<Kind>, Vec<Text>), Refusal> {
+    let (key, kind) = (sort.key, keys.kind(sort.key)?);
+    let mut within = |kind, len| sort.take_ranks(kind, len).unwrap_or(0..len);
+    let elements = match kind {
+        None => None,
+        Some(kind @ Kind::Set) => keys.members(key)?.map(|set| {
+            let members = set.range(within(kind, set.len()));
+            members.map(Text::from).collect()
+        }),
+        Some(kind @ Kind::SortedSet) => keys.sorted_set(key)?.map(|set| {
+            let members = set.range(within(kind, set.len()));
+            members.map(|(member, _)| member.into()).collect()
+        }),
+        Some(kind) => keys.list(key)?.map(|list| {
+            let elements = list.range(within(kind, list.len()));
+            elements.map(Text::from).collect()
+        }),
+    };
+    Ok((kind, elements.unwrap_or_default()))
 }
 
 /// What a name stands for; a key of another type has nothing.
@@ -93,8 +118,8 @@ fn found(keys: &mut Locked<'_>, name: Name<'_>) -> Result<Option<Text>, Refusal>
 }
 
 fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
-    let sort = Sort::read(argv, stores)?;
-    let (kind, elements) = elements(&mut context.keys, sort.key)?;
+    let mut sort = Sort::read(argv, stores)?;
+    let (kind, elements) = elements(&mut context.keys, &mut sort)?;
     looked_up(context.stats, kind.is_some());
     let weights = elements.iter().filter_map(|element| sort.weight(element));
     let weights = weights.map(|name| found(&mut context.keys, name));

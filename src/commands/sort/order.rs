@@ -2,9 +2,11 @@
 //! the same call answers the same everywhere.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use super::Text;
 use super::options::{By, Sort};
+use crate::record::Kind;
 use crate::resp::number::parse_f64;
 
 /// An element, or its weight, is no number, and ALPHA was not said.
@@ -91,13 +93,53 @@ impl Sort<'_> {
 
     /// LIMIT.
     fn cut(&self, mut elements: Vec<Text>) -> Vec<Text> {
-        let (start, count) = self.limit;
-        let start = usize::try_from(start).unwrap_or(0).min(elements.len());
-        elements.drain(..start);
-        if let Ok(count) = usize::try_from(count) {
-            elements.truncate(count);
-        }
+        let within = self.limited(elements.len());
+        elements.truncate(within.end);
+        elements.drain(..within.start);
         elements
+    }
+
+    fn limited(&self, len: usize) -> Range<usize> {
+        let (start, count) = self.limit;
+        let start = usize::try_from(start).unwrap_or(0).min(len);
+        start..usize::try_from(count).map_or(len, |count| start.saturating_add(count).min(len))
+    }
+
+    /// Which of so many elements are shown, by their own order; `None`: that is known once they are sorted.
+    pub fn ranks(&self, kind: Kind, len: usize) -> Option<Range<usize>> {
+        let (is_set, within) = (kind == Kind::Set, self.limited(len));
+        match self.by {
+            By::Nothing if is_set => self.store.is_none().then_some(within),
+            By::Nothing if self.descending => Some(len - within.end..len - within.start),
+            By::Nothing => Some(within),
+            By::Element | By::Weight(_) => None,
+        }
+    }
+
+    /// The same for whoever gives no others to [`Self::order`].
+    pub fn take_ranks(&mut self, kind: Kind, len: usize) -> Option<Range<usize>> {
+        let ranks = self.ranks(kind, len)?;
+        self.limit = (0, -1);
+        Some(ranks)
+    }
+
+    /// The options with which `SORT_RO key BY nosort` does that, whatever the key's type.
+    pub fn take_cut(&mut self) -> Vec<String> {
+        if self.by != By::Nothing || self.store.is_some() {
+            return Vec::new();
+        }
+        let (start, count) = std::mem::replace(&mut self.limit, (0, -1));
+        let order = if std::mem::take(&mut self.descending) {
+            "DESC"
+        } else {
+            "ASC"
+        };
+        vec![
+            "LIMIT".to_owned(),
+            start.to_string(),
+            count.to_string(),
+            order.to_owned(),
+        ]
     }
 }
 

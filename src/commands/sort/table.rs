@@ -1,6 +1,7 @@
 //! SORT and `SORT_RO`: the table.
 
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use super::first_named_cold;
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const APART: &str = "On several nodes the keys that BY and GET name are read one by one, each at a moment of its own.";
 
@@ -42,6 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("destination").with("STORE").maybe(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        cells: Cells::Own(|keys, argv| first_named_cold(keys, argv, true)),
         run: super::sort,
         ..SORT
     },
@@ -63,6 +65,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("sorting", "ALPHA").maybe(),
         ],
         semantics: Semantics::QuorumRead,
+        cells: Cells::Own(|keys, argv| first_named_cold(keys, argv, false)),
         run: super::sort_ro,
         ..SORT
     },

@@ -1,6 +1,7 @@
 //! What of a large collection a command reads: the cells that its arguments name, some that stand together, or all.
 
 use crate::commands::CommandError;
+use crate::node::Locked;
 use crate::record::collection::Reach;
 use crate::record::{Collection, Kind};
 use crate::resp::Argv;
@@ -8,7 +9,7 @@ use crate::resp::Argv;
 /// What a command needs of a collection before it runs: of a large one that is on disk no more is read.
 #[derive(Clone, Copy, Debug)]
 pub enum Cells {
-    /// All of it.
+    /// All of it, if it is of a type that the command takes and is not replaced by it.
     All,
     /// Its type, its size, its deadline.
     None,
@@ -26,6 +27,8 @@ pub enum Cells {
     /// What a function says, which is asked again after each read. A call that it cannot read needs nothing: the command
     /// will refuse it in the same words.
     Reach(fn(Asking<'_>) -> Result<Reach, CommandError>),
+    /// What its keys need differs: a function looks at them, and names one that lacks something.
+    Own(for<'a> fn(&mut Locked<'_>, Argv<'a>) -> Option<&'a [u8]>),
     /// All of one key, and of the others the members that this one has.
     Walked {
         /// The smallest one; otherwise the first.
@@ -42,8 +45,6 @@ pub struct Asking<'a> {
     pub argv: Argv<'a>,
     /// Its head at least.
     pub collection: &'a Collection,
-    /// Nothing changes it before the call runs: what it holds may decide what else is needed.
-    pub is_still: bool,
 }
 
 impl Cells {
@@ -96,14 +97,5 @@ impl Cells {
         };
         let places = (usize::from(first)..=last).step_by(usize::from(step.max(1)));
         places.filter_map(move |place| Some((kind, argv.get(place)?)))
-    }
-
-    /// What a call needs beside those.
-    pub fn reach(self, asking: Asking<'_>) -> Reach {
-        match self {
-            Self::None | Self::Named { .. } => Reach::Head,
-            Self::Reach(reach) => reach(asking).unwrap_or(Reach::Head),
-            Self::All | Self::Walked { .. } => Reach::All,
-        }
     }
 }

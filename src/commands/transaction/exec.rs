@@ -8,9 +8,9 @@ use crate::commands::dispatch::{self, Dispatch, Ended, copy_ahead, run};
 use crate::commands::elsewhere::{Before, Elsewhere};
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
-use crate::commands::{scripting, sort};
+use crate::commands::{CommandError, scripting, sort};
 use crate::node::stats::WorkerStats;
-use crate::node::{Locked, Node, is_as_it_was};
+use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::resp::{Argv, Reply};
 use crate::session::Session;
 use crate::types::Database;
@@ -226,15 +226,10 @@ fn first_cold(
         }
     }
     let mut queued = in_databases(node, session.database, planned);
-    let mut earlier = dispatch::Earlier::NOTHING;
+    let mut earlier = dispatch::Earlier::default();
     let cold = queued.find_map(|(database, command, argv)| {
         locked.database = database;
-        if let Some((database, key)) = dispatch::first_cold(node, locked, command, argv, &earlier) {
-            return Some((database, key.into()));
-        }
-        earlier.note((node, locked), command, argv);
-        let key = sort::first_cold(locked, command, argv)?;
-        Some((database, key))
+        earlier.next((node, locked), command, argv)
     });
     locked.database = session.database;
     cold
@@ -247,6 +242,17 @@ fn unchanged(locked: &mut Locked<'_>, session: &Session) -> bool {
     });
     locked.database = session.database;
     same
+}
+
+/// Reads what a command needs since those before it have run.
+fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Result<(), Refusal> {
+    let Context { node, keys, .. } = context;
+    while node.may_be_cold()
+        && let Some((database, key)) = dispatch::next_cold(node, keys, command, argv)
+    {
+        keys.read_in_place(node, database, &key)?;
+    }
+    Ok(())
 }
 
 fn run_all<'a, E: Elsewhere>(
@@ -272,6 +278,10 @@ fn run_all<'a, E: Elsewhere>(
     let mut close = false;
     for (command, argv) in planned {
         context.keys.database = context.session.database;
+        if let Err(refusal) = supply(&mut context, command, *argv) {
+            CommandError::from(refusal).write(&mut context.reply);
+            continue;
+        }
         match run(command, &mut context, *argv, instant) {
             Ended::Close => close = true,
             // Nothing waits inside EXEC: as in Redis, a command that would block answers at once.

@@ -93,7 +93,8 @@ impl<'a> Source<'a> {
                 members.map(|member| (member.into(), self.weight)).collect()
             }),
             Some(_) => keys.sorted_set(self.key)?.map_or_else(Vec::new, |set| {
-                let members = set.range(ranks);
+                // By hash: what is here of a large one is a beginning in that order.
+                let members = set.scanned(ranks);
                 members
                     .map(|(member, score)| (member.into(), number(self.weight * score)))
                     .collect()

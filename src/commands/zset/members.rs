@@ -129,8 +129,7 @@ pub(super) fn reach_of_reverse_rank(asking: Asking<'_>) -> Result<Reach, Command
 
 fn reach_from_end(asking: Asking<'_>, is_back: bool) -> Result<Reach, CommandError> {
     let member = Args::new(asking.argv, 2).bytes()?;
-    let reach = SortedSetView(asking.collection).reach_of_rank(member, is_back);
-    Ok(if asking.is_still { reach } else { Reach::All })
+    Ok(SortedSetView(asking.collection).reach_of_rank(member, is_back))
 }
 
 pub(super) fn zrandmember(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

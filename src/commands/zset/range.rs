@@ -10,7 +10,7 @@ use crate::commands::collection::reach_of_ranks;
 use crate::commands::{Asking, Cells, CommandError, Context, Flow, Outcome};
 use crate::node::{LexBound, ScoreBound, SortedSetView};
 use crate::record::Kind;
-use crate::record::collection::Reach;
+use crate::record::collection::{Reach, Span};
 use crate::resp::Argv;
 
 /// By what an interval is told.
@@ -53,6 +53,21 @@ impl<'a> Interval<'a> {
             Self::Scores(least, greatest) => set.by_score(least, greatest),
             Self::Members(least, greatest) => set.by_lex(least, greatest),
         }
+    }
+
+    /// Where it stands in a set that is here in part. The error: what must be here first, or instead.
+    fn span(self, set: SortedSetView<'_>) -> Result<Span, Reach> {
+        match self {
+            Self::Ranks(..) => Err(Reach::Head),
+            Self::Scores(least, greatest) => Ok(least.up_to(greatest)),
+            Self::Members(least, greatest) => set.span_by_lex([least, greatest]),
+        }
+    }
+
+    /// How many members it has; they need not be here.
+    fn count(self, set: SortedSetView<'_>) -> usize {
+        let span = set.0.is_partial().then(|| self.span(set).ok()).flatten();
+        span.map_or_else(|| self.ranks(set).len(), |span| set.0.count_within(&span))
     }
 }
 
@@ -171,14 +186,10 @@ impl<'a> Query<'a> {
                 };
                 reach_of_ranks(Kind::SortedSet, ranks, asking)
             }
-            Interval::Scores(least, greatest) => {
-                Reach::Scores(vec![least.up_to(greatest).limited(self.reversed, most)])
-            }
-            Interval::Members(least, greatest) if asking.is_still => {
-                let set = SortedSetView(asking.collection);
-                set.reach_by_lex([least, greatest], self.reversed, most)
-            }
-            Interval::Members(..) => Reach::All,
+            _ => match self.interval.span(SortedSetView(asking.collection)) {
+                Ok(span) => Reach::Scores(vec![span.limited(self.reversed, most)]),
+                Err(first) => first,
+            },
         }
     }
 
@@ -217,6 +228,15 @@ pub(super) const MEMBERS: Cells =
     Cells::Reach(|asking| reach(asking, Fixed::older(By::Lex, false)));
 pub(super) const MEMBERS_BACK: Cells =
     Cells::Reach(|asking| reach(asking, Fixed::older(By::Lex, true)));
+pub(super) const SCORES_COUNTED: Cells = Cells::Reach(|asking| reach_of_count(asking, By::Score));
+pub(super) const MEMBERS_COUNTED: Cells = Cells::Reach(|asking| reach_of_count(asking, By::Lex));
+
+fn reach_of_count(asking: Asking<'_>, by: By) -> Result<Reach, CommandError> {
+    let mut args = Args::new(asking.argv, 2);
+    let interval = Interval::read(by, args.bytes()?, args.bytes()?)?;
+    let span = interval.span(SortedSetView(asking.collection));
+    Ok(span.map_or_else(|first| first, Reach::Count))
+}
 
 fn range(context: &mut Context<'_>, argv: Argv<'_>, fixed: Fixed) -> Outcome {
     let mut args = Args::new(argv, 1);
@@ -296,7 +316,7 @@ fn count(context: &mut Context<'_>, argv: Argv<'_>, by: By) -> Outcome {
     let key = args.bytes()?;
     let interval = Interval::read(by, args.bytes()?, args.bytes()?)?;
     let set = read(&mut context.keys, context.stats, key)?;
-    let count = set.map_or(0, |set| interval.ranks(set).len());
+    let count = set.map_or(0, |set| interval.count(set));
     context.reply.integer(count as i64);
     Ok(Flow::Done)
 }

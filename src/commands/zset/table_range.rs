@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
-        cells: range::SCORES,
+        cells: range::SCORES_COUNTED,
         run: range::zcount,
         ..CommandSpec::DEFAULT
     },
@@ -53,7 +53,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::QuorumRead,
-        cells: range::MEMBERS,
+        cells: range::MEMBERS_COUNTED,
         run: range::zlexcount,
         ..CommandSpec::DEFAULT
     },

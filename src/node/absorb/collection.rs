@@ -157,11 +157,17 @@ impl Locked<'_> {
         let last = arrival.history.last();
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
-        let replaced = (is_large(&collection) || collection.is_partial())
-            && arrival.replaces(&collection, &floor);
-        if replaced {
+        let spared = match is_large(&collection) || collection.is_partial() {
+            true if arrival.replaces(&collection, &floor) => Some(Vec::new()),
+            true => arrival.spares(&collection),
+            false => None,
+        };
+        let replaced = spared.is_some();
+        if let Some(spared) = spared {
             let gone = collection.empty(generation);
+            collection.keep(spared, &actors);
             space.stale |= gone.is_kept();
+            space.wanted.remove(key);
             free(gone);
         }
         let changed = collection.merge(&floor, arrival, Floor::NONE, &actors) || replaced;

@@ -11,6 +11,7 @@ use crate::node::free::free_collection;
 use crate::node::hashes::Hashes;
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::{Partition, Space};
+use crate::record::collection::Lack;
 use crate::record::{self, Peek, Simple};
 use crate::store::table::{Entry, entry};
 use crate::types::{Database, PartitionId, Token};
@@ -158,6 +159,10 @@ impl Durable {
                 space.hashes = Hashes::default();
             }
             free_collection(gone);
+            // Of a key that is not here all is read anyway, unless somebody wants less.
+            if space.wanted.get(key) == Some(&Lack::All) {
+                space.wanted.remove(key);
+            }
         }
         self.keyspace.add_sums(-(entry.bytes() as isize), 0);
         let evictions = &self.keyspace.sums.cache_evictions;

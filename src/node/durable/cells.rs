@@ -84,7 +84,8 @@ pub(super) fn read_some(
     makings: Makings<'_>,
 ) -> Result<Option<Found>, TreeError> {
     let (head, element_key) = match look(tree, name, key)? {
-        Looked::Head(head) => (head, *makings.element_key),
+        Looked::Head(head) if head.is_flushed(marker) => return Ok(None),
+        Looked::Head(head) => (*head, *makings.element_key),
         Looked::Record(bytes) => return Ok(Some(Found::Record(bytes))),
         Looked::Nothing => return Ok(None),
     };
@@ -140,7 +141,7 @@ pub(super) fn learn(
 
 /// What stands under a key's name.
 enum Looked {
-    Head(Head),
+    Head(Box<Head>),
     Record(Vec<u8>),
     Nothing,
 }
@@ -154,7 +155,7 @@ fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
         return Ok(Looked::Nothing);
     };
     Ok(match head_of(bytes)? {
-        Some(head) => Looked::Head(head),
+        Some(head) => Looked::Head(Box::new(head)),
         None => Looked::Record(bytes.to_vec()),
     })
 }
@@ -181,7 +182,7 @@ pub(super) fn read(
     makings: Makings<'_>,
 ) -> Result<Option<Found>, TreeError> {
     match look(tree, name, key)? {
-        Looked::Head(head) => gather(tree, name, head, makings).map(Some),
+        Looked::Head(head) => gather(tree, name, *head, makings).map(Some),
         Looked::Record(bytes) => Ok(Some(Found::Record(bytes))),
         Looked::Nothing => Ok(None),
     }

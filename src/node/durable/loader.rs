@@ -9,21 +9,22 @@
 //! of one waits as for a key that is not here, and others go on with what is.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, Release};
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::reading::{Reading, unreadable};
+use super::more::Coming;
+use super::reading::{Reading, take_placeholder, unreadable};
 use crate::env::task;
 use crate::node::collections::serial;
 use crate::node::keyspace::{Keyspace, Place};
-use crate::node::partition::{Cells, Known, Space};
-use crate::record;
+use crate::node::partition::{Cells, Known, Partition, Space};
 use crate::record::collection::Lack;
-use crate::record::collection::stored::Head;
+use crate::record::{self, CodecError};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
 use crate::types::Database;
@@ -38,7 +39,14 @@ const QUEUE: usize = 4_096;
 const UNREADABLE_S: u32 = 1;
 
 pub(super) type Job = Box<dyn FnOnce() + Send>;
-type Waiting = BTreeMap<(Database, Vec<u8>), Vec<oneshot::Sender<()>>>;
+
+/// A key that is being read.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// The number of the reading that counts. An earlier one has lost its placeholder, and what it brings may be old.
+    pub(super) reading: u64,
+    pub(super) waiters: Vec<oneshot::Sender<()>>,
+}
 
 /// A key that could not be read, and the second at which it was tried.
 type Unreadable = (u32, Place, Database, Vec<u8>);
@@ -49,8 +57,8 @@ pub(super) const FLAWED_PAUSE: Duration = Duration::from_millis(10);
 /// What loads have in common.
 #[derive(Default)]
 pub(super) struct Loads {
-    /// Who waits for which key.
-    pub(super) waiting: Mutex<Waiting>,
+    /// Who waits for which key. Locked behind its partition.
+    pub(super) waiting: Mutex<BTreeMap<(Database, Vec<u8>), Waiting>>,
     pub(super) unreadable: Mutex<VecDeque<Unreadable>>,
     /// Collections that are here in part, and whose other cells could not be read.
     pub(super) flawed: Mutex<Vec<Flawed>>,
@@ -65,9 +73,30 @@ pub(super) enum Extent {
     Whole,
     /// Of a large collection no more than these cells, and the number under which it comes.
     Cells(Cells, u64),
-    /// More of one that came in part: its number, its head, and what.
-    More(Option<u64>, Box<Head>, Lack),
+    /// More of one that came in part: which, and what.
+    More(Coming, Lack),
 }
+
+impl Extent {
+    /// What whoever has looked at a key last has wanted of it. `None`: nothing more, or it is being read.
+    pub(super) fn take(
+        partition: &mut Partition,
+        (place, database, key): Named<'_>,
+    ) -> Option<Self> {
+        let wanted = partition.space_mut(database).wanted.remove(key);
+        Some(match (partition.look(database, place.token, key), wanted) {
+            (Known::Partly(part), wanted) => Self::More(Coming::of(part), wanted?),
+            (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
+            (Known::Cold, None | Some(Lack::All)) => Self::Whole,
+            // It has left the table since: stretches are asked for once the head is here.
+            (Known::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
+            (Known::Here(_) | Known::Absent | Known::Loading, _) => return None,
+        })
+    }
+}
+
+/// A key, and where it lives.
+pub(super) type Named<'k> = (Place, Database, &'k [u8]);
 
 /// The readers, and who waits for which key.
 pub(super) struct Loader {
@@ -75,6 +104,8 @@ pub(super) struct Loader {
     loads: Arc<Loads>,
     tree: Arc<dyn Tree>,
     name_key: [u8; 16],
+    /// How many have begun.
+    readings: AtomicU64,
 }
 
 impl Loader {
@@ -102,6 +133,7 @@ impl Loader {
             loads: Arc::default(),
             tree,
             name_key,
+            readings: AtomicU64::new(0),
         })
     }
 
@@ -117,8 +149,7 @@ impl Loader {
         let _ = receiver.await;
     }
 
-    /// The same of several keys, which are read at once. Each is asked for once: to ask again for a collection of which
-    /// the wanted part has just come is to ask for all of it.
+    /// The same of several keys, which are read at once.
     pub(super) async fn load_each(
         &self,
         keyspace: &Arc<Keyspace>,
@@ -139,45 +170,31 @@ impl Loader {
         }
     }
 
-    /// Joins whoever waits for the key; the first of them has a job to submit. `None`: it is here.
+    /// Joins whoever waits for the key; the first of them has a job to submit. `None`: there is nothing to wait for.
     pub(super) fn join_or_begin(
         &self,
         keyspace: &Arc<Keyspace>,
         database: Database,
         key: &[u8],
     ) -> Option<(oneshot::Receiver<()>, Option<Job>)> {
-        let place = keyspace.place(key);
-        let mut partition = keyspace.lock(place.partition);
-        let (sender, receiver) = oneshot::channel();
-        let waiter = (database, key.to_vec());
-        let waiting = &mut *self.loads.waiting.lock();
-        let is_first = !waiting.contains_key(&waiter);
-        let part = match partition.look(database, place.token, key) {
-            Known::Here(_) | Known::Absent => return None,
-            Known::Partly(part) => Some((part.serial(), part.head())),
-            Known::Loading | Known::Cold => None,
-        };
-        let is_cold = matches!(partition.look(database, place.token, key), Known::Cold);
-        waiting.entry(waiter).or_default().push(sender);
-        let space = partition.space_mut(database);
-        let wanted = space.wanted.remove(key);
-        let extent = match (part, wanted) {
-            // What is being read now may not be all that is wanted: whoever waits looks again.
-            (Some((serial, head)), wanted) if is_first => {
-                Extent::More(serial, Box::new(head), wanted.unwrap_or(Lack::All))
-            }
-            (None, Some(Lack::Cells(cells))) if is_cold => Extent::Cells(cells, serial()),
-            (None, None | Some(Lack::All)) if is_cold => Extent::Whole,
-            // It has left the table since: stretches are asked for once the head is here.
-            (None, Some(_)) if is_cold => Extent::Cells(Cells::new(), serial()),
-            _ => return Some((receiver, None)),
-        };
-        if is_cold {
-            let marker = Entry::marker(key, entry::LOADING);
-            space.table.insert(place.token, marker);
+        let of = (keyspace.place(key), database, key);
+        let mut partition = keyspace.lock(of.0.partition);
+        let extent = Extent::take(&mut partition, of);
+        let known = partition.look(database, of.0.token, key);
+        if matches!(known, Known::Here(_) | Known::Absent) {
+            return None;
         }
-        let job = self.read_job(Arc::downgrade(keyspace), (place, database, key), extent);
-        Some((receiver, Some(job)))
+        let (name, is_cold) = ((database, key.to_vec()), matches!(known, Known::Cold));
+        let mut waiting = self.loads.waiting.lock();
+        // What is being read now may not be all that is wanted: whoever waits looks again.
+        let extent = extent.filter(|_| is_cold || !waiting.contains_key(&name));
+        let job = extent.map(|extent| {
+            let one = waiting.entry(name.clone()).or_default();
+            self.read_job(keyspace, &mut partition, (of, one), extent)
+        });
+        let (sender, receiver) = oneshot::channel();
+        waiting.get_mut(&name)?.waiters.push(sender);
+        Some((receiver, job))
     }
 
     /// Begins what [`Self::load`] waits for; gives up when the readers are busy.
@@ -195,16 +212,39 @@ impl Loader {
         if !matches!(partition.look(database, place.token, key), Known::Cold) {
             return;
         }
-        let marker = Entry::marker(key, entry::LOADING);
-        partition
-            .space_mut(database)
-            .table
-            .insert(place.token, marker);
-        let of = (place, database, key);
-        let job = self.read_job(Arc::downgrade(keyspace), of, Extent::Whole);
+        let mut waiting = self.loads.waiting.lock();
+        let one = waiting.entry((database, key.to_vec())).or_default();
+        let job = self.read_job(
+            keyspace,
+            &mut partition,
+            ((place, database, key), one),
+            Extent::Whole,
+        );
+        drop(waiting);
         drop(partition);
         // A job for which there is no room takes its placeholder along.
         let _ = self.jobs.try_send(job);
+    }
+
+    /// Reads what is wanted of a key here and now, under the lock of its partition. Blocks.
+    pub(super) fn read_in_place(
+        &self,
+        keyspace: &Keyspace,
+        partition: &mut Partition,
+        of: Named<'_>,
+    ) -> Result<(), CodecError> {
+        let (place, database, key) = of;
+        // A reader that is at it waits for this lock, and will find that it is late.
+        if take_placeholder(partition.space_mut(database), place.token, key) {
+            return Ok(());
+        }
+        let Some(extent) = Extent::take(partition, of) else {
+            return Ok(());
+        };
+        let read = self
+            .loads
+            .read(keyspace, (&*self.tree, &self.name_key), of, extent);
+        read.put(keyspace, partition.space_mut(database), of)
     }
 
     /// Collections that are here in part, and whose other cells could not be read.
@@ -279,20 +319,29 @@ impl Loader {
         }
     }
 
+    /// A reading that counts from now on, with its placeholder if the key is not here at all.
     fn read_job(
         &self,
-        keyspace: Weak<Keyspace>,
-        (place, database, key): (Place, Database, &[u8]),
+        keyspace: &Arc<Keyspace>,
+        partition: &mut Partition,
+        ((place, database, key), waiting): (Named<'_>, &mut Waiting),
         extent: Extent,
     ) -> Job {
+        let is_here = matches!(extent, Extent::More(..));
+        if !is_here {
+            let table = &mut partition.space_mut(database).table;
+            table.insert(place.token, Entry::marker(key, entry::LOADING));
+        }
+        waiting.reading = self.readings.fetch_add(1, Relaxed);
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
         let reading = Reading {
-            keyspace,
+            keyspace: Arc::downgrade(keyspace),
             loads: Arc::clone(&self.loads),
+            number: waiting.reading,
             place,
             database,
             key: key.to_vec(),
-            ended: matches!(extent, Extent::More(..)),
+            ended: is_here,
             extent,
         };
         Box::new(move || reading.read(&*tree, &name_key))

@@ -6,61 +6,87 @@ use std::sync::atomic::Ordering;
 use super::Durable;
 use super::cache::is_evictable;
 use super::cells::{self, Found, Makings};
+use super::loader::Named;
 use super::reading::{enter, in_place_of_collection};
 use super::stretches::Part;
-use crate::node::keyspace::{Keyspace, Place};
-use crate::node::partition::{Known, Space};
+use crate::node::keyspace::Keyspace;
+use crate::node::partition::{Known, Partition, Space};
 use crate::record::collection::Lack;
-use crate::record::collection::stored::Head;
-use crate::record::{self, Collection, Peek};
-use crate::store::key::append_record_key;
+use crate::record::{self, CodecError, Collection, Peek};
 use crate::store::table::entry;
 use crate::store::tree::{Tree, TreeError};
 use crate::types::{Database, Token};
+use crate::version::History;
 
-/// Reads and installs it. Blocks. `part`: which coming into the table it is that wants more, and its head.
-pub(super) fn read_more(
-    keyspace: &Keyspace,
-    tree: &dyn Tree,
-    name_key: &[u8; 16],
-    (place, database, key): (Place, Database, &[u8]),
-    part: (Option<u64>, Head),
-    lack: Lack,
-) -> Result<(), TreeError> {
-    let mut name = Vec::new();
-    let at = (place.partition, database, place.token);
-    append_record_key(&mut name, at, key, name_key);
-    let actors = keyspace.actors.lock().clone();
-    let makings = Makings {
-        element_key: keyspace.element_key(),
-        actors: &actors,
-    };
-    let (serial, head) = part;
-    let named = Collection::from_head(head, *keyspace.element_key());
-    let Some(part) = Part::read(tree, (&name, &named), lack, name_key)? else {
-        let read = cells::read(tree, &name, key, makings)?;
-        let mut partition = keyspace.lock(place.partition);
-        let space = partition.space_mut(database);
-        if let Some(Found::Collection(whole)) = read {
-            complete(
-                keyspace,
-                space,
-                (database, place.token),
-                (key, serial),
-                whole,
-            );
+/// Which collection wants more.
+#[derive(Clone, Copy)]
+pub(super) struct Coming {
+    /// Which coming into the table it is.
+    serial: Option<u64>,
+    generation: u64,
+}
+
+impl Coming {
+    pub(super) fn of(collection: &Collection) -> Self {
+        Self {
+            serial: collection.serial(),
+            generation: collection.generation(),
         }
-        return Ok(());
-    };
-    let mut partition = keyspace.lock(place.partition);
-    let space = partition.space_mut(database);
-    let number = same(space, (place.token, key), serial);
-    if let Some(collection) = number.and_then(|number| space.collections.get_mut(number)) {
-        part.put_into(collection, &actors);
-        let before = collection.settled_bytes() as isize;
-        keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
     }
-    Ok(())
+}
+
+/// What was read of it.
+pub(super) enum More {
+    Part(Part),
+    Whole(Box<Collection>),
+    /// The tree has no collection there any more.
+    Nothing,
+}
+
+impl More {
+    /// Reads what is lacking of the collection of this name and key. Blocks.
+    pub(super) fn read(
+        (tree, name_key): (&dyn Tree, &[u8; 16]),
+        (name, key): (&[u8], &[u8]),
+        coming: Coming,
+        lack: Lack,
+        makings: Makings<'_>,
+    ) -> Result<Self, TreeError> {
+        let named = Collection::new(History::default(), coming.generation, *makings.element_key);
+        if let Some(part) = Part::read(tree, (name, &named), lack, name_key)? {
+            return Ok(Self::Part(part));
+        }
+        Ok(match cells::read(tree, name, key, makings)? {
+            Some(Found::Collection(whole)) => Self::Whole(whole),
+            Some(Found::Record(_)) | None => Self::Nothing,
+        })
+    }
+
+    /// Puts it into its collection, if that is still there. The error: it is nothing.
+    pub(super) fn put(
+        self,
+        keyspace: &Keyspace,
+        space: &mut Space,
+        (database, token): (Database, Token),
+        (key, Coming { serial, .. }): (&[u8], Coming),
+    ) -> Result<(), CodecError> {
+        match self {
+            Self::Nothing => return Err(CodecError::Unreadable),
+            Self::Whole(whole) => {
+                complete(keyspace, space, (database, token), (key, serial), whole);
+            }
+            Self::Part(part) => {
+                let number = same(space, (token, key), serial);
+                if let Some(collection) = number.and_then(|at| space.collections.get_mut(at)) {
+                    let actors = keyspace.actors.lock().clone();
+                    part.put_into(collection, &actors);
+                    let before = collection.settled_bytes() as isize;
+                    keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Which collection of its space wanted more, if it is still the one that came then: another may have come
@@ -94,12 +120,11 @@ pub(super) fn complete(
     if !collection.complete(*whole, &actors) {
         tracing::error!("cells of a collection are missing in the tree; its clock is cut");
     }
-    let flushed = keyspace.flushed.load();
-    if let Some(marker) = flushed.get(usize::from(database.0))
-        && !collection.is_above(marker)
-    {
-        collection.strip(marker, &actors);
-    }
+    keyspace.flushed_by(database, |marker| {
+        if !collection.is_above(marker) {
+            collection.strip(marker, &actors);
+        }
+    });
     drop(actors);
     if collection.is_plain() {
         return end(keyspace, space, (token, key), number);
@@ -135,6 +160,15 @@ fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), num
 }
 
 impl Durable {
+    /// Reads what is wanted of a key for somebody who holds its partition and cannot let go of it. Blocks.
+    pub(in crate::node) fn read_in_place(
+        &self,
+        partition: &mut Partition,
+        of: Named<'_>,
+    ) -> Result<(), CodecError> {
+        self.loader.read_in_place(&self.keyspace, partition, of)
+    }
+
     /// Collections of which the tree does not give the rest leave the table, as soon as it has what has
     /// changed of them: then whoever wants them is refused, and waits no longer.
     pub(super) fn refuse_flawed(&self) {

@@ -1,14 +1,15 @@
 //! One read of a key from the tree, and its place in the table afterwards.
 
+use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use super::cells::{self, Found, Makings, unflushed};
-use super::loader::{Extent, FLAWED_PAUSE, Loads};
-use super::more;
+use super::loader::{Extent, FLAWED_PAUSE, Loads, Named};
+use super::more::{Coming, More};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::partition::Space;
-use crate::record::{self, Collection, Record};
+use crate::record::{self, CodecError, Collection, Record};
 use crate::store::key::append_record_key;
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
@@ -20,6 +21,7 @@ use crate::version::Floor;
 pub(super) struct Reading {
     pub(super) keyspace: Weak<Keyspace>,
     pub(super) loads: Arc<Loads>,
+    pub(super) number: u64,
     pub(super) place: Place,
     pub(super) database: Database,
     pub(super) key: Vec<u8>,
@@ -33,46 +35,116 @@ impl Reading {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return;
         };
-        let (place, database) = (self.place, self.database);
+        let of = (self.place, self.database, self.key.as_slice());
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
-        if let Extent::More(serial, head, wanted) = extent {
-            let of = (place, database, self.key.as_slice());
-            let read = more::read_more(&keyspace, tree, name_key, of, (serial, *head), wanted);
-            if let Err(error) = read {
-                tracing::error!(%error, "cells of a collection could not be read from the tree");
-                let flawed = (place, database, self.key.clone());
-                self.loads.flawed.lock().push(flawed);
-                std::thread::sleep(FLAWED_PAUSE);
-            }
-            return;
+        let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
+        if matches!(read, Read::Flawed) {
+            return std::thread::sleep(FLAWED_PAUSE);
         }
+        let mut partition = keyspace.lock(self.place.partition);
+        let space = partition.space_mut(self.database);
+        if self.ended || self.take_placeholder(space) {
+            // Whoever waits looks again.
+            let _ = read.put(&keyspace, space, of);
+        }
+        self.ended = true;
+    }
+
+    /// False: the one that stood for it is gone.
+    fn take_placeholder(&self, space: &mut Space) -> bool {
+        let waiting = self.loads.waiting.lock();
+        let latest = waiting.get(&(self.database, self.key.clone()));
+        latest.is_some_and(|latest| latest.reading == self.number)
+            && take_placeholder(space, self.place.token, &self.key)
+    }
+}
+
+/// What the tree has given.
+pub(super) enum Read {
+    /// What it has of a key that is not in the table.
+    Key(Option<Found>),
+    /// Nothing of such a key.
+    Unreadable,
+    /// More of a collection that is.
+    More(Coming, More),
+    /// Nothing more of one.
+    Flawed,
+}
+
+impl Loads {
+    /// Asks the tree, and notes what it does not give. Blocks.
+    pub(super) fn read(
+        &self,
+        keyspace: &Keyspace,
+        (tree, name_key): (&dyn Tree, &[u8; 16]),
+        (place, database, key): Named<'_>,
+        extent: Extent,
+    ) -> Read {
         let mut name = Vec::new();
         let named = (place.partition, database, place.token);
-        append_record_key(&mut name, named, &self.key, name_key);
+        append_record_key(&mut name, named, key, name_key);
         let actors = keyspace.actors.lock().clone();
         let makings = Makings {
             element_key: keyspace.element_key(),
             actors: &actors,
         };
-        let read = match &extent {
-            Extent::Cells(wanted, serial) => {
-                let flushed = keyspace.flushed.load();
-                let marker = flushed.get(usize::from(database.0));
-                let since = (marker.unwrap_or(Floor::NONE), *serial);
-                let of = (name.as_slice(), self.key.as_slice());
-                cells::read_some(tree, of, (wanted, name_key), since, makings)
+        let read = match extent {
+            Extent::More(coming, lack) => {
+                let read = More::read((tree, name_key), (&name, key), coming, lack, makings);
+                return read.map_or_else(
+                    |error| {
+                        tracing::error!(%error, "cells of a collection could not be read from the tree");
+                        self.flawed.lock().push((place, database, key.to_vec()));
+                        Read::Flawed
+                    },
+                    |more| Read::More(coming, more),
+                );
             }
-            Extent::Whole | Extent::More(..) => cells::read(tree, &name, &self.key, makings),
+            Extent::Cells(wanted, serial) => {
+                let marker = keyspace.flushed_by(database, Floor::clone);
+                let of = (name.as_slice(), key);
+                cells::read_some(tree, of, (&wanted, name_key), (&marker, serial), makings)
+            }
+            Extent::Whole => cells::read(tree, &name, key, makings),
         };
-        if let Err(error) = &read {
-            tracing::error!(%error, "a key could not be read from the tree: what concerns it is refused");
-            keyspace.sums.unreadable.fetch_add(1, Relaxed);
-            let at = keyspace.use_clock.load(Relaxed);
-            let unreadable = &mut *self.loads.unreadable.lock();
-            unreadable.push_back((at, place, database, self.key.clone()));
-        }
-        install(&keyspace, place, database, &self.key, read);
-        self.ended = true;
+        keyspace.sums.cold_reads.fetch_add(1, Relaxed);
+        read.map_or_else(
+            |error| {
+                tracing::error!(%error, "a key could not be read from the tree: what concerns it is refused");
+                keyspace.sums.unreadable.fetch_add(1, Relaxed);
+                let at = keyspace.use_clock.load(Relaxed);
+                let unreadable = &mut *self.unreadable.lock();
+                unreadable.push_back((at, place, database, key.to_vec()));
+                Read::Unreadable
+            },
+            Read::Key,
+        )
+    }
+}
+
+impl Read {
+    /// Puts it into the table. The error: that is none the wiser for it.
+    pub(super) fn put(
+        self,
+        keyspace: &Keyspace,
+        space: &mut Space,
+        (place, database, key): Named<'_>,
+    ) -> Result<(), CodecError> {
+        let at = (database, place.token);
+        let entry = match self {
+            Self::Flawed => return Err(CodecError::Unreadable),
+            Self::More(coming, more) => return more.put(keyspace, space, at, (key, coming)),
+            Self::Unreadable => unreadable(key),
+            Self::Key(found) => {
+                if install_found(keyspace, space, at, key, found) {
+                    return Ok(());
+                }
+                Entry::marker(key, entry::ABSENT)
+            }
+        };
+        keyspace.add_sums(entry.bytes() as isize, 0);
+        space.table.insert(place.token, entry);
+        Ok(())
     }
 }
 
@@ -82,52 +154,25 @@ impl Drop for Reading {
             && let Some(keyspace) = self.keyspace.upgrade()
         {
             let mut partition = keyspace.lock(self.place.partition);
-            take_placeholder(
-                partition.space_mut(self.database),
-                self.place.token,
-                &self.key,
-            );
+            self.take_placeholder(partition.space_mut(self.database));
         }
-        let waiter = (self.database, std::mem::take(&mut self.key));
-        let waiters = self.loads.waiting.lock().remove(&waiter);
-        for waiter in waiters.unwrap_or_default() {
+        let name = (self.database, std::mem::take(&mut self.key));
+        let waiting = match self.loads.waiting.lock().entry(name) {
+            Occupied(latest) if latest.get().reading == self.number => latest.remove(),
+            _ => return,
+        };
+        for waiter in waiting.waiters {
             // Whoever waited may have gone.
             let _ = waiter.send(());
         }
     }
 }
 
-/// False: FLUSHALL took it away.
-fn take_placeholder(space: &mut Space, token: Token, key: &[u8]) -> bool {
+/// False: FLUSHALL took it away, or somebody who could not wait.
+pub(super) fn take_placeholder(space: &mut Space, token: Token, key: &[u8]) -> bool {
     let found = space.table.get(token, key);
     let pinned = found.is_some_and(|found| found.is(entry::LOADING));
     pinned && space.table.remove(token, key).is_some()
-}
-
-/// Puts what the tree had in the place of the placeholder.
-fn install(
-    keyspace: &Keyspace,
-    place: Place,
-    database: Database,
-    key: &[u8],
-    read: Result<Option<Found>, crate::store::tree::TreeError>,
-) {
-    keyspace.sums.cold_reads.fetch_add(1, Relaxed);
-    let mut partition = keyspace.lock(place.partition);
-    let space = partition.space_mut(database);
-    if !take_placeholder(space, place.token, key) {
-        return;
-    }
-    let entry = if let Ok(read) = read {
-        if install_found(keyspace, space, (database, place.token), key, read) {
-            return;
-        }
-        Entry::marker(key, entry::ABSENT)
-    } else {
-        unreadable(key)
-    };
-    keyspace.add_sums(entry.bytes() as isize, 0);
-    space.table.insert(place.token, entry);
 }
 
 /// Stands for a key that the disk does not give.

@@ -1,10 +1,12 @@
 //! Whether what a command needs is in the table, and what is to be read from the tree if not.
 
-use super::Locked;
+use super::{Locked, Refusal};
+use crate::node::Node;
 use crate::node::keyspace::Place;
 use crate::node::partition::{Cells, Known};
 use crate::record::collection::{Lack, Reach};
-use crate::record::{Collection, Kind};
+use crate::record::{CodecError, Collection, Kind};
+use crate::types::Database;
 
 impl Locked<'_> {
     /// Are all these keys in the table, with all that they hold, or known to be missing?
@@ -13,16 +15,13 @@ impl Locked<'_> {
         keys.find(|key| {
             let place = self.place(key);
             let partition = self.partition(place.partition);
-            let is_cold = match partition.look(database, place.token, key) {
-                Known::Cold | Known::Loading | Known::Partly(_) => true,
-                Known::Here(_) | Known::Absent => false,
-            };
-            if is_cold {
+            match partition.look(database, place.token, key) {
+                Known::Here(_) | Known::Absent => return false,
+                Known::Partly(_) => self.want((place, key), Lack::All),
                 // Somebody may have wanted less.
-                let space = self.partition_mut(place.partition).space_mut(database);
-                space.wanted.remove(*key);
+                Known::Cold | Known::Loading => drop(self.take_wanted(key)),
             }
-            is_cold
+            true
         })
     }
 
@@ -89,6 +88,35 @@ impl Locked<'_> {
             Known::Partly(collection) => Some(collection),
             _ => None,
         }
+    }
+
+    /// Has whoever looked last wanted no more than a part of a collection that is here?
+    pub fn wants_part(&mut self, key: &[u8]) -> bool {
+        let partition = self.place(key).partition;
+        let space = self.partition(partition).space(self.database);
+        let wanted = space.and_then(|space| space.wanted.get(key));
+        wanted.is_some_and(|lack| *lack != Lack::All) && self.partly(key).is_some()
+    }
+
+    /// What was wanted of a key; nobody is to read it.
+    pub fn take_wanted(&mut self, key: &[u8]) -> Option<Lack> {
+        let (partition, database) = (self.place(key).partition, self.database);
+        let space = self.partition_mut(partition).space_mut(database);
+        space.wanted.remove(key)
+    }
+
+    /// Reads what was wanted of a key without letting go of any lock: for a script or a transaction that has begun. Its
+    /// thread waits for the disk. Look again afterwards. Errors: the disk does not give it.
+    pub fn read_in_place(
+        &mut self,
+        node: &Node,
+        database: Database,
+        key: &[u8],
+    ) -> Result<(), Refusal> {
+        let place = self.keyspace.place(key);
+        let durable = node.durable.as_ref().ok_or(CodecError::Unreadable)?;
+        let partition = self.partition_mut(place.partition);
+        Ok(durable.read_in_place(partition, (place, database, key))?)
     }
 
     fn want(&mut self, (place, key): (Place, &[u8]), lack: Lack) {

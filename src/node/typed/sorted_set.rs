@@ -32,31 +32,25 @@ impl<'v> SortedSetView<'v> {
         let Some(score) = self.score(member).map(score_prefix) else {
             return Reach::Named(Kind::SortedSet, vec![member.into()]);
         };
-        let span = if is_back {
-            Span::between(Mark::before(score, member), Mark::END)
-        } else {
-            Span::between(Mark::FIRST, Mark::behind(score, member))
-        };
-        Reach::Scores(vec![span.limited(is_back, usize::MAX)])
+        let span = Span::between(Mark::before(score, member), Mark::behind(score, member));
+        Reach::RankOf(span.limited(is_back, usize::MAX))
     }
 
-    /// What must be here for so many members between these bounds to be known, from the least or from the greatest.
-    pub fn reach_by_lex(&self, bounds: [LexBound<'_>; 2], is_back: bool, most: usize) -> Reach {
+    /// Where the members between these bounds stand by their scores. The error: what must be here first.
+    pub fn span_by_lex(&self, bounds: [LexBound<'_>; 2]) -> Result<Span, Reach> {
         let ends = Reach::Ends(Kind::SortedSet, 1, 1);
         if self.0.lacking(ends.clone()).is_some() {
-            return ends;
+            return Err(ends);
         }
         let score_at = |rank| self.at(rank).map(|(_, score)| score_prefix(score));
         let score = score_at(0).filter(|first| score_at(self.len() - 1) == Some(*first));
         // Among several scores, or within what marks do not tell apart, bounds stand nowhere in the index.
-        match score.filter(|_| bounds.iter().all(|bound| bound.len() < MARK_BYTES)) {
-            Some(score) => {
-                let [least, greatest] = bounds;
-                let span = Span::between(least.mark(score, false), greatest.mark(score, true));
-                Reach::Scores(vec![span.limited(is_back, most)])
-            }
-            None => Reach::All,
-        }
+        let score = score.filter(|_| bounds.iter().all(|bound| bound.len() < MARK_BYTES));
+        let ([least, greatest], score) = (bounds, score.ok_or(Reach::All)?);
+        Ok(Span::between(
+            least.mark(score, false),
+            greatest.mark(score, true),
+        ))
     }
 
     /// How many members there are.

@@ -1,7 +1,8 @@
 //! How a collection ends, or a part of it: without a look at each of its cells.
 
 use super::Collection;
-use crate::version::Floor;
+use crate::record::Cell;
+use crate::version::{ActorTable, Floor};
 
 impl Collection {
     /// Takes all cells out: what stays is a new life of the key, which has seen them. What is given back
@@ -16,6 +17,13 @@ impl Collection {
             ..Self::new(self.clock.clone(), generation, self.element_key)
         };
         std::mem::replace(self, begun)
+    }
+
+    /// Puts in cells that its clock has heard of.
+    pub fn keep(&mut self, cells: Vec<Cell>, actors: &ActorTable) {
+        for cell in cells {
+            self.set_cell(cell.kind, &cell.element, cell.versions, actors);
+        }
     }
 
     /// Is nothing of it at or below the marker of a flush?

@@ -35,6 +35,36 @@ impl Arrival {
             && !dots.any(|version| known(version.dot))
     }
 
+    /// The cells here that it does not simply take away, if these are few: so it is with a DEL that has missed some. To look at
+    /// a million takes some milliseconds, to take them out one by one half a second.
+    pub fn spares(&self, ours: &Collection) -> Option<Vec<Cell>> {
+        let most = ours.len() / 16;
+        if !self.whole || ours.is_partial() || self.cells.len() > most {
+            return None;
+        }
+        let mut spared = Vec::new();
+        for part in &ours.parts {
+            let unseen = part.elements.iter();
+            let unseen = unseen.filter(|one| !one.dots().all(|dot| self.history.covers(dot)));
+            spared.extend(
+                unseen
+                    .take(most + 1)
+                    .map(|one| ours.cell(part.kind, one.element())),
+            );
+        }
+        let named = self
+            .cells
+            .iter()
+            .map(|cell| ours.cell(cell.kind, &cell.element));
+        (spared.len() <= most).then(|| {
+            spared
+                .into_iter()
+                .chain(named)
+                .chain(ours.single.clone())
+                .collect()
+        })
+    }
+
     /// Drops what a flush has killed, as [`Collection::strip`] does.
     pub fn strip(&mut self, marker: &Floor) {
         for cell in &mut self.cells {

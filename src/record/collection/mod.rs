@@ -18,6 +18,7 @@ pub mod delta;
 mod digest;
 mod element;
 mod end;
+pub mod excerpt;
 mod kept;
 mod list;
 mod lots;
@@ -25,6 +26,7 @@ mod merge;
 mod noted;
 mod part;
 mod partial;
+mod ranks;
 mod reach;
 mod scores;
 pub mod shown;
@@ -48,7 +50,7 @@ pub use merge::Arrival;
 use part::Part;
 pub use part::{Scored, score_prefix};
 use partial::Rest;
-pub use reach::{LEAST_CELLS, Lack, Lacking, Reach, STEP_BITS};
+pub use reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
 use scores::Index;
 pub use scores::{Indexed, MARK_BYTES, Mark, Span, marked};
 pub use single::is_single;
@@ -119,9 +121,7 @@ impl Collection {
     ) -> Self {
         let Record { history, cells } = record;
         let mut collection = Self::new(history, generation, element_key);
-        for cell in cells {
-            collection.set_cell(cell.kind, &cell.element, cell.versions, actors);
-        }
+        collection.keep(cells, actors);
         collection
     }
 

@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 
 use super::lots::Deck;
-use super::reach::Known;
+use super::ranks::Landmarks;
+use super::reach::{Known, LEAST_CELLS};
 use super::scores::KnownScores;
-use super::stored::{Head, decode_versions};
-use super::{Collection, Element, ElementKey, is_single};
+use super::stored::{DIGESTED_CELLS, Head, decode_versions};
+use super::{Collection, Element, ElementKey, is_single, marked, score_prefix};
 use crate::record::Kind;
 use crate::record::codec::CodecError;
-use crate::version::{ActorTable, Floor};
+use crate::version::{ActorTable, Floor, History};
 
 /// See the module's head.
 #[derive(Clone, Debug)]
@@ -28,6 +29,8 @@ pub(super) struct Rest {
     pub(super) known: Known,
     /// The same by score.
     pub(super) scores: KnownScores,
+    /// How many of them stand before which marks.
+    pub(super) landmarks: Landmarks,
     /// Which elements are drawn next.
     pub(super) deck: Deck,
     /// Which coming into the table this is: a number by chance.
@@ -70,7 +73,7 @@ impl Collection {
     /// written by an earlier version, flushed in part, or in conflict with a string, as which commands
     /// would write all of it anew.
     pub fn from_head_alone(
-        head: Head,
+        mut head: Head,
         marker: &Floor,
         serial: u64,
         element_key: ElementKey,
@@ -80,14 +83,16 @@ impl Collection {
         if !digest.is_above(marker) || single.any(|cell| cell.kind != Kind::Deadline) {
             return None;
         }
-        let counts = head.counts.clone();
+        let (counts, landmarks) = (head.counts.clone(), std::mem::take(&mut head.landmarks));
         let mut collection = Self::from_head(head, element_key);
         collection.digest = digest;
+        collection.bytes += landmarks.bytes();
         collection.rest = Some(Box::new(Rest {
             counts,
             absent: BTreeSet::new(),
             known: Known::default(),
             scores: KnownScores::default(),
+            landmarks,
             deck: Deck::new(serial),
             serial,
             is_doubtful: false,
@@ -99,6 +104,30 @@ impl Collection {
     pub fn is_partial(&self) -> bool {
         let rest = self.rest.as_ref();
         rest.is_some_and(|rest| rest.counts.iter().any(|(_, count)| *count > 0))
+    }
+
+    /// How many are here.
+    pub fn len_here(&self) -> usize {
+        self.kinds().map(|kind| self.here(kind)).sum()
+    }
+
+    /// Logical bytes of all of it, if the others are like these.
+    pub fn bytes_of_all(&self) -> usize {
+        if !self.is_partial() {
+            return self.bytes;
+        }
+        let here = self.parts.iter().flat_map(|part| part.elements.iter());
+        let sample = here.take(LEAST_CELLS).map(Element::bytes).sum::<usize>();
+        let each = sample / self.len_here().clamp(1, LEAST_CELLS);
+        self.bytes + each * (self.len() - self.len_here())
+    }
+
+    /// Has a context seen every element of a large collection, and is there nothing else? No is always a safe answer.
+    pub fn is_all_seen_by(&self, context: &History) -> bool {
+        let is_plain = self.single.iter().all(|cell| cell.kind == Kind::Deadline);
+        (self.is_partial() || self.len() >= DIGESTED_CELLS)
+            && is_plain
+            && self.digest.is_within(context)
     }
 
     /// What the tree has is not what the head says: a flush has killed some of it. All of it is to be read.
@@ -162,6 +191,10 @@ impl Collection {
         if let Some((_, count)) = rest.counts.iter_mut().find(|(of, _)| *of == kind) {
             *count -= 1;
         }
+        rest.landmarks.read(match kind {
+            Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),
+            _ => (prefix, &[]),
+        });
         self.bytes += element.bytes();
         self.part_mut(kind).insert(element, false);
         Ok(())

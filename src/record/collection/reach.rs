@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::{Collection, Mark, Places, Span};
+use super::{Collection, Places, Span};
 use crate::record::Kind;
 use crate::record::codec::CodecError;
 use crate::version::ActorTable;
@@ -18,7 +18,7 @@ pub const STEP_BITS: u32 = 12;
 pub const LEAST_CELLS: usize = 128;
 
 /// Cells that are read at a time at most: they are taken in under the partition's lock, in some milliseconds.
-pub(super) const MOST_CELLS: usize = 16_384;
+pub const MOST_CELLS: usize = 16_384;
 
 /// What a command needs of a collection beside its type, its size and its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,54 +29,24 @@ pub enum Reach {
     Named(Kind, Vec<Box<[u8]>>),
     /// So many elements at the front and at the back: of a list, or of a sorted set by score.
     Ends(Kind, usize, usize),
+    /// So many elements in the order of their places, from the first.
+    First(Kind, usize),
+    /// The elements of these ranks in a list, or in a sorted set by score.
+    Ranks(Kind, Range<usize>),
+    /// The rank of the member between two marks, counted forth or back.
+    RankOf(Span),
+    /// How many members a span has.
+    Count(Span),
     /// Some cells from a place on; so many would be welcome.
     From(Kind, u64, usize),
     /// Members by their scores.
     Scores(Vec<Span>),
     /// So many elements by chance.
     Draws(Kind, usize),
+    /// What an excerpt of it has lacked ([`super::excerpt`]).
+    Lacked(Vec<Lack>),
     /// All of it.
     All,
-}
-
-impl Reach {
-    /// The elements of these ranks among `len`, and all between them and the nearer end.
-    pub fn ranks(kind: Kind, ranks: Range<usize>, len: usize) -> Self {
-        let from_back = len.saturating_sub(ranks.start);
-        if ranks.end <= from_back {
-            Self::Ends(kind, ranks.end, 0)
-        } else {
-            Self::Ends(kind, 0, from_back)
-        }
-    }
-
-    /// How many elements there are within it at most; `None`: nobody knows.
-    pub fn most(&self) -> Option<usize> {
-        match self {
-            Self::Head | Self::From(..) => Some(0),
-            Self::Named(_, names) => Some(names.len()),
-            Self::Ends(_, front, back) => front.checked_add(*back),
-            Self::Scores(spans) => {
-                let mut each = spans.iter().map(|span| span.most.checked_add(1));
-                each.try_fold(0_usize, |sum, most| sum.checked_add(most?))
-            }
-            Self::Draws(_, draws) => Some(*draws),
-            Self::All => None,
-        }
-    }
-
-    /// What is enough for the same command though so many elements come or go before it runs.
-    #[must_use]
-    pub fn widened(mut self, by: usize) -> Self {
-        let widen = |count: &mut usize| *count = count.saturating_add(by);
-        match &mut self {
-            Self::Head | Self::Named(..) | Self::From(..) | Self::All => {}
-            Self::Ends(_, front, back) => [front, back].into_iter().for_each(widen),
-            Self::Scores(spans) => spans.iter_mut().for_each(|span| widen(&mut span.most)),
-            Self::Draws(_, draws) => widen(draws),
-        }
-        self
-    }
 }
 
 /// What is to be read of a collection next.
@@ -159,6 +129,10 @@ impl Collection {
                 let front = self.lacking_end(kind, false, front);
                 front.or_else(|| self.lacking_end(kind, true, back))
             }
+            Reach::First(kind, cells) => self.lacking_from(kind, (0, false), cells),
+            Reach::Ranks(kind, ranks) => self.lacking_ranks(kind, ranks),
+            Reach::RankOf(member) => self.lacking_rank_of(member),
+            Reach::Count(span) => self.lacking_count(span),
             // Some are enough for a step.
             Reach::From(kind, place, _) if self.is_known_at(kind, place) => None,
             Reach::From(kind, place, cells) => {
@@ -166,18 +140,22 @@ impl Collection {
             }
             Reach::Scores(spans) => spans.into_iter().find_map(|span| self.lacking_scores(span)),
             Reach::Draws(kind, draws) => self.lacking_draws(kind, draws),
+            Reach::Lacked(lacks) => lacks.into_iter().find_map(|lack| self.lacking_too(lack)),
             Reach::All => self.is_partial().then_some(Lack::All),
         }
     }
 
-    fn lacking_end(&self, kind: Kind, is_back: bool, cells: usize) -> Option<Lack> {
-        if kind == Kind::List {
-            let end = if is_back { u64::MAX } else { 0 };
-            return self.lacking_from(kind, (end, is_back), cells);
+    /// What is not here either of what an excerpt lacks.
+    fn lacking_too(&self, lack: Lack) -> Option<Lack> {
+        match lack {
+            Lack::Cells(mut cells) => {
+                cells.retain(|(kind, name)| !self.knows(*kind, name));
+                (!cells.is_empty()).then_some(Lack::Cells(cells))
+            }
+            Lack::Stretch(of) => self.lacking_from(of.kind, (of.place, of.is_back), of.cells),
+            Lack::Scores(span) => self.lacking_scores(span),
+            Lack::All => self.lacking(Reach::All),
         }
-        let span = Span::between(Mark::FIRST, Mark::END).limited(is_back, cells);
-        let lack = self.lacking_scores(span)?;
-        Some(self.unless_most(kind, cells, lack))
     }
 
     fn is_known_at(&self, kind: Kind, place: u64) -> bool {
@@ -196,9 +174,8 @@ impl Collection {
         let (known, place) = match rest.known.around(kind, place) {
             None => (0, place),
             Some((from, to)) => {
-                let before = |end: u64| self.elements_before(kind, |place, _| place < end);
-                let through = self.elements_before(kind, |place, _| place <= to);
-                let known = through - before(if is_back { from } else { place });
+                let known = if is_back { (from, place) } else { (place, to) };
+                let known = self.ranks_between(kind, known).len();
                 let next = if is_back {
                     from.checked_sub(1)
                 } else {
@@ -215,16 +192,18 @@ impl Collection {
             is_back,
             cells: more.clamp(LEAST_CELLS, MOST_CELLS),
         };
-        Some(self.unless_most(kind, cells, Lack::Stretch(lacking)))
-    }
-
-    /// Who needs most of a collection reads all of it: that is put together without the lock.
-    fn unless_most(&self, kind: Kind, cells: usize, lack: Lack) -> Lack {
-        if cells > self.count(kind) / 2 {
+        // All of it is put together without the lock.
+        let is_all = cells >= self.count(kind);
+        Some(if is_all {
             Lack::All
         } else {
-            lack
-        }
+            Lack::Stretch(lacking)
+        })
+    }
+
+    /// Does the disk give all cells of a kind in giving so many by their names? They stand by a hash, dozens to a block.
+    pub fn touches_all(&self, kind: Kind, names: usize) -> bool {
+        names > self.count(kind) / 4
     }
 
     /// Takes in all that the tree has between two places. What is known already is later.
@@ -253,44 +232,5 @@ impl Collection {
             let around = rest.known.around(kind, place);
             around.map_or(place, |(_, to)| to)
         })
-    }
-
-    /// Where the elements are that only the tree has, as far as ranks go: behind so many of those that are here, and
-    /// how many they are. That is true of both ends, and in between it keeps neighbours together.
-    #[inline]
-    fn gap(&self, kind: Kind) -> (usize, usize) {
-        match self.elsewhere(kind) {
-            0 => (0, 0),
-            elsewhere if kind == Kind::List => (self.known_at_end(false), elsewhere),
-            elsewhere => (self.first_scored(), elsewhere),
-        }
-    }
-
-    /// The rank among what is here of an element that is known and has this rank among all: of a list, or of a sorted set
-    /// by score.
-    #[inline]
-    pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
-        match self.gap(kind) {
-            (first, _) if rank < first => rank,
-            (_, elsewhere) => rank.saturating_sub(elsewhere),
-        }
-    }
-
-    /// The same of a range of ranks.
-    pub fn ranks_here(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
-        if ranks.is_empty() {
-            return 0..0;
-        }
-        self.rank_here(kind, ranks.start)..self.rank_here(kind, ranks.end - 1) + 1
-    }
-
-    /// The other way round.
-    pub fn ranks_of_all(&self, kind: Kind, here: Range<usize>) -> Range<usize> {
-        if here.is_empty() {
-            return 0..0;
-        }
-        let (first, elsewhere) = self.gap(kind);
-        let of_all = |rank: usize| if rank < first { rank } else { rank + elsewhere };
-        of_all(here.start)..of_all(here.end - 1) + 1
     }
 }

@@ -11,7 +11,8 @@ use super::reach::{LEAST_CELLS, Lack, MOST_CELLS};
 use super::stored::DIGESTED_CELLS;
 use super::{Brief, Collection, score_prefix};
 use crate::datatypes::ordered::Item as _;
-use crate::record::Kind;
+use crate::record::{CodecError, Kind};
+use crate::version::wire::{Reader, put_varint};
 
 /// Members of one score are told apart by so many bytes. Those that share them are read together.
 pub const MARK_BYTES: usize = 256;
@@ -53,6 +54,25 @@ impl Mark {
             mark.member.extend([u8::MAX; 17]);
         }
         mark
+    }
+
+    /// As members are compared with it.
+    pub(super) fn parts(&self) -> (u64, &[u8]) {
+        (self.score, &self.member)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.score.to_le_bytes());
+        put_varint(out, self.member.len() as u64);
+        out.extend_from_slice(&self.member);
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (score, length) = (reader.fixed_u64()?, reader.varint()?);
+        let member = reader.bytes(length)?;
+        let marks = [Self::before(score, member), Self::behind(score, member)];
+        let mark = marks.into_iter().find(|mark| mark.member == member);
+        mark.ok_or(CodecError::NotCanonical)
     }
 }
 
@@ -102,7 +122,7 @@ pub(super) struct KnownScores(BTreeMap<Mark, Mark>);
 
 impl KnownScores {
     /// The stretch that a mark stands in, or at an end of.
-    fn around(&self, mark: &Mark) -> Option<(&Mark, &Mark)> {
+    pub(super) fn around(&self, mark: &Mark) -> Option<(&Mark, &Mark)> {
         let mut before = self.0.range((Bound::Unbounded, Bound::Included(mark)));
         before.next_back().filter(|(_, to)| mark <= *to)
     }
@@ -190,8 +210,8 @@ impl Collection {
 
     /// What must be read for the members of a span to be here.
     pub(super) fn lacking_scores(&self, span: Span) -> Option<Lack> {
-        let elsewhere = self.elsewhere(Kind::SortedSet);
-        let rest = self.rest.as_ref().filter(|_| elsewhere > 0)?;
+        let rest = self.rest.as_ref();
+        let rest = rest.filter(|rest| rest.count(Kind::SortedSet) > 0 && span.from < span.to)?;
         let Span {
             mut from,
             mut to,
@@ -210,13 +230,14 @@ impl Collection {
         if more == 0 || from >= to {
             return None;
         }
-        // By the index each cell is looked up by itself: side by side they come several times as fast.
-        let count = self.count(Kind::SortedSet);
-        if !self.index.is_kept() || count - elsewhere > count / 4 {
+        if !self.index.is_kept() || self.touches_all(Kind::SortedSet, known) {
             return Some(Lack::All);
         }
-        let most = more.clamp(LEAST_CELLS, MOST_CELLS);
-        Some(Lack::Scores(Span::between(from, to).limited(is_back, most)))
+        let span = Span::between(from, to);
+        let most = more
+            .min(self.unread_around(&span))
+            .clamp(LEAST_CELLS, MOST_CELLS);
+        Some(Lack::Scores(span.limited(is_back, most)))
     }
 
     /// All members that the index has between two marks were given to [`Self::learn`].
@@ -231,15 +252,8 @@ impl Collection {
         }
     }
 
-    /// How many members are here, from the first one on without a gap.
-    pub(super) fn first_scored(&self) -> usize {
-        let known = self.rest.as_ref().map(|rest| &rest.scores);
-        let front = known.and_then(|known| known.around(&Mark::FIRST));
-        front.map_or(0, |(_, to)| self.before_mark(to))
-    }
-
-    fn before_mark(&self, mark: &Mark) -> usize {
-        let mark = (mark.score, mark.member.as_slice());
-        self.scored_before(|score, member| (score, marked(member)) < mark)
+    /// How many of the members that are here stand before a mark.
+    pub(super) fn before_mark(&self, mark: &Mark) -> usize {
+        self.scored_before(|score, member| (score, marked(member)) < mark.parts())
     }
 }

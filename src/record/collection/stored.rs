@@ -3,14 +3,15 @@
 //! arrive in one ingestion.
 //!
 //! ```text
-//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind | digest |
+//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind | digest | landmarks |
 //! cell: | format 1 or 2 | number of versions | versions ... |
 //! ```
 //!
 //! History, cells and versions are written as in the general form of a record, whose own first byte is
 //! 1 or 3: a head cannot be taken for one. A cell that counts has format 2, a head with such a cell the flag 1;
 //! others have neither. The head of a large collection has the flag 2 and the digest of all its live dots,
-//! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`).
+//! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`);
+//! the flag 8 that landmarks follow (`ranks`): their number, and of each `| score or place 8 | length | member | elements since the last |`.
 //! Frozen: `tests/fixtures/collection_v2_*.hex` must open for ever.
 //! A cell of another generation than the head's is of a former life of the key, and waits for the
 //! sweep.
@@ -18,6 +19,7 @@
 use smallvec::SmallVec;
 
 use super::digest::Digest;
+use super::ranks::Landmarks;
 use super::{Collection, ElementKey, Index, Unkept};
 use crate::record::codec::{CodecError, general};
 use crate::record::{Cell, Kind, Version};
@@ -36,6 +38,9 @@ const DIGESTED: u8 = 2;
 
 /// The flag of a head with an index by score.
 const INDEXED: u8 = 4;
+
+/// The flag of a head with landmarks.
+const RANKED: u8 = 8;
 
 /// From so many cells on it has a digest, and an index: fewer are read together.
 pub(super) const DIGESTED_CELLS: usize = 1_024;
@@ -61,6 +66,8 @@ pub struct Head {
     pub is_indexed: bool,
     /// Of all live dots.
     pub(super) digest: Option<Digest>,
+    /// Of a large list or sorted set, if it has nothing else.
+    pub(super) landmarks: Landmarks,
 }
 
 impl Head {
@@ -80,7 +87,8 @@ impl Head {
         let counting = if counting { COUNTING } else { 0 };
         let digested = self.digest.as_ref().map_or(0, |_| DIGESTED);
         let indexed = if self.is_indexed { INDEXED } else { 0 };
-        out.extend_from_slice(&[HEAD_FORMAT, counting | digested | indexed]);
+        let ranked = if self.landmarks.is_empty() { 0 } else { RANKED };
+        out.extend_from_slice(&[HEAD_FORMAT, counting | digested | indexed | ranked]);
         out.extend_from_slice(&self.generation.to_le_bytes());
         general::encode_history(&self.clock, out);
         put_varint(out, self.counts.len() as u64);
@@ -95,13 +103,16 @@ impl Head {
         if let Some(digest) = &self.digest {
             digest.encode(out);
         }
+        if ranked != 0 {
+            self.landmarks.encode(out);
+        }
     }
 
     /// The head that the bytes stand for.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let flags = match (reader.byte()?, reader.byte()?) {
-            (HEAD_FORMAT, flags) if flags & !(COUNTING | DIGESTED | INDEXED) == 0 => flags,
+            (HEAD_FORMAT, flags) if flags & !(COUNTING | DIGESTED | INDEXED | RANKED) == 0 => flags,
             (HEAD_FORMAT, _) => return Err(CodecError::Unknown),
             (format, _) => return Err(CodecError::UnknownFormat(format)),
         };
@@ -126,8 +137,13 @@ impl Head {
         }
         let digest = (flags & DIGESTED != 0).then(|| Digest::decode(&mut reader));
         let digest = digest.transpose()?;
-        let counting = flags & COUNTING != 0;
-        if !reader.is_empty() || counting != single.iter().any(Cell::is_counted) {
+        let landmarks = match counts.as_slice() {
+            [(_, count)] if flags & RANKED != 0 => Landmarks::decode(&mut reader, *count)?,
+            _ => Landmarks::default(),
+        };
+        let is_as_flagged = (flags & COUNTING != 0) == single.iter().any(Cell::is_counted)
+            && (flags & RANKED == 0) == landmarks.is_empty();
+        if !reader.is_empty() || !is_as_flagged {
             return Err(CodecError::NotCanonical);
         }
         Ok(Self {
@@ -137,6 +153,7 @@ impl Head {
             single,
             is_indexed: flags & INDEXED != 0,
             digest,
+            landmarks,
         })
     }
 }
@@ -225,7 +242,15 @@ impl Collection {
             single: self.single.clone(),
             is_indexed: self.index.is_kept(),
             digest: (self.len() >= DIGESTED_CELLS).then(|| self.digest.clone()),
+            landmarks: self.landmarks(),
         }
+    }
+
+    /// The kind of its elements, if they are all of one and too many to be read together.
+    pub fn large_kind(&self) -> Option<Kind> {
+        let mut kinds = self.kinds();
+        let only = kinds.next().filter(|_| kinds.next().is_none());
+        only.filter(|kind| self.count(*kind) >= DIGESTED_CELLS)
     }
 
     /// A collection of the tree, its cells to be given to [`Self::restore`].

@@ -1,6 +1,8 @@
 //! Stretches of a collection: the cells of one kind between two places, in the order of their part. By
 //! them two copies are compared, and what one lacks is told.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -37,19 +39,23 @@ impl Collection {
         }
     }
 
+    /// The ranks of the cells of a stretch, among those that are here.
+    pub(super) fn ranks_between(&self, kind: Kind, (from, to): Places) -> Range<usize> {
+        let first = self.elements_before(kind, |place, _| place < from);
+        first..self.elements_before(kind, |place, _| place <= to)
+    }
+
     /// Shows the cells of a stretch by name, each with its live dots.
-    pub fn visit(&self, kind: Kind, (from, to): Places, mut show: impl FnMut(&Brief, &[Dot])) {
+    pub fn visit(&self, kind: Kind, places: Places, mut show: impl FnMut(&Brief, &[Dot])) {
         if is_single(kind) {
             let cells = self.single.iter();
-            for cell in cells.filter(|cell| cell.kind == kind && from == 0) {
+            for cell in cells.filter(|cell| cell.kind == kind && places.0 == 0) {
                 let dots = cell.versions.iter().map(|version| version.dot);
                 show(&Brief::default(), &dots.collect::<SmallVec<[Dot; 4]>>());
             }
             return;
         }
-        let first = self.elements_before(kind, |place, _| place < from);
-        let end = self.elements_before(kind, |place, _| place <= to);
-        for element in self.elements(kind, first..end) {
+        for element in self.elements(kind, self.ranks_between(kind, places)) {
             let dots: SmallVec<[Dot; 4]> = Element::dots(element).collect();
             show(element.shared(), &dots);
         }

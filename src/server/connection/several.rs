@@ -3,7 +3,7 @@
 //! runs on these copies alone ([`Scratch`]), then what it has changed is written with W at each key's seat, one
 //! after the other: first what it set, then, when that stands, what it removed, and of that no more than was read.
 //! Not atomic: another client may see the one without the other, and a failure in between leaves a copy, never a loss.
-//! Whoever changes a part of a collection only is in [`super::moves`].
+//! Of a large collection the copy is an excerpt ([`Again`]). Whoever changes a part of a collection only is in [`super::moves`].
 //!
 //! RENAME and its like replace their destination, whatever it holds by then. A script writes back what it has
 //! made of a key, and so does SUNIONSTORE a a b: as with WATCH, only if nobody has written that key since it was
@@ -19,8 +19,9 @@ use super::settle::request_of;
 use super::split::IN_PART;
 use super::units::{Unit, refused};
 use crate::commands::Command;
-use crate::commands::scratch::narrow::{replaced, stand_in};
-use crate::commands::scratch::{Held, Made, Scratch, Touched, amends, keys_of};
+use crate::commands::scratch::{
+    Again, Held, Made, Scratch, Touched, amends, keys_of, replaced, stand_in,
+};
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::Watched;
 use crate::types::Database;
@@ -43,18 +44,30 @@ struct Wanted {
     key: Box<[u8]>,
     /// What it must be then, and when it is written; `None`: whatever it is.
     watched: Option<Watched>,
-    /// Nobody looks at its value.
-    is_replaced: bool,
+    value: Value,
+}
+
+/// How much of what a key holds is read.
+enum Value {
+    /// Nobody looks at it.
+    Replaced,
+    /// If it is large, what has been lacked of it.
+    Excerpt(Vec<u8>),
+    Whole,
 }
 
 impl Wanted {
     /// Reads all of it at one moment: its value, its deadline, its context.
     fn unit(&self) -> Unit {
-        let value: &[u8] = if self.is_replaced { b"EXISTS" } else { b"DUMP" };
-        let names: [&[u8]; 3] = [value, b"PEXPIRETIME", b"GETVERSIONS"];
+        let value = match &self.value {
+            Value::Replaced => request(&[b"EXISTS", &self.key]),
+            Value::Excerpt(lacked) => request(&[b"DUMPPART", &self.key, lacked]),
+            Value::Whole => request(&[b"DUMP", &self.key]),
+        };
+        let others = [&b"PEXPIRETIME"[..], b"GETVERSIONS"].map(|name| request(&[name, &self.key]));
         Unit {
             database: self.database,
-            commands: names.map(|name| request(&[name, &self.key])).into(),
+            commands: std::iter::once(value).chain(others).collect(),
             // What is watched is what is read, whichever nodes have told the one and the other.
             watched: self.watched.clone(),
         }
@@ -195,22 +208,26 @@ impl Connection {
         command: &'static Command,
         argv: Argv<'_>,
     ) -> Result<Vec<u8>, Failed> {
-        let narrow = self.narrow(command, argv).await?;
-        let copies = self.read_keys(command, argv, &narrow.copies).await?;
-        let mut held = narrow.copies;
-        held.extend(copies.iter().map(|copy| copy.held.clone()));
         let worker = Rc::clone(&self.worker);
-        let made = Scratch::run(
-            (&worker.node, &worker.stats),
-            &mut self.session,
-            (command, narrow.call.as_ref().map_or(argv, OwnedArgv::argv)),
-            &held,
-        );
+        let mut again = Again::new(&worker.node, command);
+        let (made, copies) = loop {
+            let copies = self.read_keys(command, argv, &again).await?;
+            let held: Vec<Held> = copies.iter().map(|copy| copy.held.clone()).collect();
+            let made = Scratch::run(
+                (&worker.node, &worker.stats),
+                &mut self.session,
+                (command, argv),
+                (&held, &mut again),
+            );
+            if let Some(made) = made.map_err(|text| error(&text))? {
+                break (made, copies);
+            }
+        };
         let Made {
             reply,
             mut touched,
             published,
-        } = made.map_err(|text| error(&text))?;
+        } = made;
         touched.sort_by_key(|one| matches!(one, Touched::Gone { .. }));
         // Once the first is written the others have to be: scripts may run for seconds.
         let later = touched.get(1..).unwrap_or_default();
@@ -235,20 +252,20 @@ impl Connection {
         Ok(reply)
     }
 
-    /// Reads the keys of a command with R, in the order of their names; not those of which there are copies.
+    /// Reads the keys of a command with R, in the order of their names.
     async fn read_keys(
         &mut self,
         command: &Command,
         argv: Argv<'_>,
-        there: &[Held],
+        again: &Again,
     ) -> Result<Vec<Copied>, Failed> {
         let (watches, replaced) = (amends(command, argv), replaced(command, argv));
-        let mut keys = keys_of(command, argv, self.session.database);
-        for held in there {
-            keys.remove(&(held.database, held.key.clone()));
-        }
+        let keys = keys_of(command, argv, self.session.database);
         let mut wanted = keys.into_iter().map(|(database, key)| Wanted {
-            is_replaced: replaced == Some(&key),
+            value: match again.lacked(database, &key) {
+                _ if replaced == Some(&key) => Value::Replaced,
+                lacked => lacked.map_or(Value::Whole, Value::Excerpt),
+            },
             database,
             key,
             watched: None,
@@ -335,6 +352,16 @@ impl Connection {
                 ];
                 request(&words)
             }
+            Touched::Changed {
+                changes,
+                deadline_ms,
+                ..
+            } => request(&[
+                b"RESTOREPART",
+                key,
+                deadline_ms.to_string().as_bytes(),
+                changes,
+            ]),
             Touched::Gone { .. } => request(&[b"DELCTX", key, context]),
             Touched::United { value, .. } => request(&[b"PUTCTX", key, context, value, b"KEEPTTL"]),
         };
@@ -360,165 +387,4 @@ pub(super) fn lost() -> Told {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::tests::{connected, run};
-    use super::*;
-    use crate::commands::Registry;
-
-    const HERE: Database = Database(0);
-
-    async fn ask(connection: &mut Connection, line: &str) -> Told {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let told = connection.run_in(HERE, vec![request(&words)]).await;
-        told.into_iter().next().expect("a reply")
-    }
-
-    /// Reads keys that were so when they were watched.
-    async fn read_watched(connection: &mut Connection, then: &[Watched]) -> Vec<Copied> {
-        let wanted = then.iter().map(|one| Wanted {
-            is_replaced: false,
-            database: one.database,
-            key: one.key.clone(),
-            watched: Some(one.clone()),
-        });
-        let Ok(copies) = connection.read_together(wanted.collect()).await else {
-            panic!("their seats answer");
-        };
-        copies
-    }
-
-    async fn read(connection: &mut Connection, key: &str) -> Copied {
-        let then = connection.watched(&[(HERE, key.as_bytes())]).await;
-        let then = then.expect("its seat answers");
-        let mut copies = read_watched(connection, &then).await;
-        copies.pop().expect("a copy of each")
-    }
-
-    /// What others had written since it was read was gone, and a job was done twice.
-    #[test]
-    fn a_script_writes_over_nothing_that_it_has_not_read() {
-        run(async {
-            let (mut connection, _client) = connected().await;
-            ask(&mut connection, "RPUSH jobs 1").await;
-            let key: Box<[u8]> = b"jobs"[..].into();
-            let set = Touched::Set {
-                database: HERE,
-                key: key.clone(),
-                payload: read(&mut connection, "jobs").await.held.payload.unwrap(),
-                deadline_ms: 0,
-            };
-            let gone = Touched::Gone {
-                database: HERE,
-                key,
-            };
-            for (touched, left) in [([set], 1), ([gone], 0)] {
-                let then = [read(&mut connection, "jobs").await];
-                ask(&mut connection, "RPUSH jobs 2").await;
-                let looked = connection.look(&touched, &then).await;
-                assert!(matches!(looked, Err(Failed::Overtaken)));
-                let shipped = connection.ship(&touched[0], &then).await;
-                assert!(matches!(shipped, Err(Failed::Overtaken)));
-                let length = ask(&mut connection, "LLEN jobs").await;
-                assert_eq!(length, Told::Integer(2), "nothing was written");
-                let now = [read(&mut connection, "jobs").await];
-                assert!(connection.look(&touched, &now).await.is_ok());
-                assert!(connection.ship(&touched[0], &now).await.is_ok());
-                let length = ask(&mut connection, "LLEN jobs").await;
-                assert_eq!(length, Told::Integer(left));
-            }
-        });
-    }
-
-    /// Whoever only read such a key was told TRYAGAIN in the end.
-    #[test]
-    fn a_key_that_others_write_all_the_time_may_be_read() {
-        run(async {
-            let (mut connection, _client) = connected().await;
-            ask(&mut connection, "SET hot 1").await;
-            let key: Box<[u8]> = b"hot"[..].into();
-            let then = connection.watched(&[(HERE, &*key)]).await;
-            let then = then.expect("its seat answers");
-            ask(&mut connection, "SET hot 2").await;
-            let copies = read_watched(&mut connection, &then).await;
-            assert!(copies[0].held.payload.is_some());
-            let gone = Touched::Gone {
-                database: HERE,
-                key,
-            };
-            let shipped = connection.ship(&gone, &copies).await;
-            assert!(matches!(shipped, Err(Failed::Overtaken)));
-        });
-    }
-
-    /// A connection has one WATCH: its keys were read one after the other.
-    #[test]
-    fn of_keys_that_are_read_together_each_is_watched_by_itself() {
-        run(async {
-            let (mut connection, _client) = connected().await;
-            let there = Database(1);
-            let set = vec![request(&[b"SET", b"k", b"1"])];
-            connection.run_in(there, set).await;
-            ask(&mut connection, "SET k 2").await;
-            let keys: [(Database, &[u8]); 2] = [(HERE, b"k"), (there, b"k")];
-            let then = connection.watched(&keys).await.expect("its seat answers");
-            connection.session.watched.clone_from(&then);
-            ask(&mut connection, "SET k 3").await;
-            let copies = read_watched(&mut connection, &then).await;
-            for copy in &copies {
-                let dump = vec![request(&[b"DUMP", b"k"])];
-                let told = connection.run_in(copy.held.database, dump).await;
-                assert_eq!(told, [Told::Bulk(copy.held.payload.clone())]);
-            }
-            let watched = copies.into_iter().filter_map(|copy| copy.watched);
-            let prints: Vec<u64> = watched.map(|one| one.fingerprint).collect();
-            assert_eq!(prints, [CHANGED, then[1].fingerprint]);
-            assert_eq!(connection.session.watched, then, "its client's own stays");
-        });
-    }
-
-    #[test]
-    fn the_larger_keys_are_the_fewer_are_read_together() {
-        let copies = |count: usize, bytes: usize| {
-            let copy = |_| Copied {
-                held: Held {
-                    database: HERE,
-                    key: Box::default(),
-                    payload: Some(vec![0; bytes]),
-                    deadline_ms: 0,
-                },
-                context: Vec::new(),
-                watched: None,
-            };
-            (0..count).map(copy).collect::<Vec<_>>()
-        };
-        for (count, bytes, next) in [
-            (0, 0, KEYS_AT_FIRST),
-            (16, 0, KEYS_AT_ONCE),
-            (16, 100, KEYS_AT_ONCE),
-            (16, BYTES_AT_ONCE / 20, 20),
-            (1, 2 * BYTES_AT_ONCE, 1),
-        ] {
-            let told = next_at_once(&copies(count, bytes));
-            assert_eq!(told, next, "after {count} of {bytes} bytes");
-        }
-    }
-
-    #[test]
-    fn what_a_script_has_written_is_written_back_whatever_it_answers() {
-        run(async {
-            let (mut connection, _client) = connected().await;
-            ask(&mut connection, "SET a 5").await;
-            let script = "redis.call('incr', KEYS[1]) redis.call('set', KEYS[2], 'new') \
-                          return redis.error_reply('MY error')";
-            let words = ["EVAL", script, "2", "a", "b"];
-            let words: [Box<[u8]>; 5] = words.map(|word| word.as_bytes().into());
-            let command = Registry::get().find(b"eval").unwrap();
-            let reply = connection.scratch(command, &words).await;
-            assert_eq!(reply, b"-MY error\r\n");
-            for (line, value) in [("GET a", "6"), ("GET b", "new")] {
-                let told = ask(&mut connection, line).await;
-                assert_eq!(told, Told::Bulk(Some(value.into())), "{line}");
-            }
-        });
-    }
-}
+mod tests;

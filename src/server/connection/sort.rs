@@ -17,15 +17,15 @@ impl Connection {
             return None;
         }
         let sort = Sort::read(argv.argv(), command.write).ok()?;
-        Some(self.sorted(&sort).await.unwrap_or_else(|refused| refused))
+        Some(self.sorted(sort).await.unwrap_or_else(|refused| refused))
     }
 
-    async fn sorted(&mut self, sort: &Sort<'_>) -> Result<Told, Told> {
+    async fn sorted(&mut self, mut sort: Sort<'_>) -> Result<Told, Told> {
         let database = self.session.database;
-        let requests = vec![
-            request(&[b"TYPE", sort.key]),
-            request(&[b"SORT_RO", sort.key, b"BY", b"nosort"]),
-        ];
+        let (key, cut) = (sort.key, sort.take_cut());
+        let words = [&b"SORT_RO"[..], key, b"BY", b"nosort"].into_iter();
+        let words: Vec<&[u8]> = words.chain(cut.iter().map(String::as_bytes)).collect();
+        let requests = vec![request(&[b"TYPE", key]), request(&words)];
         let told = self.run_in(database, requests).await;
         let Ok([kind, elements]) = <[Told; 2]>::try_from(told) else {
             return Err(lost());

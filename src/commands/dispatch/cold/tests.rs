@@ -1,6 +1,9 @@
 //! Commands on large collections that are on the disk: they answer as a node does that has all in memory, and read
 //! little more than they show.
 
+mod excerpts;
+mod little;
+
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,8 +49,12 @@ impl OnDisk {
 
     fn run(&mut self, line: &str) -> String {
         let words: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
+        render(&self.run_words(&words)).0
+    }
+
+    fn run_words(&mut self, words: &[&[u8]]) -> Vec<u8> {
         let out = loop {
-            match self.bench.end(&words) {
+            match self.bench.end(words) {
                 (Ended::Load(database, key), _) => {
                     self.runtime.block_on(self.durable.load(database, &key));
                 }
@@ -58,7 +65,7 @@ impl OnDisk {
         let sums = [&mut stage.table_bytes, &mut stage.dirty_bytes].map(std::mem::take);
         self.bench.node.keyspace.add_sums(sums[0], sums[1]);
         self.runtime.block_on(self.bench.node.commit(stage));
-        render(&out).0
+        out
     }
 
     fn cool(&mut self) {
@@ -148,41 +155,6 @@ fn member(n: usize) -> String {
     }
 }
 
-const NEED_LITTLE: &str = "\
-    LPUSH l a|RPOP l 3|BLPOP none l 0|BRPOPLPUSH l l 0|BLMOVE l other LEFT RIGHT 0|LMPOP 1 l RIGHT COUNT 2|\
-    LINDEX l 5990|LINDEX l -5990|LSET l 200 b|LRANGE l 5900 -1|LRANGE l 0 9|LTRIM l 2 5980|LREM l 1 e150|\
-    LREM l -1 e1900|LPOS l e300|LPOS l none MAXLEN 50|LPOS l e1800 RANK -1|LINSERT l AFTER e129 c|\
-    ZRANGE z 0 9 WITHSCORES|ZREVRANGE z 0 9|ZRANGE z 5990 -1|ZRANGE z 2 5 REV|ZRANGEBYSCORE z 700 (710|\
-    ZREVRANGEBYSCORE z 1200 -inf LIMIT 5 200|ZRANGEBYSCORE z -inf +inf LIMIT 0 1|ZCOUNT z (900 950|\
-    ZRANK z m00210|ZREVRANK z m05790 WITHSCORE|ZRANK z none|ZPOPMIN z|ZPOPMAX z 5|BZPOPMIN z 0|\
-    ZMPOP 1 z MAX COUNT 2|ZREMRANGEBYRANK z 0 -5981|ZREMRANGEBYSCORE z 1000 1010|ZRANGESTORE few z 0 4|\
-    ZRANGEBYLEX x [m03000 (m03100|ZREVRANGEBYLEX x (m04000 - LIMIT 0 9|ZLEXCOUNT x (m05900 +|\
-    ZREMRANGEBYLEX x [m01000 [m01010|GEOADD g NX 3 3 new|GEOPOS g p7|GEODIST g p7 p9|GEOHASH g p8|\
-    GEOSEARCH g FROMMEMBER p3050 BYRADIUS 120 km ASC|GEORADIUS g 20 20 120 km|GEORADIUSBYMEMBER g p707 1 km|\
-    SADD small m1 m2 none;SINTER s small|SDIFF small s|SINTERCARD 2 s small|SINTERSTORE both s small|\
-    SMOVE s small m9|ZINTER 2 z few WITHSCORES|ZDIFFSTORE left 2 small z|ZINTERCARD 2 s small|\
-    OBJECT ENCODING l|OBJECT ENCODING z|OBJECT ENCODING h|WATCH h;MULTI;HSET h f1 x;EXEC|\
-    MULTI;LPUSH l a b c;LTRIM l 0 5950;LPOP l 100;LPOP l 40;LRANGE l -3 -1;EXEC|\
-    MULTI;ZADD z 5000 top;ZREMRANGEBYRANK z 0 -5900;ZREVRANGE z 0 9;EXEC|SET h over|MSET s over|GET h|\
-    RENAME h x|GET x|SUNIONSTORE g small both|SMEMBERS g|COPY few z REPLACE";
-
-#[test]
-fn who_needs_little_reads_little() {
-    let (mut pair, whole) = Pair::filled("l s h z x g");
-    let context = pair.0.run("GETVERSIONS z");
-    assert!(pair.0.bytes() * 5 < whole);
-    pair.run("ZRANGE z 0 -1");
-    assert_eq!(pair.0.run("GETVERSIONS z"), context);
-    pair.0.cool();
-    for lines in NEED_LITTLE.split('|') {
-        pair.run(lines);
-        let bytes = pair.0.bytes();
-        assert!(bytes * 5 < whole, "{lines}: {bytes} of {whole} bytes");
-        pair.0.cool();
-    }
-    pair.run("LRANGE l 0 -1;ZRANGE z 0 -1 WITHSCORES;TYPE s");
-}
-
 /// A command by chance on the list, or on one of the sorted sets.
 fn by_chance(key: &str, chance: &mut Sampler) -> String {
     let [near, few] = [300, 6].map(|below| chance.below(below));
@@ -190,7 +162,7 @@ fn by_chance(key: &str, chance: &mut Sampler) -> String {
     let mut index = || match chance.below(3) {
         0 => chance.below(300) as i64,
         1 => -(chance.below(300) as i64) - 1,
-        _ => (LARGE - chance.below(900)) as i64,
+        _ => chance.below(LARGE) as i64,
     };
     let (at, score) = (index(), any / 3);
     let (from, to) = (format!("m{any:05}"), format!("m{:05}", any + near));
@@ -207,23 +179,32 @@ fn by_chance(key: &str, chance: &mut Sampler) -> String {
             "ZADD z {score} {name}|ZADD z {few} {name}|ZINCRBY z 0.5 {name}|ZREM z {name}|ZPOPMIN z {few}|\
              ZPOPMAX z {few}|ZRANGE z {at} {at} WITHSCORES|ZREVRANGE z {at} {}|ZCOUNT z ({score} {}|\
              ZRANGE z {score} +inf BYSCORE LIMIT {few} {near}|ZRANGE z ({score} 0 BYSCORE REV LIMIT {near} {few}|\
-             ZREMRANGEBYSCORE z {score} {}|ZREMRANGEBYRANK z {at} {at}|ZRANK z {}|ZREVRANK z {}",
+             ZREMRANGEBYSCORE z {score} {}|ZREMRANGEBYRANK z {at} {at}|ZRANK z {name}|ZREVRANK z {}|\
+             ZCOUNT z {near} ({score}|ZADD z {} top{any}",
             at + 9,
             score + near / 3,
             score + few,
-            member(near),
             member(LARGE - near),
+            LARGE + any,
         ),
         _ => format!(
             "ZADD x 0 {name}+|ZREM x {name}|ZRANGEBYLEX x [{from} ({to}|ZLEXCOUNT x ({from} [{to}|\
              ZRANGEBYLEX x ({from} + LIMIT {few} {near}|ZREVRANGEBYLEX x [{to} - LIMIT {near} {few}|\
-             ZREMRANGEBYLEX x [{from} [m{:05}|ZPOPMAX x {few}|ZRANGE x {at} {at}",
+             ZREMRANGEBYLEX x [{from} [m{:05}|ZPOPMAX x {few}|ZRANGE x {at} {at}|ZLEXCOUNT x [m00{near} ({to}|\
+             ZREVRANK x {name}",
             any + few,
         ),
     };
     let all: Vec<&str> = all.split('|').collect();
     let one = all.get(chance.below(all.len()));
     one.map(ToString::to_string).unwrap_or_default()
+}
+
+/// A script that answers what these commands answer.
+fn script(commands: &[String], key: &str) -> String {
+    let call = |command: &String| format!("redis.call('{}')", command.replace(' ', "','"));
+    let calls: Vec<String> = commands.iter().map(call).collect();
+    format!("EVAL return({{{}}}) 1 {key}", calls.join(","))
 }
 
 #[test]
@@ -235,6 +216,7 @@ fn whatever_is_done_to_a_part_is_done_to_the_whole() {
             let mut one = || by_chance(key, &mut chance);
             match step % 5 {
                 0 => pair.run(&format!("MULTI;{};{};{};EXEC", one(), one(), one())),
+                1 => pair.run(&script(&[one(), one(), one()], key)),
                 _ => pair.run(&one()),
             }
             in_part += usize::from(pair.0.bytes() * 2 < whole);

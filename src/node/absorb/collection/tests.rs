@@ -147,6 +147,30 @@ fn a_delete_of_a_large_set_takes_what_it_saw() {
     }
 }
 
+/// Each was taken out by itself, for half a second a million under the partition's lock.
+#[test]
+fn a_delete_that_has_missed_a_few_keeps_these_and_lets_go_of_the_rest_at_once() {
+    let [mut a, mut b] = pair();
+    for number in 0..3_000 {
+        add(&mut a, &format!("member-{number:060}"));
+    }
+    pass(&mut a, &mut b);
+    add(&mut b, "unseen");
+    let generation = |node: &mut Fixture| {
+        node.run(|l| {
+            l.members(b"s")
+                .expect("a set")
+                .map(|set| set.0.generation())
+        })
+    };
+    let before = generation(&mut b);
+    a.delete("s");
+    pass(&mut a, &mut b);
+    assert_eq!(members(&mut b), ["unseen"]);
+    assert_ne!(generation(&mut b), before);
+    b.bytes();
+}
+
 #[test]
 fn equal_copies_have_equal_digests_and_a_delete_wins_over_what_it_saw() {
     let (mut a, mut b) = (Fixture::new(4, true), Fixture::new(4, true));

@@ -199,6 +199,34 @@ fn g6_a_read_that_was_overtaken_by_a_flush_installs_nothing() {
     store.stop();
 }
 
+/// The same where a script could not wait for it: the placeholder that it finds then is another reader's.
+#[test]
+fn g6_a_read_that_was_overtaken_in_place_installs_nothing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = cold_store(directory.path(), 1);
+    let (key, loader) = ("{tag}0", &store.durable.loader);
+    let begin = || {
+        let begun = loader.join_or_begin(&store.keyspace, Database(0), key.as_bytes());
+        begun.and_then(|(_, job)| job).expect("nobody reads it")
+    };
+    let late = begin();
+    let of = (
+        store.keyspace.place(key.as_bytes()),
+        Database(0),
+        key.as_bytes(),
+    );
+    let read = store
+        .durable
+        .read_in_place(&mut store.keyspace.lock(of.0.partition), of);
+    assert!(read.is_ok() && !store.is_loading(key));
+    let next = begin();
+    late();
+    assert!(store.is_loading(key));
+    next();
+    assert!(!store.is_loading(key));
+    store.stop();
+}
+
 /// A key whose load was under way when warming ended was missed: the table was said to hold
 /// everything, and held a placeholder.
 #[test]

@@ -4,10 +4,13 @@ use std::ops::ControlFlow;
 
 use super::partial::{LARGE, name};
 use super::*;
+use crate::record::Collection;
 use crate::record::Kind;
 use crate::record::collection::stored::Head;
+use crate::record::collection::{Lack, Mark, Reach, Span, score_prefix};
 use crate::store::key::{parse_record_key, parse_score_entry};
 use crate::types::hex;
+use crate::version::Floor;
 
 impl Store {
     fn score(&self, members: std::ops::Range<u32>, score: f64) {
@@ -78,11 +81,31 @@ fn what_is_saved_of_a_damaged_tree_trusts_no_index() {
 #[test]
 fn a_head_with_an_index_still_opens() {
     let frozen = include_str!("../../../../tests/fixtures/collection_v2_head_indexed.hex").trim();
-    let digits = frozen.as_bytes().chunks(2).flat_map(str::from_utf8);
-    let bytes: Vec<u8> = digits.flat_map(|two| u8::from_str_radix(two, 16)).collect();
-    let head = Head::decode(&bytes).expect("opens for ever");
+    let head = Head::decode(&unhex(frozen)).expect("opens for ever");
     assert!(head.is_indexed && head.counts.as_slice() == [(Kind::SortedSet, 300)]);
     let mut again = Vec::new();
     head.encode(&mut again);
     assert_eq!(hex(&again), frozen);
+}
+
+#[test]
+fn a_head_with_landmarks_still_opens() {
+    let frozen = include_str!("../../../../tests/fixtures/collection_v2_head_ranked.hex").trim();
+    let head = Head::decode(&unhex(frozen)).expect("opens for ever");
+    let mut again = Vec::new();
+    head.encode(&mut again);
+    assert_eq!(hex(&again), frozen);
+    // Of its 300 members 100 stand before the score 1, and 200 before the member `m` of that score.
+    let set = Collection::from_head_alone(head, Floor::NONE, 1, [0; 16]).expect("it has a digest");
+    let from = Mark::before(score_prefix(1.0), b"m");
+    let span = Span::between(from, Mark::END).limited(false, 128);
+    assert_eq!(
+        set.lacking(Reach::Ranks(Kind::SortedSet, 205..206)),
+        Some(Lack::Scores(span))
+    );
+}
+
+fn unhex(text: &str) -> Vec<u8> {
+    let digits = text.as_bytes().chunks(2).flat_map(str::from_utf8);
+    digits.flat_map(|two| u8::from_str_radix(two, 16)).collect()
 }

@@ -1,0 +1,145 @@
+//! Scripts on excerpts of such collections, as another node runs them.
+
+use super::*;
+use crate::cluster::inner::bulk;
+use crate::commands::Registry;
+use crate::commands::scratch::{Again, Held, Scratch, Touched};
+use crate::node::stats::WorkerStats;
+use crate::record::Kind;
+use crate::resp::OwnedArgv;
+use crate::types::Database;
+
+/// Runs a script on a copy of its only key, and writes back what it has changed. Its reply, and whether it had all.
+fn on_copy(seat: &mut OnDisk, line: &str, key: &[u8]) -> (String, bool) {
+    let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
+    let command = Registry::get().find(b"eval").expect("a command");
+    let (node, stats) = (
+        Arc::clone(&seat.bench.node),
+        WorkerStats::new(Registry::get().len()),
+    );
+    let mut again = Again::new(&node, command);
+    let (made, is_whole) = loop {
+        let lacked = again.lacked(Database(0), key);
+        let read = match &lacked {
+            Some(lacked) => seat.run_words(&[b"DUMPPART", key, lacked]),
+            None => seat.run_words(&[b"DUMP", key]),
+        };
+        let held = [Held {
+            database: Database(0),
+            key: key.into(),
+            payload: bulk(&read).map(Vec::from),
+            deadline_ms: 0,
+        }];
+        let (session, call) = (&mut seat.bench.session, (command, words.argv()));
+        let made = Scratch::run((&node, &stats), session, call, (&held, &mut again));
+        if let Some(made) = made.expect("it parses") {
+            break (made, lacked.is_none());
+        }
+    };
+    for touched in &made.touched {
+        let written = match touched {
+            Touched::Changed { changes, .. } => {
+                seat.run_words(&[b"RESTOREPART", key, b"0", changes])
+            }
+            Touched::Set { payload, .. } => {
+                seat.run_words(&[b"RESTORE", key, b"0", payload, b"REPLACE"])
+            }
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(written, b"+OK\r\n");
+    }
+    (render(&made.reply).0, is_whole)
+}
+
+#[test]
+fn whatever_is_done_to_an_excerpt_is_done_to_the_whole() {
+    for (seed, key) in [(4, "l"), (5, "z"), (6, "x")] {
+        let (mut pair, _) = Pair::filled(key);
+        let (mut chance, mut wholes) = (Sampler::seeded(seed), 0);
+        for step in 0..150 {
+            let mut one = || by_chance(key, &mut chance);
+            let line = script(&[one(), one(), one()], key);
+            let (reply, is_whole) = on_copy(&mut pair.0, &line, key.as_bytes());
+            let hot = pair.1.run(&line);
+            assert!(reply == hot, "{line}: {reply:.400} is not {hot:.400}");
+            wholes += usize::from(is_whole);
+            if step % 6 == 0 {
+                pair.0.cool();
+            }
+        }
+        assert!(wholes < 50, "all of {key} was read {wholes} times");
+        let all = if key == "l" { "LRANGE" } else { "ZRANGE" };
+        pair.run(&format!("{all} {key} 0 -1"));
+    }
+}
+
+/// Each run would name another element than the one before, until all was read.
+#[test]
+fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
+    let (Pair(mut seat, _), whole) = Pair::filled("s");
+    for line in [
+        "EVAL return(redis.call('SADD',KEYS[1],table.concat(redis.call('TIME')))) 1 s",
+        "EVAL return(redis.call('SADD',KEYS[1],redis.call('SPOP',KEYS[1])..'!')) 1 s",
+        // It was told of an error, and asked again until it was stopped.
+        "EVAL repeat(type)(0)until(redis.pcall('SISMEMBER',KEYS[1],'no')==0)return(1) 1 s",
+        "EVAL repeat(type)(0)until(pcall(redis.call,'SISMEMBER',KEYS[1],'no'))return(1) 1 s",
+    ] {
+        assert_eq!(on_copy(&mut seat, line, b"s"), (":1".to_owned(), false));
+        assert!(seat.bytes() * 5 < whole);
+    }
+    assert_eq!(seat.run("SCARD s"), format!(":{}", LARGE + 1));
+    let line = "EVAL return(redis.call('SADD',KEYS[1],math.random())) 1 s";
+    assert_eq!(on_copy(&mut seat, line, b"s"), (":1".to_owned(), true));
+}
+
+#[test]
+fn parts_that_no_node_has_made_are_refused() {
+    let (Pair(mut seat, _), _) = Pair::filled("l z");
+    let (list, sorted) = (Kind::List as u8, Kind::SortedSet as u8);
+    for (key, changes) in [
+        (b"l", &[255, 1, list, 1, 1, b'p', 1, b'v'][..]),
+        (b"l", &[255, 1, Kind::String as u8]),
+        (b"l", &[255, 2, list]),
+        (b"z", &[255, 1, sorted, 1, 1, b'm', 1, 0]),
+        (
+            b"z",
+            &[255, 1, sorted, 1, 1, b'm', 8, 0, 0, 0, 0, 0, 0, 248, 127],
+        ),
+        (b"z", &[255, 1, sorted, 0, 9, b'm']),
+    ] {
+        let refused = seat.run_words(&[b"RESTOREPART", key, b"0", changes]);
+        assert_eq!(refused, b"-ERR Bad data format\r\n", "{changes:?}");
+    }
+    let other = seat.run_words(&[b"RESTOREPART", b"z", b"0", &[255, 1, list]]);
+    assert!(other.starts_with(b"-WRONGTYPE"));
+    // The tree takes no name so long.
+    let long = [
+        &[5, 0, 1][..],
+        &[0; 8],
+        &[128, 128, 4],
+        &vec![b'm'; 1 << 16],
+        &[255; 8],
+        &[0],
+    ]
+    .concat();
+    assert_eq!(
+        seat.run_words(&[b"DUMPPART", b"z", &long]),
+        b"-ERR Bad data format\r\n"
+    );
+    assert_eq!(seat.run("DUMPPART l x"), "-ERR Bad data format");
+}
+
+/// The excerpt had no dot that the context had not seen, and all of the set went.
+#[test]
+fn no_context_has_seen_what_an_excerpt_lacks() {
+    let (Pair(mut seat, _), _) = Pair::filled("s");
+    let versions = seat.run("GETVERSIONS s");
+    let context = elements(&versions).next().expect("a context");
+    seat.run("SADD s unseen");
+    on_copy(
+        &mut seat,
+        &format!("EVAL redis.call('DELCTX',KEYS[1],'{context}') 1 s"),
+        b"s",
+    );
+    assert_eq!(seat.run("SISMEMBER s unseen"), ":1");
+}

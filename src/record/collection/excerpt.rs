@@ -1,0 +1,303 @@
+//! An excerpt of a large collection: its size, its landmarks, and the elements that somebody has asked for, without
+//! their versions. Another node holds it as the table holds a collection of the tree, in part, and runs a command or a script on it.
+//! What that lacks is asked for, and what it has changed goes back, element by element.
+//!
+//! ```text
+//! excerpt: | 255 | version 1 | kind | elements | landmarks | item ... |
+//! changes: | 255 | version 1 | kind | item ... |
+//! lacks:   | item ... |
+//! item:    | 0 | name |                           no such element; lacked: its cell
+//!          | 1 | name | value |                   an element
+//!          | 2 | place 8 | place 8 |              all between these are among the items
+//!          | 3 | mark | mark |                    the same by score
+//!          | 4 | kind | back | cells | place 8 |  lacked: a stretch
+//!          | 5 | back | members | mark | mark |   lacked: the same by score
+//! ```
+//!
+//! Names and values have their lengths before them; a lacked name its kind, too. No payload of DUMP begins with 255.
+
+use super::ranks::Landmarks;
+use super::reach::{Lack, Lacking};
+use super::stored::{Head, encode_versions};
+use super::{Changed, Collection, Element, ElementKey, Mark, Span, Value, is_single};
+use crate::datatypes::ordered::Item as _;
+use crate::datatypes::position;
+use crate::record::{CodecError, Counts, Kind, Version};
+use crate::types::Hlc;
+use crate::version::wire::{Reader, put_varint};
+use crate::version::{ActorTable, Dot, Floor, History};
+
+const BEGINNING: [u8; 2] = [255, 1];
+
+const NAME: u8 = 0;
+const ELEMENT: u8 = 1;
+const PLACES: u8 = 2;
+const MARKS: u8 = 3;
+const STRETCH: u8 = 4;
+const SPAN: u8 = 5;
+
+/// Elements that were put, each with its value, or removed.
+pub type Changes<'b> = Vec<(&'b [u8], Option<Value>)>;
+
+/// Are these bytes an excerpt, and no payload of DUMP?
+pub fn is_excerpt(bytes: &[u8]) -> bool {
+    bytes.starts_with(&BEGINNING)
+}
+
+impl Lack {
+    /// How many cells it asks for, at most.
+    pub fn cells(&self) -> usize {
+        match self {
+            Self::Cells(cells) => cells.len(),
+            Self::Stretch(lacking) => lacking.cells,
+            Self::Scores(span) => span.most,
+            Self::All => usize::MAX,
+        }
+    }
+
+    /// Appends it. Who lacks all needs no excerpt.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Cells(cells) => cells.iter().for_each(|(kind, name)| {
+                out.extend([NAME, *kind as u8]);
+                put_bytes(out, name);
+            }),
+            Self::Stretch(lacking) => {
+                out.extend([STRETCH, lacking.kind as u8, lacking.is_back.into()]);
+                put_varint(out, lacking.cells as u64);
+                out.extend(lacking.place.to_le_bytes());
+            }
+            Self::Scores(span) => {
+                out.extend([SPAN, span.is_back.into()]);
+                put_varint(out, span.most as u64);
+                span.from.encode(out);
+                span.to.encode(out);
+            }
+            Self::All => {}
+        }
+    }
+
+    /// All that were appended.
+    pub fn decode(bytes: &[u8]) -> Result<Vec<Self>, CodecError> {
+        let (reader, mut lacks, mut names) = (&mut Reader::new(bytes), Vec::new(), Vec::new());
+        while !reader.is_empty() {
+            match reader.byte()? {
+                NAME => names.push((take_kind(reader)?, take_bytes(reader)?.into())),
+                STRETCH => lacks.push(Self::Stretch(Lacking {
+                    kind: take_kind(reader)?,
+                    is_back: reader.byte()? != 0,
+                    cells: (reader.varint()? as usize).max(1),
+                    place: reader.fixed_u64()?,
+                })),
+                SPAN => lacks.push(Self::Scores(Span {
+                    is_back: reader.byte()? != 0,
+                    most: (reader.varint()? as usize).max(1),
+                    from: Mark::decode(reader)?,
+                    to: Mark::decode(reader)?,
+                })),
+                _ => return Err(CodecError::Unknown),
+            }
+        }
+        lacks.push(Self::Cells(names));
+        Ok(lacks)
+    }
+}
+
+impl Collection {
+    /// The kind of an excerpt with what is lacked; `None`: it would be no less than the whole, or not say all.
+    pub fn excerpt_kind(&self, lacks: &[Lack]) -> Option<Kind> {
+        let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
+        let is_plain = self.single.iter().all(|cell| cell.kind == Kind::Deadline);
+        self.large_kind()
+            .filter(|kind| is_plain && cells < self.count(*kind))
+    }
+
+    /// That excerpt. What is lacked must be here (`Reach::Lacked`).
+    pub fn excerpt(&self, kind: Kind, lacks: &[Lack]) -> Vec<u8> {
+        let mut out = [&BEGINNING[..], &[kind as u8]].concat();
+        put_varint(&mut out, self.count(kind) as u64);
+        self.landmarks().encode(&mut out);
+        // The key may have had another type when something was lacked.
+        for lack in lacks {
+            match lack {
+                Lack::Cells(cells) => {
+                    for (_, name) in cells.iter().filter(|(of, _)| *of == kind) {
+                        put_element(&mut out, name, self.element(kind, name));
+                    }
+                }
+                Lack::Stretch(lacking) if lacking.kind == kind => {
+                    self.put_stretch(lacking, &mut out);
+                }
+                Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, &mut out),
+                Lack::Stretch(_) | Lack::Scores(_) | Lack::All => {}
+            }
+        }
+        out
+    }
+
+    fn put_stretch(&self, lacking: &Lacking, out: &mut Vec<u8>) {
+        let kind = lacking.kind;
+        let ranks = |places| self.ranks_between(kind, places);
+        let last = last_of(ranks(lacking.places(None)), lacking.is_back, lacking.cells);
+        let last = last.and_then(|rank| self.element_at(kind, rank));
+        let (from, to) = lacking.places(last.map(Element::prefix));
+        for element in self.elements(kind, ranks((from, to))) {
+            put_element(out, element.element(), Some(element));
+        }
+        out.push(PLACES);
+        out.extend([from, to].into_iter().flat_map(u64::to_le_bytes));
+    }
+
+    fn put_span(&self, span: &Span, out: &mut Vec<u8>) {
+        let ranks = |from: &Mark, to: &Mark| self.before_mark(from)..self.before_mark(to.max(from));
+        let last = last_of(ranks(&span.from, &span.to), span.is_back, span.most);
+        let (from, to) = match last.and_then(|rank| self.scored(rank..rank + 1).next()) {
+            Some(last) if span.is_back => {
+                (Mark::before(last.prefix(), last.member()), span.to.clone())
+            }
+            Some(last) => (
+                span.from.clone(),
+                Mark::behind(last.prefix(), last.member()),
+            ),
+            None => (span.from.clone(), span.to.clone()),
+        };
+        for one in self.scored(ranks(&from, &to)) {
+            put_element(
+                out,
+                one.member(),
+                self.element(Kind::SortedSet, one.member()),
+            );
+        }
+        out.push(MARKS);
+        from.encode(out);
+        to.encode(out);
+    }
+
+    /// The collection of an excerpt, in part: all of it as if it had been written with one dot. `serial`: a number by
+    /// chance, by which it is known again and its elements are drawn.
+    pub fn from_excerpt(
+        bytes: &[u8],
+        (dot, actors): (Dot, &ActorTable),
+        serial: u64,
+        element_key: ElementKey,
+    ) -> Result<Self, CodecError> {
+        let (kind, reader) = &mut begin(bytes)?;
+        let (kind, count) = (*kind, reader.varint()?);
+        let mut head = Head {
+            generation: serial,
+            clock: History::default(),
+            counts: [(kind, count)].into(),
+            single: Vec::new(),
+            is_indexed: kind == Kind::SortedSet,
+            digest: None,
+            landmarks: Landmarks::decode(reader, count)?,
+        };
+        head.clock.insert_dot(dot);
+        // It stands for what is not here: no context has seen that.
+        head.digest
+            .get_or_insert_default()
+            .toggle(Dot::new(dot.actor, Hlc(u64::MAX)));
+        let made = Self::from_head_alone(head, Floor::NONE, serial, element_key);
+        let mut made = made.ok_or(CodecError::Unknown)?;
+        while !reader.is_empty() {
+            match reader.byte()? {
+                NAME => made.learn((kind, take_bytes(reader)?), None, actors)?,
+                ELEMENT => {
+                    let name = take_bytes(reader)?;
+                    let cell = encode_versions(&[Version {
+                        dot,
+                        stamp: dot.hlc,
+                        expiry: None,
+                        value: Some(take_bytes(reader)?.to_vec().into()),
+                        counts: Counts::default(),
+                    }]);
+                    made.learn((kind, name), Some(&cell), actors)?;
+                }
+                PLACES => {
+                    let places = (reader.fixed_u64()?, reader.fixed_u64()?);
+                    made.learn_stretch((kind, places), &[], actors)?;
+                }
+                MARKS => made.learned_scores(Mark::decode(reader)?, Mark::decode(reader)?),
+                _ => return Err(CodecError::Unknown),
+            }
+        }
+        Ok(made)
+    }
+
+    /// What has changed of the collection of an excerpt.
+    pub fn take_changes(&mut self) -> Option<Vec<u8>> {
+        let mut out = [&BEGINNING[..], &[self.kinds().next()? as u8]].concat();
+        for changed in self.take_changed() {
+            match &changed {
+                Changed::Here(_, element) => {
+                    put_element(&mut out, element.element(), Some(element));
+                }
+                Changed::Gone(_, _, name) => put_element(&mut out, name, None),
+            }
+        }
+        Some(out)
+    }
+}
+
+/// What [`Collection::take_changes`] has written, or anybody else.
+pub fn decode_changes(bytes: &[u8]) -> Result<(Kind, Changes<'_>), CodecError> {
+    let ((kind, mut reader), mut changes) = (begin(bytes)?, Vec::new());
+    while !reader.is_empty() {
+        let (item, name) = (reader.byte()?, take_bytes(&mut reader)?);
+        let value = match item {
+            NAME => None,
+            ELEMENT => Some(take_bytes(&mut reader)?),
+            _ => return Err(CodecError::Unknown),
+        };
+        let is_sound = value.is_none_or(|value| match kind {
+            Kind::List => position::is_one(name),
+            Kind::Set => value.is_empty(),
+            Kind::SortedSet => value
+                .try_into()
+                .is_ok_and(|bits| !f64::from_le_bytes(bits).is_nan()),
+            _ => true,
+        });
+        if !is_sound {
+            return Err(CodecError::NotCanonical);
+        }
+        changes.push((name, value.map(|value| Value::from_bytes(kind, value))));
+    }
+    Ok((kind, changes))
+}
+
+/// The last of so many among these ranks, counted forth or back; `None`: there are fewer.
+fn last_of(mut ranks: std::ops::Range<usize>, is_back: bool, count: usize) -> Option<usize> {
+    if is_back {
+        ranks.nth_back(count - 1)
+    } else {
+        ranks.nth(count - 1)
+    }
+}
+
+fn begin(bytes: &[u8]) -> Result<(Kind, Reader<'_>), CodecError> {
+    let mut reader = Reader::new(bytes.strip_prefix(&BEGINNING).ok_or(CodecError::Unknown)?);
+    Ok((take_kind(&mut reader)?, reader))
+}
+
+fn put_element(out: &mut Vec<u8>, name: &[u8], element: Option<&Element>) {
+    out.push(element.map_or(NAME, |_| ELEMENT));
+    put_bytes(out, name);
+    if let Some(element) = element {
+        element.value().with_bytes(|value| put_bytes(out, value));
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_varint(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+fn take_bytes<'b>(reader: &mut Reader<'b>) -> Result<&'b [u8], CodecError> {
+    let length = reader.varint()?;
+    Ok(reader.bytes(length)?)
+}
+
+fn take_kind(reader: &mut Reader<'_>) -> Result<Kind, CodecError> {
+    let kind = Kind::from_code(reader.byte()?).filter(|kind| !is_single(*kind));
+    kind.ok_or(CodecError::Unknown)
+}
