@@ -40,6 +40,15 @@ ADDS = {
     "LPUSH": lambda key, n: (b"LPUSH", key, b"element:%08d" % n),
 }
 
+# What else needs little of a large collection on the disk.
+PARTS = {
+    "LINDEX, the middle": lambda n: (b"LINDEX", b"large:LPUSH", b"%d" % (n // 2)),
+    "ZRANK, the middle": lambda n: (b"ZRANK", b"large:ZADD", b"member:%09d" % (500_000 * pow(7919, -1, 1_000_003) % 1_000_003 % n)),
+    "ZCOUNT of all": lambda n: (b"ZCOUNT", b"large:ZADD", b"-inf", b"+inf"),
+    "EVAL with a SISMEMBER": lambda n: (b"EVAL", b"return redis.call('SISMEMBER', KEYS[1], 'x')", b"1", b"large:SADD"),
+    "SINTERCARD LIMIT 9": lambda n: (b"SINTERCARD", b"1", b"large:SADD", b"LIMIT", b"9"),
+}
+
 
 class Bench:
     def __init__(self, options):
@@ -152,6 +161,10 @@ class Bench:
                     before = server.read_bytes()
                     took = self.add(client, adds, size + name.encode(), self.options.elements + turn, 1)
                     found.setdefault((name, size), []).append((took, server.read_bytes() - before))
+            for name, words in PARTS.items():
+                before, began = server.read_bytes(), time.perf_counter()
+                client.call(*words(self.options.elements))
+                found.setdefault(name, []).append((time.perf_counter() - began, server.read_bytes() - before))
             client.call("SAVE")
             client.close()
             server.stop()
@@ -162,6 +175,10 @@ class Bench:
             self.say("%s, cold" % name, ratio, "x the first", "<= 2", ratio <= 2)
             self.say("", large[0] * 1000, "ms")
             self.say("", large[1] / 1000, "kB read")
+        for name in PARTS:
+            took, read = (median([one[at] for one in found[name]]) for at in (0, 1))
+            self.say(name, took * 1000, "ms")
+            self.say("", read / 1000, "kB read")
         server.close()
 
     def memory(self):

@@ -15,6 +15,7 @@
 //! ```
 //!
 //! Names and values have their lengths before them; a lacked name its kind, too. No payload of DUMP begins with 255.
+//! Frozen: `tests/fixtures/excerpt_v1.hex`.
 
 use super::ranks::Landmarks;
 use super::reach::{Lack, Lacking};

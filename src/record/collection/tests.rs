@@ -1,6 +1,8 @@
 //! Collections against records and against an oracle that knows no clocks: three replicas, deltas that
 //! come late, twice and in any order, whole records in between.
 
+mod excerpts;
+
 use std::collections::BTreeSet;
 
 use super::delta::{Delta, Put, encode_changed, encode_put, removed};

@@ -1,6 +1,8 @@
 //! How much is read.
 
+use super::super::is_of_strings;
 use super::*;
+use crate::commands::{Cells, Command, KeySpec, Registry};
 
 const NEED_LITTLE: &str = "\
     ZRANGEBYLEX h - +|SINTER z|SDIFF s l|ZUNION 2 z h|SPOP h 9000|ZRANDMEMBER s 9000|RENAME s s|\
@@ -158,4 +160,19 @@ fn who_may_not_store_needs_no_destination() {
         cold.run(line);
     }
     assert_eq!(cold.run("EXEC"), "[nil, -ERR syntax error]");
+}
+
+/// A command reads all unless its table says otherwise: a new one is to be thought about.
+#[test]
+fn no_others_read_all_than_those_that_show_or_move_all() {
+    let reads_all = |command: &&Command| {
+        matches!(command.spec.cells, Cells::All)
+            && !matches!(command.spec.keys, KeySpec::None | KeySpec::All)
+            && !is_of_strings(command.spec.group)
+    };
+    let all = Registry::get().all().iter().filter(reads_all);
+    let names: BTreeSet<&str> = all.map(|command| command.spec.name).collect();
+    // RING EXPLAIN lists versions of all cells, and RING RESTORE merges a whole record.
+    let known = "explain restore copy dump hgetall hkeys hvals move rename renamenx smembers sunion sunionstore zunion zunionstore";
+    assert_eq!(names, known.split(' ').collect());
 }

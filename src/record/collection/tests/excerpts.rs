@@ -1,0 +1,101 @@
+//! Excerpts, and ranks in them.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::record::collection::excerpt::decode_changes;
+
+fn of_excerpt(bytes: &[u8]) -> Collection {
+    let dot = Dot::new(ActorIndex(0), Hlc(1));
+    Collection::from_excerpt(bytes, (dot, &actors()), 1, KEY).expect("an excerpt")
+}
+
+fn add(collection: &mut Collection, of: (Kind, &[u8]), value: Value, hlc: u64) {
+    let mint = mint(collection.clock(), ActorIndex(0), Hlc(hlc), true);
+    collection.put(of, value, mint, Floor::default, |_| {});
+}
+
+/// So many members have each score.
+fn large(kind: Kind, len: usize, alike: usize) -> Collection {
+    let mut collection = Collection::new(History::default(), 1, KEY);
+    for number in 0..len {
+        let hlc = number as u64 + 1;
+        if kind == Kind::List {
+            let last = collection.last_element(kind).map(Element::element);
+            let position = position::after(last, (hlc, 0));
+            add(&mut collection, (kind, &position), Value::none(), hlc);
+        } else {
+            let score = Value::Score((number / alike) as f64);
+            add(
+                &mut collection,
+                (kind, number.to_string().as_bytes()),
+                score,
+                hlc,
+            );
+        }
+    }
+    collection
+}
+
+fn names(of: &Collection, kind: Kind, ranks: std::ops::Range<usize>) -> Vec<&[u8]> {
+    let ranks = of.ranks_here(kind, ranks);
+    match kind {
+        Kind::List => of.elements(kind, ranks).map(Element::element).collect(),
+        _ => of.scored(ranks).map(Scored::member).collect(),
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    /// Whatever was read before. What stood behind a landmark was counted as if it stood before it.
+    #[test]
+    fn an_element_has_its_rank_once_nothing_lacks_for_that(
+        kind in prop_oneof![Just(Kind::List), Just(Kind::SortedSet)],
+        len in 3_000..4_000_usize,
+        alike in prop_oneof![Just(1), Just(7), Just(5_000)],
+        asked in prop::collection::vec((0..3_000_usize, 1..40_usize, any::<bool>()), 1..8),
+    ) {
+        let (whole, mut lacks) = (large(kind, len, alike), Vec::new());
+        for (from, count, is_back) in asked {
+            // Near one another, as often as not.
+            let from = if is_back { len - count - from / 4 } else { from.min(len - count) };
+            let ranks = from..from + count;
+            let part = loop {
+                let part = of_excerpt(&whole.excerpt(kind, &lacks));
+                match part.lacking(Reach::Ranks(kind, ranks.clone())) {
+                    None => break part,
+                    Some(Lack::All) => return Ok(()),
+                    Some(lack) => lacks.push(lack),
+                }
+            };
+            prop_assert_eq!(names(&part, kind, ranks.clone()), names(&whole, kind, ranks.clone()));
+            prop_assert_eq!(part.ranks_of_all(kind, part.ranks_here(kind, ranks.clone())), ranks);
+        }
+    }
+}
+
+#[test]
+fn version_1_of_excerpts_is_still_read_and_written() {
+    let frozen = include_str!("../../../../tests/fixtures/excerpt_v1.hex");
+    let frozen: Vec<Vec<u8>> = frozen.lines().map(fixture).collect();
+    let ([lacked, excerpt, changes], kind) = (
+        frozen.as_slice().as_array().expect("three"),
+        Kind::SortedSet,
+    );
+    let lacks = Lack::decode(lacked).expect("for ever");
+    let mut again = Vec::new();
+    lacks.iter().for_each(|lack| lack.encode(&mut again));
+    assert_eq!(again, *lacked);
+    let mut part = of_excerpt(excerpt);
+    assert_eq!(
+        (part.len(), names(&part, kind, 700..701)),
+        (2_000, vec![&b"m"[..]])
+    );
+    assert_eq!(part.excerpt(kind, &lacks), *excerpt);
+    part.take(kind, b"m", |_| {});
+    add(&mut part, (kind, b"no"), Value::Score(1.0), 2);
+    assert_eq!(part.take_changes().as_ref(), Some(changes));
+    let made = vec![(&b"m"[..], None), (&b"no"[..], Some(Value::Score(1.0)))];
+    assert_eq!(decode_changes(changes), Ok((kind, made)));
+}
