@@ -5,6 +5,7 @@
 use super::absorb::{Absorbed, Incoming, NotAbsorbed, translate};
 use super::keyspace::Place;
 use super::locked::{Locked, Refusal};
+use super::shared::AHEAD_BYTES;
 use crate::record::{self, Plain, Simple};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
@@ -71,6 +72,13 @@ impl Locked<'_> {
         let dot = Dot::new(actor, theirs.version.dot.hlc);
         let old = ours.version.dot;
         let supersedes = history.covers(old) && !ours.history.covers(dot);
+        // A long value that has come twice, or late, could only add to a past that takes nothing away here: that is not worth
+        // three copies under the lock.
+        let is_same = dot == old && ours.version.value.is_some();
+        let is_late = ours.history.covers(dot) && !history.covers(old);
+        if incoming.record.len() > AHEAD_BYTES && (is_same || is_late) {
+            return Ok(Some(Absorbed::Known));
+        }
         let is_settled = |dot| self.floor_covers(place, dot) || self.is_flushed_dot(dot);
         if !supersedes || is_settled(dot) || is_settled(old) {
             return Ok(None);
@@ -102,9 +110,15 @@ impl Locked<'_> {
         } else {
             history
         };
+        let (plain, shown) = (
+            Plain { history, version },
+            (version.value.is_some(), version.expiry),
+        );
+        if let Some(shared) = self.stage.ahead.take_plain(&plain) {
+            return self.put_encoded(place, key, shared, shown, last, mine);
+        }
         let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
-        Plain { history, version }.encode(&mut encoded);
-        let shown = (version.value.is_some(), version.expiry);
+        plain.encode(&mut encoded);
         self.put_encoded(place, key, encoded, shown, last, mine);
     }
 }
@@ -187,6 +201,26 @@ mod tests {
             } else {
                 prop_assert_eq!(after, ours);
             }
+        }
+    }
+
+    /// Anti-entropy had sent what was on its way, with all that its sender knew: it was decoded and written anew.
+    #[test]
+    fn a_long_value_that_comes_again_is_not_looked_at() {
+        let mut fixture = Fixture::new(4, false);
+        fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
+        let mut record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
+        record.know(&[(ActorIndex(9), Hlc(5))].into_iter().collect());
+        let actors: Vec<ActorIndex> = (0..10).map(ActorIndex).collect();
+        let incoming = Incoming {
+            place: fixture.keyspace.place(b"k"),
+            key: b"k",
+            record: &encoded(&record),
+            actors: &actors,
+        };
+        for is_there in [true, false] {
+            assert_eq!(fixture.run(|l| l.absorb(&incoming)), Ok(Absorbed::Known));
+            assert_eq!(fixture.delete("k"), is_there);
         }
     }
 

@@ -4,10 +4,14 @@
 
 use bytes::Bytes;
 
-use crate::record::{self, Peek, SIMPLE_ROOM, Simple};
+use crate::record::{self, Plain, Simple};
+use crate::version::History;
 
 /// A longer value is copied ahead. Below, a copy under the lock takes some tenths of a millisecond.
 pub const AHEAD_BYTES: usize = 1 << 20;
+
+/// Room before such a value: for a past of some twenty actors.
+const ROOM: usize = 512;
 
 /// Values copied ahead, each with room before it for what begins its record.
 #[derive(Debug, Default)]
@@ -28,8 +32,8 @@ impl Ahead {
     /// Copies those of these values that are large; nothing is locked yet.
     pub fn copy<'k>(&mut self, values: impl Iterator<Item = &'k [u8]>) {
         for value in values.filter(|value| value.len() > AHEAD_BYTES) {
-            let mut bytes = Vec::with_capacity(SIMPLE_ROOM + value.len());
-            bytes.resize(SIMPLE_ROOM, 0);
+            let mut bytes = Vec::with_capacity(ROOM + value.len());
+            bytes.resize(ROOM, 0);
             bytes.extend_from_slice(value);
             self.0.push(Copied {
                 of: place_of(value),
@@ -41,9 +45,9 @@ impl Ahead {
     /// The same of the value of an encoded record.
     pub fn copy_record(&mut self, record: &[u8]) {
         if record.len() > AHEAD_BYTES
-            && let Ok(Peek::Simple(Simple { value, .. })) = record::peek(record)
+            && let Ok(Some(plain)) = record::plain(record)
         {
-            self.copy(value.into_iter());
+            self.copy(plain.version.value.into_iter());
         }
     }
 
@@ -53,9 +57,19 @@ impl Ahead {
         if self.0.is_empty() {
             return None;
         }
-        let of = place_of(simple.value?);
+        let (history, version) = (History::up_to(simple.dot), *simple);
+        self.take_plain(&Plain { history, version })
+    }
+
+    /// The same of one with any past.
+    pub(super) fn take_plain(&mut self, plain: &Plain<'_>) -> Option<Bytes> {
+        let of = place_of(plain.version.value?);
         let found = self.0.iter().position(|copied| copied.of == of)?;
-        record::complete_simple(simple, self.0.swap_remove(found).bytes)
+        let (mut head, mut bytes) = (Vec::new(), self.0.swap_remove(found).bytes);
+        plain.begin(&mut head);
+        let from = ROOM.checked_sub(head.len())?;
+        bytes.get_mut(from..ROOM)?.copy_from_slice(&head);
+        Some(Bytes::from(bytes).slice(from..))
     }
 
     /// The command is done: what it did not need goes.
@@ -130,6 +144,34 @@ mod tests {
             ahead.copy_record(&encoded);
             assert_eq!(ahead.take(&simple), None, "another copy of the value");
         }
+    }
+
+    /// After a change of seat its value was copied under the lock.
+    #[test]
+    fn so_is_one_that_others_have_written_before() {
+        let value = vec![7; AHEAD_BYTES + 1];
+        let dot = Dot::new(ActorIndex(3), Hlc(5));
+        let mut plain = Plain {
+            history: History::up_to(dot),
+            version: Simple {
+                dot,
+                stamp: dot.hlc,
+                expiry: None,
+                value: Some(&value),
+                counted: None,
+            },
+        };
+        plain.history.insert_dot(Dot::new(ActorIndex(4), Hlc(2)));
+        let (mut encoded, mut ahead) = (Vec::new(), Ahead::default());
+        plain.encode(&mut encoded);
+        ahead.copy_record(&encoded);
+        let arrived = record::plain(&encoded).ok().flatten().expect("it is plain");
+        assert!(
+            arrived == plain
+                && ahead
+                    .take_plain(&arrived)
+                    .is_some_and(|record| record == encoded)
+        );
     }
 
     #[test]

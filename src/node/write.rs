@@ -288,7 +288,7 @@ impl Locked<'_> {
         &mut self,
         place: Place,
         key: &[u8],
-        encoded: Vec<u8>,
+        encoded: impl AsRef<[u8]> + Into<Bytes>,
         (live, expiry): (bool, Option<WallMs>),
         hlc: Hlc,
         mine: bool,
@@ -303,11 +303,12 @@ impl Locked<'_> {
             used: self.used,
             mine,
         };
-        let content = if encoded.len() > AHEAD_BYTES {
-            Content::Shared(Bytes::from(encoded))
+        let length = encoded.as_ref().len();
+        let content = if length > AHEAD_BYTES {
+            Content::Shared(encoded.into())
         } else {
-            let fill = |bytes: &mut [u8]| bytes.copy_from_slice(&encoded);
-            Content::Written(encoded.len(), fill)
+            let fill = |bytes: &mut [u8]| bytes.copy_from_slice(encoded.as_ref());
+            Content::Written(length, fill)
         };
         self.enter(&write, content);
     }

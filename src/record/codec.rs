@@ -236,17 +236,7 @@ pub fn write_simple(simple: &Simple<'_>, out: &mut [u8]) -> bool {
 }
 
 /// Room before a value for whatever begins its simple record.
-pub const SIMPLE_ROOM: usize = SIMPLE_HEAD + 5 * 8;
-
-/// A simple record whose value stands in `bytes` already, behind [`SIMPLE_ROOM`] free ones. Nothing of it
-/// is copied.
-pub fn complete_simple(simple: &Simple<'_>, mut bytes: Vec<u8>) -> Option<Bytes> {
-    let (head, used) = simple_head(simple);
-    let from = SIMPLE_ROOM - used;
-    let room = bytes.get_mut(from..SIMPLE_ROOM)?;
-    room.copy_from_slice(head.get(..used)?);
-    Some(Bytes::from(bytes).slice(from..))
-}
+const SIMPLE_ROOM: usize = SIMPLE_HEAD + 5 * 8;
 
 /// Room for everything before the value: at most five numbers behind the name.
 type Head = [u8; SIMPLE_ROOM];

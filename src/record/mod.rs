@@ -30,9 +30,8 @@ use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, Floor, History, Interval};
 
 pub use codec::{
-    Below, CodecError, Counted, Peek, Plain, SIMPLE_ROOM, Simple, UNREADABLE, collection_mark,
-    complete_simple, decode, encode, encode_simple, peek, plain, plain_dot, simple_len,
-    write_simple,
+    Below, CodecError, Counted, Peek, Plain, Simple, UNREADABLE, collection_mark, decode, encode,
+    encode_simple, peek, plain, plain_dot, simple_len, write_simple,
 };
 pub use collection::Collection;
 pub use counter::Counts;

@@ -2,6 +2,8 @@
 //! them: repairs, exchanges, missed keys, hints. The worker for large requests sends them on links of its own
 //! (`docs/decisions/large-requests.md`).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
@@ -10,7 +12,9 @@ use super::worker::Worker;
 use crate::cluster::Plane;
 use crate::node::AHEAD_BYTES;
 use crate::node::fanout::Named;
+use crate::record;
 use crate::types::{Database, NodeId, PartitionId, Token};
+use crate::version::Floor;
 
 /// A record for one node.
 #[derive(Debug)]
@@ -21,6 +25,8 @@ pub(crate) struct Long {
     token: Token,
     key: Bytes,
     record: Bytes,
+    /// What its history is to say, too.
+    floor: Option<Arc<Floor>>,
 }
 
 impl Long {
@@ -33,7 +39,24 @@ impl Long {
             token: named.token,
             key: Bytes::copy_from_slice(named.key),
             record,
+            floor: None,
         }
+    }
+
+    /// With all that a floor says spelled out. That takes two copies, which the worker for such makes, under no lock.
+    pub(super) fn knowing(self, floor: Option<Arc<Floor>>) -> Self {
+        let floor = floor.filter(|floor| !floor.is_empty());
+        Self { floor, ..self }
+    }
+
+    fn spelled(&self) -> Option<Bytes> {
+        let Some(floor) = &self.floor else {
+            return Some(self.record.clone());
+        };
+        let (mut record, mut encoded) = (record::decode(&self.record).ok()?, Vec::new());
+        record.know(floor);
+        record::encode(&record, &mut encoded);
+        Some(encoded.into())
     }
 }
 
@@ -55,7 +78,8 @@ impl Worker {
 
     /// Sends a record, and waits until the node has it. False: it may not.
     pub(super) async fn send_long(&self, long: Long) -> bool {
-        let Some(to) = self.node.view.load().index_of(long.to) else {
+        let to = self.node.view.load().index_of(long.to);
+        let Some((to, record)) = to.zip(long.spelled()) else {
             return false;
         };
         let last = {
@@ -70,7 +94,7 @@ impl Worker {
                 token: long.token,
                 key: &long.key,
             };
-            fanout.repair_shared(to, named, &long.record);
+            fanout.repair_shared(to, named, &record);
             fanout.batch(to).last
         };
         let has_it = |plane: &Plane| plane.has(to, last, false);

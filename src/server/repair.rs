@@ -118,10 +118,12 @@ impl<'w> Sending<'w> {
                 if locked.is_told_by_cells(place, &key.key) {
                     break;
                 }
-                let record = if spelled {
-                    locked.spelled_at(place, &key.key).map(Bytes::from)
-                } else {
-                    locked.shared_at(place, &key.key)
+                let long = locked.long_at(place, &key.key);
+                let long = long.filter(|long| worker.hands_on(long.len()));
+                let floor = (spelled && long.is_some()).then(|| locked.floor_at(key.partition));
+                let record = match long {
+                    None if spelled => locked.spelled_at(place, &key.key).map(Bytes::from),
+                    _ => locked.shared_at(place, &key.key),
                 };
                 let record = record.unwrap_or_default();
                 let is_short = !cold && !record.is_empty() && !worker.hands_on(record.len());
@@ -130,13 +132,15 @@ impl<'w> Sending<'w> {
                     self.operations.add(fanout.batch(to).last);
                     self.bytes += record.len();
                 }
-                (!cold).then_some(record)
+                (!cold).then_some((record, floor))
             };
-            if let Some(record) = record {
+            if let Some((record, floor)) = record {
                 let bytes = record.len();
                 if worker.hands_on(bytes) {
                     let to = worker.node.view.load().node(to)?.id;
-                    let arrived = worker.hand_on(Long::new(to, named, record)).await;
+                    let arrived = worker
+                        .hand_on(Long::new(to, named, record).knowing(floor))
+                        .await;
                     return arrived.then_some(bytes);
                 }
                 return Some(bytes);

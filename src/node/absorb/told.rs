@@ -13,11 +13,14 @@ use crate::version::Dot;
 impl Locked<'_> {
     /// The record of a resident key as others can keep it: a long one is shared, not copied.
     pub fn shared_at(&self, place: Place, key: &[u8]) -> Option<Bytes> {
+        let encoded = || Some(self.encoded_at(place, key)?.into_owned().into());
+        self.long_at(place, key).or_else(encoded)
+    }
+
+    /// The same if it is such a long one.
+    pub fn long_at(&self, place: Place, key: &[u8]) -> Option<Bytes> {
         let space = self.partition(place.partition).space(self.database)?;
-        match space.table.get(place.token, key)?.shared() {
-            Some(record) => Some(record.clone()),
-            None => Some(self.encoded_at(place, key)?.into_owned().into()),
-        }
+        space.table.get(place.token, key)?.shared().cloned()
     }
 
     /// The record of a resident key whose place is known, encoded: of a collection, all of it. `None` also
@@ -76,7 +79,7 @@ impl Locked<'_> {
         let Some(bytes) = self.record_bytes_at(incoming.place, incoming.key) else {
             return false;
         };
-        if !matches!(record::peek(bytes), Ok(Peek::General)) {
+        if !matches!(record::peek(bytes), Ok(Peek::General)) || record::plain_dot(bytes).is_some() {
             return false;
         }
         let theirs = record::decode(incoming.record).ok();

@@ -117,12 +117,15 @@ fn put_value(version: &Simple<'_>, out: &mut Vec<u8>) {
 /// version.
 const ONE_STRING: [u8; 4] = [1, Kind::String as u8, 0, 1];
 
-pub(super) fn encode_plain(plain: &Plain<'_>, out: &mut Vec<u8>) {
+/// All of it before the bytes of its value.
+pub(super) fn begin_plain(plain: &Plain<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&[FORMAT, 0]);
     encode_history(&plain.history, out);
     out.extend_from_slice(&ONE_STRING);
     put_head(&plain.version, 0, out);
-    put_value(&plain.version, out);
+    if let Some(value) = plain.version.value {
+        put_varint(out, value.len() as u64);
+    }
 }
 
 /// The record, if it is a plain one in its one spelling; whatever else it may be, [`decode`] tells.

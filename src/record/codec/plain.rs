@@ -2,7 +2,7 @@
 //! after the other. After a change of seat nearly every key is one. Their history is taken apart and their
 //! value stays in its bytes, so that who overwrites, merges, compares or shows one decodes nothing.
 
-use super::{CodecError, Peek, Simple, encode_simple, general, peek};
+use super::{CodecError, Peek, Simple, general, peek, simple_head};
 use crate::version::{Dot, History};
 
 /// A string of one version that does not count.
@@ -40,10 +40,17 @@ impl Plain<'_> {
 
     /// Appends the record, in the one form that it has.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.begin(out);
+        out.extend_from_slice(self.version.value.unwrap_or_default());
+    }
+
+    /// The same without the bytes of its value, with which it ends.
+    pub fn begin(&self, out: &mut Vec<u8>) {
         if self.is_simple() {
-            encode_simple(&self.version, out);
+            let (head, used) = simple_head(&self.version);
+            out.extend_from_slice(head.get(..used).unwrap_or_default());
         } else {
-            general::encode_plain(self, out);
+            general::begin_plain(self, out);
         }
     }
 }
