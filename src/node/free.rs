@@ -11,6 +11,9 @@ use crate::record::Collection;
 /// take as long as a hop to another thread is worth.
 const LARGE_BYTES: usize = 256 << 10;
 
+/// Nor is a longer record: the system takes some milliseconds to have its pages back.
+const LONG_BYTES: usize = 16 << 20;
+
 /// Things that may wait; beyond, whoever drops one takes it apart himself.
 const WAITING_MAX: usize = 64;
 
@@ -19,6 +22,11 @@ type Garbage = Box<dyn Send>;
 /// Is this more than a lock may wait for?
 pub(super) fn is_large(collection: &Collection) -> bool {
     collection.bytes() > LARGE_BYTES
+}
+
+/// The same of a record.
+pub(super) fn is_long(record: &[u8]) -> bool {
+    record.len() > LONG_BYTES
 }
 
 /// Lets go of a collection that is out of its table.

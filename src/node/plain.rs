@@ -60,8 +60,9 @@ impl Locked<'_> {
         let Some(theirs) = theirs else {
             return Ok(None);
         };
-        let ours = self.record_bytes_at(place, key).map(record::plain);
-        let Some(ours) = ours.transpose()?.flatten() else {
+        let here = self.record_bytes_at(place, key);
+        let is_long = incoming.record.len().max(here.map_or(0, <[u8]>::len)) > AHEAD_BYTES;
+        let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
             return Ok(None);
         };
         let mut history = History::default();
@@ -72,11 +73,12 @@ impl Locked<'_> {
         let dot = Dot::new(actor, theirs.version.dot.hlc);
         let old = ours.version.dot;
         let supersedes = history.covers(old) && !ours.history.covers(dot);
-        // A long value that has come twice, or late, could only add to a past that takes nothing away here: that is not worth
-        // three copies under the lock.
+        // What has come twice, or late, could only add to a past that takes nothing away here: that is not worth copies of a
+        // long value under the lock.
         let is_same = dot == old && ours.version.value.is_some();
-        let is_late = ours.history.covers(dot) && !history.covers(old);
-        if incoming.record.len() > AHEAD_BYTES && (is_same || is_late) {
+        let is_heard = ours.history.covers(dot) || self.floor_covers(place, dot);
+        let is_late = is_heard && dot != old && !history.covers(old);
+        if is_long && (is_same || is_late) {
             return Ok(Some(Absorbed::Known));
         }
         let is_settled = |dot| self.floor_covers(place, dot) || self.is_flushed_dot(dot);
@@ -222,6 +224,13 @@ mod tests {
             assert_eq!(fixture.run(|l| l.absorb(&incoming)), Ok(Absorbed::Known));
             assert_eq!(fixture.delete("k"), is_there);
         }
+        // Nor is one written anew for what it has superseded.
+        let mut deleted = fixture.run(|locked| locked.record(b"k")).expect("decodes");
+        deleted.know(&[(ActorIndex(9), Hlc(5))].into_iter().collect());
+        fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
+        let record = &encoded(&deleted);
+        let absorbed = fixture.run(|l| l.absorb(&Incoming { record, ..incoming }));
+        assert_eq!(absorbed, Ok(Absorbed::Known));
     }
 
     /// A flush that covers all of a space empties it unseen: what a past says of later removals went with it.

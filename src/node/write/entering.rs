@@ -3,7 +3,7 @@
 use crate::node::collections::Collections;
 use crate::node::deadlines::Deadlines;
 use crate::node::eviction::Use;
-use crate::node::free::free_collection;
+use crate::node::free::{free, free_collection, is_long};
 use crate::node::hashes::Hashes;
 use crate::node::keyspace::Place;
 use crate::node::partition::{Partition, Space};
@@ -58,7 +58,15 @@ impl Write<'_> {
                 space.hashes.toggle(token, found.record());
             }
             self.used.write(found);
+            // What is edited where it stands must have no other holder.
+            let long = found
+                .shared()
+                .filter(|old| is_long(old) && !matches!(content, Content::Edited(_)));
+            let long = long.cloned();
             found.hold(content);
+            if let Some(long) = long {
+                free(long);
+            }
             space.hashes.toggle(token, found.record());
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
