@@ -10,6 +10,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 pub use collection::{translated_clock, translated_delta};
+pub use told::spelled;
 
 use super::collections::Collections;
 use super::keyspace::Place;

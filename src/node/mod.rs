@@ -75,7 +75,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 
 pub use absorb::{
-    Absorbed, Incoming, NotAbsorbed, digest_of, translated_clock, translated_delta,
+    Absorbed, Incoming, NotAbsorbed, digest_of, spelled, translated_clock, translated_delta,
     translated_record,
 };
 pub use bootstrap::{BootError, Part};

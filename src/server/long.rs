@@ -10,9 +10,8 @@ use tokio::sync::oneshot;
 use super::listener::Arrival;
 use super::worker::Worker;
 use crate::cluster::Plane;
-use crate::node::AHEAD_BYTES;
 use crate::node::fanout::Named;
-use crate::record;
+use crate::node::{AHEAD_BYTES, spelled};
 use crate::types::{Database, NodeId, PartitionId, Token};
 use crate::version::Floor;
 
@@ -50,13 +49,10 @@ impl Long {
     }
 
     fn spelled(&self) -> Option<Bytes> {
-        let Some(floor) = &self.floor else {
-            return Some(self.record.clone());
-        };
-        let (mut record, mut encoded) = (record::decode(&self.record).ok()?, Vec::new());
-        record.know(floor);
-        record::encode(&record, &mut encoded);
-        Some(encoded.into())
+        match &self.floor {
+            Some(floor) => spelled(&self.record, floor).map(Bytes::from),
+            None => Some(self.record.clone()),
+        }
     }
 }
 

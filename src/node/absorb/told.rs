@@ -8,7 +8,19 @@ use super::{Incoming, translated};
 use crate::node::keyspace::Place;
 use crate::node::locked::Locked;
 use crate::record::{self, Peek, Record};
-use crate::version::Dot;
+use crate::version::{Dot, Floor};
+
+/// An encoded record whose history says all that a floor says; `None`: it does not decode.
+pub fn spelled(encoded: &[u8], floor: &Floor) -> Option<Vec<u8>> {
+    Some(knowing(record::decode(encoded).ok()?, floor))
+}
+
+fn knowing(mut record: Record, floor: &Floor) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    record.know(floor);
+    record::encode(&record, &mut encoded);
+    encoded
+}
 
 impl Locked<'_> {
     /// The record of a resident key as others can keep it: a long one is shared, not copied.
@@ -51,7 +63,7 @@ impl Locked<'_> {
             return self.encoded_at(place, key).map(Cow::into_owned);
         }
         let bytes = self.record_bytes_at(place, key);
-        let mut record = match bytes.map(|bytes| (record::peek(bytes), bytes)) {
+        let record = match bytes.map(|bytes| (record::peek(bytes), bytes)) {
             Some((Ok(Peek::Collection(number)), _)) => {
                 let space = self.partition(place.partition).space(self.database)?;
                 let collection = space.collections.get(number)?;
@@ -62,10 +74,7 @@ impl Locked<'_> {
             Some((_, bytes)) => record::decode(bytes).ok()?,
             None => Record::default(),
         };
-        record.know(floor);
-        let mut encoded = Vec::new();
-        record::encode(&record, &mut encoded);
-        Some(encoded)
+        Some(knowing(record, floor))
     }
 
     /// Does the disk not give this key? It may hold anything: nobody is to hear that there is nothing.
