@@ -171,7 +171,6 @@ impl Plane {
         };
         let node = &self.node;
         let now = node.clock.wall();
-        stage.ahead.clear();
         stage.ahead.copy_record(record);
         let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
         locked.lock_at(place.partition);
@@ -183,6 +182,8 @@ impl Plane {
             actors,
         };
         let absorbed = locked.absorb_under(&incoming, floor);
+        // Another value may come to stand where this one does.
+        locked.stage.ahead.clear();
         // It holds nothing, and knows that what we showed is dead.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));
         let behind = match absorbed {

@@ -75,7 +75,8 @@ impl Locked<'_> {
         let supersedes = history.covers(old) && !ours.history.covers(dot);
         // What has come twice, or late, could only add to a past that takes nothing away here: that is not worth copies of a
         // long value under the lock.
-        let is_same = dot == old && ours.version.value.is_some();
+        let is_same =
+            dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
         let is_heard = ours.history.covers(dot) || self.floor_covers(place, dot);
         let is_late = is_heard && dot != old && !history.covers(old);
         if is_long && (is_same || is_late) {

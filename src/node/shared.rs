@@ -42,8 +42,9 @@ impl Ahead {
         }
     }
 
-    /// The same of the value of an encoded record.
+    /// The same of the value of an encoded record, in the place of all others.
     pub fn copy_record(&mut self, record: &[u8]) {
+        self.clear();
         if record.len() > AHEAD_BYTES
             && let Ok(Some(plain)) = record::plain(record)
         {
@@ -171,6 +172,30 @@ mod tests {
                 && ahead
                     .take_plain(&arrived)
                     .is_some_and(|record| record == encoded)
+        );
+    }
+
+    /// A copy that nobody had needed was taken for that of the next value in the same buffer.
+    #[test]
+    fn a_copy_does_not_outlive_its_record() {
+        let (mut buffer, mut ahead) = (Vec::new(), Ahead::default());
+        for byte in [1, 2] {
+            let simple = Simple {
+                dot: Dot::new(ActorIndex(3), Hlc(5)),
+                stamp: Hlc(5),
+                expiry: None,
+                value: Some(&vec![byte; AHEAD_BYTES + 1]),
+                counted: None,
+            };
+            buffer.clear();
+            record::encode_simple(&simple, &mut buffer);
+            ahead.copy_record(&buffer);
+        }
+        let arrived = record::plain(&buffer).ok().flatten().expect("it is plain");
+        assert!(
+            ahead
+                .take_plain(&arrived)
+                .is_some_and(|record| record == buffer)
         );
     }
 
