@@ -122,8 +122,9 @@ impl<'w> Sending<'w> {
                 let long = long.filter(|long| worker.hands_on(long.len()));
                 let floor = (spelled && long.is_some()).then(|| locked.floor_at(key.partition));
                 let record = match long {
+                    Some(long) => Some(long),
                     None if spelled => locked.spelled_at(place, &key.key).map(Bytes::from),
-                    _ => locked.shared_at(place, &key.key),
+                    None => locked.shared_at(place, &key.key),
                 };
                 let record = record.unwrap_or_default();
                 let is_short = !cold && !record.is_empty() && !worker.hands_on(record.len());

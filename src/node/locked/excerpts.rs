@@ -2,7 +2,7 @@
 
 use super::{Locked, Refusal};
 use crate::node::stage::Shape;
-use crate::record::{self, Collection, Peek};
+use crate::record::Collection;
 use crate::types::{Hlc, WallMs};
 use crate::version::Dot;
 
@@ -34,11 +34,9 @@ impl Locked<'_> {
 
     /// What has changed of it. `None`: the key has something else by now, or nothing.
     pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
-        let Ok(Peek::Collection(number)) = record::peek(self.record_bytes(key, false)?) else {
-            return None;
-        };
-        let (partition, database) = (self.place(key).partition, self.database);
-        let space = self.partition_mut(partition).space_mut(database);
+        let (place, database) = (self.place(key), self.database);
+        let number = self.number_of(place, key)?;
+        let space = self.partition_mut(place.partition).space_mut(database);
         let collection = space.collections.get_mut(number)?;
         (collection.serial() == Some(serial)).then(|| collection.take_changes())?
     }

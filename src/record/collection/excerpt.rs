@@ -108,9 +108,8 @@ impl Collection {
     /// The kind of an excerpt with what is lacked; `None`: it would be no less than the whole, or not say all.
     pub fn excerpt_kind(&self, lacks: &[Lack]) -> Option<Kind> {
         let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
-        let is_plain = self.single.iter().all(|cell| cell.kind == Kind::Deadline);
         self.large_kind()
-            .filter(|kind| is_plain && cells < self.count(*kind))
+            .filter(|kind| self.has_elements_alone() && cells < self.count(*kind))
     }
 
     /// That excerpt. What is lacked must be here (`Reach::Lacked`).

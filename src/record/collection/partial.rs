@@ -122,11 +122,15 @@ impl Collection {
         self.bytes + each * (self.len() - self.len_here())
     }
 
+    /// Has it nothing but elements, and perhaps a deadline?
+    pub(super) fn has_elements_alone(&self) -> bool {
+        self.single.iter().all(|cell| cell.kind == Kind::Deadline)
+    }
+
     /// Has a context seen every element of a large collection, and is there nothing else? No is always a safe answer.
     pub fn is_all_seen_by(&self, context: &History) -> bool {
-        let is_plain = self.single.iter().all(|cell| cell.kind == Kind::Deadline);
         (self.is_partial() || self.len() >= DIGESTED_CELLS)
-            && is_plain
+            && self.has_elements_alone()
             && self.digest.is_within(context)
     }
 
