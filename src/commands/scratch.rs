@@ -165,8 +165,8 @@ impl Scratch {
         keyspace.policies.store(real.policies.load_full());
         let mut stage = Stage::unlogged();
         let now = node.clock.wall();
-        stage.sampler = Sampler::seeded(again.chance);
         let before = fill(&keyspace, now, &mut stage, (held, again.chance))?;
+        stage.sampler = Sampler::seeded(again.chance);
         let mut reply = Vec::new();
         let mut keys = Locked::new(&keyspace, session.database, now, &mut stage);
         keys.lock_all();
@@ -187,7 +187,7 @@ impl Scratch {
         context.session.script_since_us = None;
         if let Ended::Load(database, key) = ended {
             context.keys.database = database;
-            again.note(&mut context.keys, key);
+            again.note(&mut context.keys, key, argv);
             return Ok(None);
         }
         drop(context);

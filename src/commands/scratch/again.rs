@@ -6,11 +6,16 @@ use std::collections::BTreeMap;
 use crate::commands::{Cells, Command};
 use crate::env::rng::random_u64;
 use crate::node::{Locked, Node};
+use crate::record::Kind;
 use crate::record::collection::Lack;
+use crate::resp::Argv;
 use crate::types::Database;
 
 /// To begin again takes as long as to copy so many elements.
 const RUN_CELLS: usize = 256;
+
+/// A longer word of a script's request is taken for a value, and for no name of an element.
+const NAME_BYTES: usize = 256;
 
 /// What has been lacked of a key.
 #[derive(Debug, Default)]
@@ -18,6 +23,8 @@ struct Lacked {
     /// As DUMPPART takes it.
     encoded: Vec<u8>,
     cells: usize,
+    /// In so many runs elements were lacked by name.
+    by_name: usize,
     /// What all runs have cost for its sake, in elements.
     spent: usize,
     /// That is more than it has: the next run gets all of it.
@@ -57,13 +64,24 @@ impl Again {
         }
     }
 
-    /// A run has ended for want of something of this key.
-    pub(super) fn note(&mut self, keys: &mut Locked<'_>, key: Box<[u8]>) {
-        let lack = keys.take_wanted(&key).unwrap_or(Lack::All);
+    /// A run of this request has ended for want of something of this key.
+    pub(super) fn note(&mut self, keys: &mut Locked<'_>, key: Box<[u8]>, argv: Argv<'_>) {
+        let mut lack = keys.take_wanted(&key).unwrap_or(Lack::All);
         let (here, all) = keys
             .partly(&key)
             .map_or((0, 0), |of| (of.len_here(), of.len()));
         let lacked = self.lacked.entry((keys.database, key)).or_default();
+        if let Lack::Cells(cells) = &mut lack
+            && let Some((kind, _)) = cells.first().filter(|(kind, _)| *kind != Kind::List)
+        {
+            // Who asks for one name after the other mostly goes through his arguments.
+            lacked.by_name += 1;
+            if lacked.by_name == 2 && argv.len() < all / 4 {
+                let kind = *kind;
+                let names = argv.iter().filter(|word| word.len() <= NAME_BYTES);
+                cells.extend(names.map(|name| (kind, name.into())));
+            }
+        }
         lack.encode(&mut lacked.encoded);
         lacked.cells = lacked.cells.saturating_add(lack.cells());
         lacked.spent += here.max(RUN_CELLS);

@@ -9,7 +9,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 use sha1::{Digest, Sha1};
 
 use super::engine::{Failure, in_memory, in_time};
-use super::{json, msgpack};
+use super::{chance, json, msgpack};
 use crate::node::REDIS_VERSION;
 use crate::node::scripts::Name;
 
@@ -103,6 +103,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     table.set("pack", lua.create_function(pack)?)?;
     table.set("unpack", lua.create_function(unpack)?)?;
     bits(lua, &table)?;
+    chance::natives(lua, &table)?;
     Ok(table)
 }
 

@@ -3,6 +3,7 @@
 //! (`docs/decisions/scripts.md`).
 
 mod call;
+mod chance;
 mod engine;
 mod header;
 mod json;
@@ -152,6 +153,7 @@ fn run(
     // One that runs on copies has been told when it began first.
     let since = &mut context.session.script_since_us;
     since.get_or_insert_with(|| node.clock.wall_micros());
+    let seed = context.keys.stage.sampler.bits();
     let calls = RefCell::new(Calls {
         writes: context.keys.stage.writes,
         named: argv.from(3).iter().take(keys).collect(),
@@ -169,6 +171,7 @@ fn run(
         };
         node.scripts.pass(*name, text);
         let lua = &engine.lua;
+        chance::seed(lua, seed);
         // One after the other: Lua lends out no more than some thousand values at a time.
         let words = |from: usize, to: usize| -> mlua::Result<Table> {
             let table = lua.create_table_with_capacity(to - from, 0)?;

@@ -44,6 +44,7 @@ local function said(...)
 end
 
 string.dump = nil
+math.random, math.randomseed = native.random, native.randomseed
 getmetatable('').__metatable = false
 
 local redis = {

@@ -24,6 +24,35 @@ fn failed(text: &str, script: &str) -> String {
 }
 
 #[test]
+fn lots_are_redis_s_after_a_seed_and_others_each_time_without() {
+    let mut bench = Bench::new();
+    let draws = "return {math.random(1000), math.random(-5, 5), tostring(math.random())}";
+    let seeded = format!("math.randomseed(ARGV[1]) {draws}");
+    assert_eq!(
+        eval(&mut bench, &seeded, "0 10"),
+        "[:879, :3, 0.48082728100979]"
+    );
+    assert_eq!(
+        eval(&mut bench, &seeded, "0 -3.5"),
+        "[:559, :1, 0.88103496836547]"
+    );
+    assert_ne!(eval(&mut bench, draws, "0"), eval(&mut bench, draws, "0"));
+    for (bounds, text) in [
+        ("0", "bad argument #1 to 'random' (interval is empty)"),
+        ("2, 1", "bad argument #2 to 'random' (interval is empty)"),
+        ("1, 2, 3", "wrong number of arguments"),
+        (
+            "'x'",
+            "bad argument #1 to 'random' (number expected, got string)",
+        ),
+    ] {
+        let script = format!("return math.random({bounds})");
+        let text = format!("ERR user_script:1: {text}");
+        assert_eq!(eval(&mut bench, &script, "0"), failed(&text, &script));
+    }
+}
+
+#[test]
 fn values_become_replies() {
     let mut bench = Bench::new();
     for (script, reply) in [

@@ -80,6 +80,7 @@ fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
     for line in [
         "EVAL return(redis.call('SADD',KEYS[1],table.concat(redis.call('TIME')))) 1 s",
         "EVAL return(redis.call('SADD',KEYS[1],redis.call('SPOP',KEYS[1])..'!')) 1 s",
+        "EVAL return(redis.call('SADD',KEYS[1],math.random())) 1 s",
         // It was told of an error, and asked again until it was stopped.
         "EVAL repeat(type)(0)until(redis.pcall('SISMEMBER',KEYS[1],'no')==0)return(1) 1 s",
         "EVAL repeat(type)(0)until(pcall(redis.call,'SISMEMBER',KEYS[1],'no'))return(1) 1 s",
@@ -87,9 +88,19 @@ fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
         assert_eq!(on_copy(&mut seat, line, b"s"), (":1".to_owned(), false));
         assert!(seat.bytes() * 5 < whole);
     }
-    assert_eq!(seat.run("SCARD s"), format!(":{}", LARGE + 1));
-    let line = "EVAL return(redis.call('SADD',KEYS[1],math.random())) 1 s";
-    assert_eq!(on_copy(&mut seat, line, b"s"), (":1".to_owned(), true));
+    assert_eq!(seat.run("SCARD s"), format!(":{}", LARGE + 2));
+}
+
+/// It began again for each of them, until that had cost as much as all.
+#[test]
+fn a_script_that_goes_through_its_arguments_gets_these_at_once() {
+    let (Pair(mut seat, _), whole) = Pair::filled("s");
+    let each = "for\t_,m\tin\tipairs(ARGV)do\tredis.call('SADD',KEYS[1],m)end";
+    let names: Vec<String> = (0..200).map(|number| format!("new{number}")).collect();
+    let line = format!("EVAL {each}\treturn(1) 1 s {}", names.join(" "));
+    assert_eq!(on_copy(&mut seat, &line, b"s"), (":1".to_owned(), false));
+    assert!(seat.bytes() * 5 < whole);
+    assert_eq!(seat.run("SCARD s"), format!(":{}", LARGE + 200));
 }
 
 #[test]

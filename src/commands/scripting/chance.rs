@@ -1,0 +1,67 @@
+//! `math.random`, with Redis's generator (`rand48`): after `math.randomseed` a script draws what it draws there. Every run
+//! is seeded by its worker, so that one which [begins again](crate::commands::scratch::Again) draws the same.
+
+use std::cell::Cell;
+
+use mlua::{Lua, Table, Value, Variadic};
+
+use super::library::raised;
+
+/// 48 bits.
+struct Chance(Cell<u64>);
+
+/// Redis draws below this.
+const BOUND: u64 = i32::MAX as u64;
+
+/// What is drawn from now on follows from this.
+pub(super) fn seed(lua: &Lua, state: u64) {
+    if let Some(chance) = lua.app_data_ref::<Chance>() {
+        chance.0.set(state);
+    }
+}
+
+/// Adds its two functions to those of the prelude.
+pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
+    lua.set_app_data(Chance(Cell::default()));
+    table.set("randomseed", lua.create_function(random_seed)?)?;
+    table.set("random", lua.create_function(random)?)
+}
+
+/// An argument of a function, counted from 1, as C takes it for an `int`.
+fn integer(lua: &Lua, (function, at): (&str, usize), value: Value) -> mlua::Result<i32> {
+    let got = value.type_name();
+    let number = lua.coerce_number(value)?.ok_or_else(|| {
+        let text = format!("bad argument #{at} to '{function}' (number expected, got {got})");
+        raised(lua, &text)
+    })?;
+    Ok(number as i64 as i32)
+}
+
+fn random_seed(lua: &Lua, number: Value) -> mlua::Result<()> {
+    let number = integer(lua, ("randomseed", 1), number)?;
+    seed(lua, u64::from(number as u32) << 16 | 0x330E);
+    Ok(())
+}
+
+fn random(lua: &Lua, bounds: Variadic<Value>) -> mlua::Result<f64> {
+    let state = lua.app_data_ref::<Chance>().map_or(0, |chance| {
+        let next = chance.0.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB);
+        chance.0.set(next & ((1 << 48) - 1));
+        chance.0.get()
+    });
+    let share = ((state >> 17) % BOUND) as f64 / BOUND as f64;
+    let bounds = (1..).zip(bounds);
+    let bounds = bounds.map(|(at, bound)| integer(lua, ("random", at), bound));
+    let (least, most, at) = match *bounds.collect::<mlua::Result<Vec<_>>>()? {
+        [] => return Ok(share),
+        [most] => (1, most, 1),
+        [least, most] => (least, most, 2),
+        _ => return Err(raised(lua, "wrong number of arguments")),
+    };
+    if least > most {
+        let text = format!("bad argument #{at} to 'random' (interval is empty)");
+        return Err(raised(lua, &text));
+    }
+    let (least, most) = (f64::from(least), f64::from(most));
+    Ok((share * (most - least + 1.0)).floor() + least)
+}
