@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) use self::bursts::{Each, Quorum};
 use super::history::{Ended, Event, What};
 use super::link::{Link, Silence, ended};
-use super::parts::EACH;
+use super::parts::{EACH, counting, part};
 use super::reply::{Reply, versions, words};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::rng::Sampler;
@@ -90,7 +90,9 @@ impl Client {
         match self.chance.below(100) {
             0..33 => self.with_context(&format!("c:{key}")).await,
             33..49 => self.plain(&format!("p:{key}")).await,
-            49..55 => self.count(&format!("n:{one}")).await,
+            49..55 if key < EACH => self.count(&format!("n:{one}")).await,
+            49..55 if one == 0 => self.count(&part("h:2", "n")).await,
+            49..55 => self.count(&part("z:3", "n")).await,
             55..60 => self.several().await,
             60..67 => self.flushed(&format!("f:{one}")).await,
             67..70 => self.flush().await,
@@ -314,9 +316,10 @@ impl Client {
 
     pub(super) async fn count(&mut self, key: &str) {
         let from = simulated_ms();
-        let reply = self.command(&["INCR", key]).await;
-        let answered = match reply {
-            Ok(Reply::Integer(answer)) => Some(answer),
+        let reply = self.command(&counting(key)).await;
+        let answered = match &reply {
+            Ok(Reply::Integer(answer)) => Some(*answer),
+            Ok(Reply::Bulk(score)) => score.parse().ok(),
             _ => None,
         };
         let ended = ended(&reply);

@@ -45,7 +45,7 @@ pub enum What {
         /// Were all siblings asked for?
         all: bool,
     },
-    /// INCR, and the number that it answered.
+    /// INCR, HINCRBY or ZINCRBY, and the number that it answered.
     Increment {
         /// What the counter then was.
         answered: Option<i64>,

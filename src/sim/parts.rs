@@ -7,9 +7,10 @@ use super::reply::Reply;
 pub(super) const EACH: usize = 2;
 
 /// What a part of a collection is judged as. Members of the later sets come and go; fields of hashes and
-/// members of sorted sets have one writer each; all others are put in once.
+/// members of sorted sets have one writer each, or in the later ones are counters; all others are put in once.
 pub(super) fn part(collection: &str, element: &str) -> String {
     let promise = match collection.split(':').next() {
+        Some("h" | "z") if matches!(collection, "h:2" | "z:3") => "n",
         Some("h" | "z") => "o",
         Some("s") if matches!(collection, "s:2" | "s:3") => "g",
         _ => "m",
@@ -21,7 +22,7 @@ pub(super) fn part(collection: &str, element: &str) -> String {
 pub(super) fn part_of(key: &str) -> Option<(&str, &str)> {
     let (promise, rest) = key.split_once(':')?;
     rest.split_once('/')
-        .filter(|_| matches!(promise, "m" | "g" | "o"))
+        .filter(|_| matches!(promise, "m" | "g" | "o" | "n"))
 }
 
 /// The database that a key lives in: one kind has the one that is emptied now and then.
@@ -35,6 +36,15 @@ pub(super) fn putting(collection: &str) -> &'static str {
         "l:0" => "RPUSH",
         "l:1" => "LPUSH",
         _ => "SADD",
+    }
+}
+
+/// Adds one to a counter: a key, a field or a score.
+pub(super) fn counting(key: &str) -> Vec<&str> {
+    match part_of(key) {
+        Some((hash, field)) if hash.starts_with('h') => vec!["HINCRBY", hash, field, "1"],
+        Some((sorted, member)) => vec!["ZINCRBY", sorted, "1", member],
+        None => vec!["INCR", key],
     }
 }
 

@@ -62,6 +62,7 @@ wrong! {
     ClockBeforeCells "a change brings the clock of the whole key, and its own cells alone"
     CellsShareADot "elements put by one command share a dot"
     RemovalMintsNothing "whoever removes an element leaves no dot of its own"
+    RemovalTakesUnseen "the removal of an element takes all its versions at other owners, seen or not"
     PlacesGoByTime "a pushed element stands by its time alone, whatever is there"
     TombstonesGoByAge "what is dead is forgotten once it is old enough"
     FloorIsScalar "the floor of a partition is one time for all who write"

@@ -360,6 +360,23 @@ fn f12_set_beside_an_unseen_increment_is_eight() {
     });
 }
 
+/// One node alone folds, and what all have long known: no floor says that nobody writes a value in that moment.
+#[test]
+fn what_is_folded_beside_a_set_counts_again() {
+    refutes(Wrong::AnybodyFolds, || {
+        let [mut a, mut b, mut c] = replicas(RIGHT);
+        // It stands for a former life of the first.
+        c.add(1, 3);
+        a.take(c.frame());
+        b.take(c.frame());
+        a.add(10, 1);
+        b.set(11, "7");
+        let mut all = [a, b, c];
+        exchange(&mut all);
+        all_show(&all, "8")
+    });
+}
+
 /// Both owners know of each other's increments, and each makes one more.
 #[test]
 fn two_owners_that_go_on_with_one_run_count_it_twice() {

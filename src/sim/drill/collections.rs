@@ -43,9 +43,13 @@ impl Drill<'_> {
         }
     }
 
-    /// The first node counts and starts anew. Then it counts on, and so do the others beyond a cut (F12).
+    /// The first node counts and starts anew. Then it counts on, and so do the others beyond a cut (F12); these add a member
+    /// once more that it removes, which the oracle of dots looks at.
     pub(super) async fn both_count(&mut self) {
         let keys = self.fresh("n");
+        let of_sets =
+            |command| [0, 1, 2, 3, 4, 5].map(|set| words(&format!("{command} w:s{set} m")));
+        drop(Link::to(self.first).ask(&of_sets("SADD")).await);
         for _ in 0..3 {
             self.burst(self.first, Each::Count, &keys).await;
         }
@@ -53,8 +57,9 @@ impl Drill<'_> {
         self.director.machine(self.first, Machine::restart);
         self.strike(&self.pair());
         wait_ms(2 * NOTICED_MS).await;
-        for node in [self.first, self.third()] {
+        for (node, command) in [(self.first, "SREM"), (self.third(), "SADD")] {
             self.burst(node, Each::Count, &keys).await;
+            drop(Link::to(node).ask(&of_sets(command)).await);
         }
     }
 
