@@ -5,7 +5,8 @@
     benches/datatypes.py --quick --rows commands,growth
 
 Everything that redis-benchmark has for them, ours and redis in turns; what one more element costs in a
-collection of a million; what an element takes in memory, and one SADD on the wire between three nodes.
+collection of a million; what an element takes in memory, and one SADD on the wire between three nodes; how long others
+wait for a delete that has not seen all of a large set.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import io
 import os
 import subprocess
 import sys
+import threading
 import time
 
 sys.dont_write_bytecode = True
@@ -30,7 +32,7 @@ RANGES = "lrange_100,lrange_300,lrange_500,lrange_600"
 PACE = {1: 50_000, 16: 200_000}
 RANGES_PACE = 12_000
 SLACK = 0.05
-ROWS = ("commands", "ranges", "growth", "cold", "memory", "wire")
+ROWS = ("commands", "ranges", "growth", "cold", "memory", "wire", "deletes")
 
 # What adds element number n to a key.
 ADDS = {
@@ -217,6 +219,56 @@ class Bench:
             client.close()
         finally:
             cluster.close()
+
+    def deletes(self):
+        """A delete that has missed some members, on three nodes; meanwhile somebody reads another key of its partition."""
+        cluster = Cluster(self.options, 3)
+        try:
+            time.sleep(2.0)
+            client, elements = cluster.client(), self.options.elements
+            for unseen in (10, elements // 100, elements // 2):
+                found = []
+                for _ in range(min(3, self.options.rounds)):
+                    self.add(client, ADDS["SADD"], b"large", 0, elements - unseen)
+                    context = client.call("GETVERSIONS", "large")[0]
+                    self.add(client, ADDS["SADD"], b"large", elements, unseen)
+                    time.sleep(1.0)
+                    found.append(beside_reads(cluster, "{large}other", lambda: client.call("DELCTX", "large", context)))
+                    if client.call("SCARD", "large") != unseen:
+                        raise RuntimeError("not %d members are left" % unseen)
+                    client.call("DEL", "large")
+                took, waited = (median([one[at] for one in found]) for at in (0, 1))
+                self.say("DELCTX, %d stay" % unseen, took * 1000, "ms")
+                self.say("", waited * 1000, "ms, a GET")
+            client.close()
+        finally:
+            cluster.close()
+
+
+def beside_reads(cluster, key, act):
+    """The seconds that something takes, and the longest that one of many reads of a key has taken meanwhile."""
+    reader, waits, stop = cluster.client(), [], threading.Event()
+
+    def read():
+        while not stop.wait(0.001):
+            began = time.perf_counter()
+            reader.call("GET", key)
+            waits.append(time.perf_counter() - began)
+
+    thread = threading.Thread(target=read)
+    thread.start()
+    try:
+        time.sleep(0.05)
+        began = time.perf_counter()
+        act()
+        took = time.perf_counter() - began
+        # The third owner may be at it still.
+        time.sleep(0.5)
+    finally:
+        stop.set()
+        thread.join()
+        reader.close()
+    return took, max(waits)
 
 
 def arguments():

@@ -17,6 +17,8 @@ mod scenarios;
 
 #[path = "simulation/deadlines.rs"]
 mod deadlines;
+#[path = "simulation/deletes.rs"]
+mod deletes;
 #[path = "simulation/flushes.rs"]
 mod flushes;
 #[path = "simulation/oracle.rs"]
@@ -112,10 +114,10 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::HintGoesUnconditionally, 3, LOST),
     (Wrong::SyncBeforeAll, 41, SEEN),
     (Wrong::RetireEarly, 17, SEEN),
-    (Wrong::TransferIsUnverified, 18, SEEN),
+    (Wrong::TransferIsUnverified, 39, SEEN),
     (Wrong::FallbackExtends, 19, LOST),
     (Wrong::RunsGoByActor, 19, COUNTED),
-    (Wrong::FloorBeforeExchange, 20, LOST),
+    (Wrong::FloorBeforeExchange, 45, LOST),
     (Wrong::ForgetsWhenAllAgree, 21, RETURNS),
     (Wrong::ClearedIsAVector, 22, LOST),
     (Wrong::LeavesLackCells, 22, "owners converge"),
@@ -130,6 +132,7 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::FallbackExtends, 19, COVERED),
     (Wrong::ClearedIsAVector, 22, COVERED),
     (Wrong::FloorIsScalar, 5, COVERED),
+    (Wrong::RemovalTakesUnseen, 24, COVERED),
     (Wrong::MergeMiscounts, 1, "a collection is counted right"),
     (Wrong::CellsShareADot, 1, "no dot is minted twice"),
 ];

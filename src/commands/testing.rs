@@ -102,7 +102,7 @@ impl Bench {
             let taken = if is_delta {
                 locked.absorb_delta(&incoming)
             } else {
-                locked.absorb(&incoming)
+                locked.absorb_at_once(&incoming)
             };
             taken.expect("what was staged decodes");
         }

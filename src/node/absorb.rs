@@ -13,6 +13,7 @@ pub use collection::{translated_clock, translated_delta};
 pub use told::spelled;
 
 use super::collections::Collections;
+use super::free::is_large;
 use super::keyspace::Place;
 use super::locked::Locked;
 use super::partition::Known;
@@ -46,7 +47,7 @@ pub enum Absorbed {
         /// show it (counterexample F6).
         hidden: bool,
     },
-    /// The key must be loaded first; nothing was done.
+    /// The key must be [loaded](crate::node::Node::load) first, or sifted, which that does as well; nothing was done.
     Cold,
 }
 
@@ -156,7 +157,13 @@ impl Locked<'_> {
             [] => Record::default(),
             record => translated(&record::decode(record)?, incoming.actors)?,
         };
-        theirs.spell_out(floor, &self.dots_at(place, key)?);
+        let large = self.collection_at(place, key).filter(|ours| is_large(ours));
+        if let Some(ours) = large {
+            theirs.spell_out(floor, &[]);
+            theirs.know(&ours.reached_by(floor));
+        } else {
+            theirs.spell_out(floor, &self.dots_at(place, key)?);
+        }
         if theirs.is_empty() {
             return Ok(Absorbed::Known);
         }
@@ -194,7 +201,8 @@ impl Locked<'_> {
 
     /// Is there any version of a resident key, live or dead?
     pub fn has_versions(&self, place: Place, key: &[u8]) -> bool {
-        self.dots_at(place, key).is_ok_and(|dots| !dots.is_empty())
+        self.collection_at(place, key).is_some()
+            || self.dots_at(place, key).is_ok_and(|dots| !dots.is_empty())
     }
 
     /// The versions of a resident key.

@@ -127,11 +127,12 @@ impl Node {
         self.keyspace.may_be_cold.load(Ordering::Relaxed)
     }
 
-    /// Brings a key from the tree into the table.
+    /// Does what a key lacked when it was looked at last: brings it from the tree into the table, or sifts its elements.
     pub async fn load(&self, database: Database, key: &[u8]) {
         if let Some(durable) = &self.durable {
             durable.load(database, key).await;
         }
+        self.sift(database, key).await;
     }
 
     /// The same of several keys at once.

@@ -106,7 +106,7 @@ impl Locked<'_> {
     pub fn versions(&mut self, key: &[u8]) -> Result<(Record, History), Refusal> {
         let place = self.place(key);
         let floor = self.floor_at(place.partition);
-        let Some(collection) = self.resident(place, key) else {
+        let Some(collection) = self.collection_at(place, key) else {
             let record = self.record(key)?;
             let context = record.context(&floor);
             return Ok((record, context));
@@ -122,7 +122,7 @@ impl Locked<'_> {
     /// several versions.
     pub fn conflicts(&mut self, key: &[u8]) -> (Vec<(Kind, usize)>, Vec<Cell>) {
         let place = self.place(key);
-        let Some(collection) = self.resident(place, key) else {
+        let Some(collection) = self.collection_at(place, key) else {
             return (Vec::new(), Vec::new());
         };
         let types = Some(collection.types()).filter(|types| types.len() > 1);
@@ -133,18 +133,18 @@ impl Locked<'_> {
     pub fn is_told_by_cells(&self, place: Place, key: &[u8]) -> bool {
         let large =
             |collection: &Collection| collection.is_partial() || collection.len() >= LARGE_CELLS;
-        self.resident(place, key).is_some_and(large)
+        self.collection_at(place, key).is_some_and(large)
     }
 
     /// May a floor say that something of a key is dead, though not all of that is here?
     pub fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
-        let resident = self.resident(place, key);
+        let resident = self.collection_at(place, key);
         !floor.is_empty() && resident.is_none_or(|collection| !collection.is_above(floor))
     }
 
     /// What is there of a resident key, whatever it is, as a collection.
     pub fn cells(&self, place: Place, key: &[u8]) -> Cow<'_, Collection> {
-        if let Some(collection) = self.resident(place, key) {
+        if let Some(collection) = self.collection_at(place, key) {
             return Cow::Borrowed(collection);
         }
         let bytes = self.record_bytes_at(place, key);

@@ -75,7 +75,7 @@ impl Locked<'_> {
         let kind = self.kind(key)?;
         let place = self.place(key);
         Ok(kind
-            .zip(self.resident(place, key))
+            .zip(self.collection_at(place, key))
             .map(|(kind, collection)| match kind {
                 // Whoever asks has read all of one that could be packed.
                 Kind::Hash | Kind::Set if collection.is_partial() => Encoding::Hashtable,

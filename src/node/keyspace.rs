@@ -16,6 +16,7 @@ use super::floors::Floors;
 use super::handoff::Handoff;
 use super::partition::Partition;
 use super::policy::Policies;
+use super::sift::Sieves;
 use super::staged::Staged;
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
@@ -135,6 +136,8 @@ pub struct Keyspace {
     pub sums: Sums,
     /// What this node keeps for owners that cannot be reached.
     pub handoff: Handoff,
+    /// Large collections that a delete is looking through.
+    pub(super) sieves: Sieves,
 }
 
 impl Keyspace {
@@ -165,6 +168,7 @@ impl Keyspace {
             may_be_cold: AtomicBool::new(!founding.complete),
             sums: Sums::default(),
             handoff: Handoff::default(),
+            sieves: Sieves::default(),
         })
     }
 

@@ -55,6 +55,7 @@ pub mod scripts;
 mod seats;
 mod settle;
 mod shared;
+mod sift;
 pub mod slowlog;
 mod stage;
 mod staged;

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::collections::Collections;
 use super::dead::Dead;
 use super::deadlines::Deadlines;
+use super::free::free;
 use super::hashes::Hashes;
 use super::waiting::Waiting;
 use crate::record::collection::Lack;
@@ -43,6 +44,31 @@ pub struct Space {
 }
 
 impl Space {
+    /// The number of the collection that stands under a key.
+    pub fn number_of(&self, token: Token, key: &[u8]) -> Option<u32> {
+        let found = self.table.get(token, key)?;
+        let found = found.is(entry::COLLECTION).then(|| found.record())?;
+        match record::peek(found) {
+            Ok(Peek::Collection(number)) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// The collection that an entry stands for.
+    pub fn standing_for(&self, found: &Entry) -> Option<&Collection> {
+        match record::peek(found.record()) {
+            Ok(Peek::Collection(number)) => self.collections.get(number),
+            _ => None,
+        }
+    }
+
+    /// The collection of a key has begun a new life, and this was the old one.
+    pub(super) fn end_life(&mut self, key: &[u8], gone: Collection) {
+        self.stale |= gone.is_kept();
+        self.wanted.remove(key);
+        free(gone);
+    }
+
     /// Takes out all there is. Who waits for something to come goes on waiting.
     #[must_use]
     pub fn empty(&mut self) -> Self {
@@ -133,14 +159,6 @@ impl Partition {
             .map(|(index, space)| (Database(index as u8), space))
     }
 
-    /// The collection that an entry stands for.
-    fn standing_for(&self, database: Database, found: &Entry) -> Option<&Collection> {
-        match record::peek(found.record()) {
-            Ok(Peek::Collection(number)) => self.space(database)?.collections.get(number),
-            _ => None,
-        }
-    }
-
     /// What the table knows of a key.
     #[inline]
     pub fn look(&self, database: Database, token: Token, key: &[u8]) -> Known<'_> {
@@ -151,7 +169,10 @@ impl Partition {
             Some(found) if found.is(entry::LOADING) => Known::Loading,
             Some(found) if found.is(entry::ABSENT) => Known::Absent,
             Some(found) if found.is(entry::COLLECTION) => {
-                match self.standing_for(database, found) {
+                match self
+                    .space(database)
+                    .and_then(|space| space.standing_for(found))
+                {
                     Some(partial) if partial.is_partial() => Known::Partly(partial),
                     _ => Known::Here(found),
                 }

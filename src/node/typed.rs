@@ -98,7 +98,7 @@ impl Locked<'_> {
         let locked: &Self = self;
         let found = found.into_iter();
         Ok(found
-            .map(|(key, place)| locked.resident(place?, key).map(SetView))
+            .map(|(key, place)| locked.collection_at(place?, key).map(SetView))
             .collect())
     }
 

@@ -212,6 +212,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             .use_clock
             .store(seconds as u32, Ordering::Relaxed);
         node.lease_in_memory(now);
+        node.keyspace.drop_idle_sieves(now);
         steps += 1;
         if steps.is_multiple_of(SILENT_STEPS) {
             node.keyspace.forget_silent_waiters(now);

@@ -177,6 +177,11 @@ impl Session {
         !self.in_exec && !self.again
     }
 
+    /// May the command that runs now end undone, to be run again? Not as a part of a script or of an EXEC.
+    pub fn may_begin_again(&self) -> bool {
+        !self.in_unit && self.script_since_us.is_none()
+    }
+
     /// Those of some keys that are not under WATCH yet, each once. The error is the reply: they would be too many.
     pub fn unwatched<'k>(
         &self,

@@ -129,6 +129,46 @@ fn a_conflict_of_types_is_shown_and_resolved() {
     }
 }
 
+/// F2: one name as an element, a field and a member is four cells.
+#[test]
+fn f2_collections_of_one_key_are_shown_in_the_order_of_their_types() {
+    let writes = [
+        ("list", "RPUSH k x", "LINDEX k 0", "x"),
+        ("hash", "HSET k x v", "HGET k x", "v"),
+        ("set", "SADD k x", "SMEMBERS k", "[x]"),
+        ("zset", "ZADD k 1 x", "ZSCORE k x", "1"),
+    ];
+    for (place, (first, write, ..)) in writes.iter().enumerate() {
+        for (below, other, read, left) in &writes[place + 1..] {
+            let mut pair = Bench::apart();
+            pair[0].check(&[(other, ":1")]);
+            pair[1].check(&[(write, ":1")]);
+            Bench::meet(&mut pair);
+            for bench in &mut pair {
+                assert_eq!(bench.run("TYPE k"), format!("+{first}"));
+            }
+            let seen = token(&pair[0].run("GETVERSIONS k"));
+            pair[0].run(&format!("DELCTX k {seen} TYPE {first}"));
+            Bench::meet(&mut pair);
+            for bench in &mut pair {
+                bench.check(&[("TYPE k", &format!("+{below}")), (read, left)]);
+            }
+        }
+    }
+}
+
+#[test]
+fn of_two_fractions_that_are_added_apart_the_later_stays() {
+    let mut pair = Bench::apart();
+    pair[0].check(&[("HINCRBYFLOAT k f 1.5", "1.5")]);
+    pair[1].pass(1);
+    pair[1].check(&[("HINCRBYFLOAT k f 0.25", "0.25")]);
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        bench.check(&[("HGET k f", "0.25")]);
+    }
+}
+
 #[test]
 fn versions_of_an_element_are_shown_with_their_names() {
     let mut pair = Bench::apart();

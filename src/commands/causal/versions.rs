@@ -263,6 +263,26 @@ pub(super) fn delctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
+/// DELCTX of a large collection, of which something may stay. The context that it returns names none of that.
+fn delete_of_many(context: &mut Context<'_>, key: &[u8], mut seen: History) -> Flow {
+    let deleted = if context.session.may_begin_again() {
+        context.keys.delete_seen(key, &seen)
+    } else {
+        context.keys.delete_seen_at_once(key, &seen)
+    };
+    let Some(dot) = deleted else {
+        return Flow::Load(context.keys.database, key.into());
+    };
+    let blind = &context.node.keyspace.sums.blind_writes;
+    blind.fetch_add(seen.is_empty().into(), Relaxed);
+    seen.insert_dot(dot);
+    let token = token(context, key, &seen);
+    context.reply.array(2);
+    context.reply.bulk(token.as_bytes());
+    context.reply.integer(0);
+    Flow::Done
+}
+
 fn write(
     context: &mut Context<'_>,
     key: &[u8],
@@ -272,6 +292,9 @@ fn write(
     full: bool,
 ) -> Outcome {
     let seen = seen(context, key, token_bytes)?;
+    if value.is_none() && !full && context.keys.is_partly_seen_by(key, &seen) {
+        return Ok(delete_of_many(context, key, seen));
+    }
     let (record, dot) = context.keys.write_with_context(key, &seen, value, expiry)?;
     if token_bytes.is_empty() {
         let blind = &context.node.keyspace.sums.blind_writes;

@@ -1,8 +1,10 @@
 //! Taking in what concerns a collection: a delta, whose cells alone are looked at, or a whole record of
 //! another copy.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::{Absorbed, Incoming, NotAbsorbed, translate};
-use crate::node::free::{free, is_large};
+use crate::node::free::is_large;
 use crate::node::keyspace::Place;
 use crate::node::locked::Locked;
 use crate::node::stage::Shape;
@@ -23,6 +25,42 @@ impl Locked<'_> {
             return Ok(Absorbed::Changed { hidden: false });
         }
         self.take_delta(of, translated_delta(incoming.record, incoming.actors)?)
+    }
+
+    /// Would [`Self::absorb_delta`] say that the key is cold? Nothing is merged.
+    pub fn lacks_for_delta(&mut self, incoming: &Incoming<'_>) -> bool {
+        self.keyspace.may_be_cold.load(Relaxed)
+            && Delta::decode(incoming.record).is_ok_and(|delta| {
+                let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
+                self.lacks_cells_at((incoming.place, incoming.key), names)
+            })
+    }
+
+    /// The same of [`Self::absorb`].
+    pub fn lacks_for_record(&mut self, incoming: &Incoming<'_>) -> bool {
+        let Incoming { place, key, .. } = *incoming;
+        if self.lacks_cells_at((place, key), std::iter::empty()) {
+            return true;
+        }
+        let Some(number) = self.number_of(place, key) else {
+            return false;
+        };
+        let theirs = record::decode(incoming.record).ok();
+        let theirs = theirs.and_then(|theirs| super::translated(&theirs, incoming.actors).ok());
+        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let floor = self.floor_at(place.partition);
+        let space = self.partition_mut(place.partition).space_mut(database);
+        match (space.collections.get_mut(number), theirs.map(Arrival::from)) {
+            (Some(ours), Some(arrival)) if !arrival.replaces(ours, &floor) => {
+                if ours.needs_sieve(&arrival) {
+                    return !keyspace
+                        .sieves
+                        .is_sifted((database, key), (ours, &arrival), now);
+                }
+                self.first_cold(std::iter::once(key)).is_some()
+            }
+            _ => false,
+        }
     }
 
     /// What comes mostly: one new value for a collection that is here. False: it is not that simple, and nothing was
@@ -92,7 +130,7 @@ impl Locked<'_> {
     ) -> Result<Absorbed, NotAbsorbed> {
         let floor = self.floor_at(incoming.place.partition);
         let arrival = Arrival::from(theirs.clone());
-        let resident = self.resident(incoming.place, incoming.key);
+        let resident = self.collection_at(incoming.place, incoming.key);
         if resident.is_some_and(|ours| arrival.replaces(ours, &floor)) {
             return self.absorb_whole(incoming, theirs);
         }
@@ -129,7 +167,7 @@ impl Locked<'_> {
         }
         let floor = self.floor_at(place.partition);
         let keyspace = self.keyspace;
-        let (element_key, database) = (*keyspace.element_key(), self.database);
+        let (element_key, database, now) = (*keyspace.element_key(), self.database, self.now);
         let generation = self.stage.sampler.bits();
         let actors = keyspace.actors.lock();
         let space = self.partition_mut(place.partition).space_mut(database);
@@ -157,26 +195,28 @@ impl Locked<'_> {
         let last = arrival.history.last();
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
-        let spared = match is_large(&collection) || collection.is_partial() {
-            true if arrival.replaces(&collection, &floor) => Some(Vec::new()),
-            true => arrival.spares(&collection),
-            false => None,
+        let mut unchanged = Absorbed::Known;
+        let (sieves, mut end) = (&keyspace.sieves, |gone| space.end_life(key, gone));
+        let needs_sieve = collection.needs_sieve(&arrival);
+        let is_much = needs_sieve || is_large(&collection) || collection.is_partial();
+        let changed = if is_much && arrival.replaces(&collection, &floor) {
+            end(collection.empty(generation));
+            collection.merge(&floor, arrival, Floor::NONE, &actors);
+            true
+        } else if !needs_sieve {
+            collection.merge(&floor, arrival, Floor::NONE, &actors)
+        } else if sieves.is_sifted((database, key), (&mut collection, &arrival), now) {
+            collection.merge_sifted(&floor, (arrival, generation), &actors, end)
+        } else {
+            unchanged = Absorbed::Cold;
+            false
         };
-        let replaced = spared.is_some();
-        if let Some(spared) = spared {
-            let gone = collection.empty(generation);
-            collection.keep(spared, &actors);
-            space.stale |= gone.is_kept();
-            space.wanted.remove(key);
-            free(gone);
-        }
-        let changed = collection.merge(&floor, arrival, Floor::NONE, &actors) || replaced;
         drop(actors);
         if !changed {
             if let Some(number) = number {
                 space.collections.give_back(number, collection);
             }
-            return Ok(Absorbed::Known);
+            return Ok(unchanged);
         }
         if is_beside {
             self.stage.own(EntryKind::BESIDE, &[]);

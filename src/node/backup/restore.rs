@@ -47,7 +47,7 @@ impl Node {
         let before = keys.stage.writes;
         // Its versions keep their names, whatever stands beside them.
         keys.stage.exact(true);
-        let absorbed = keys.absorb(&incoming);
+        let absorbed = keys.absorb_at_once(&incoming);
         keys.stage.exact(false);
         absorbed.map_err(|error| format!("ERR {error}"))?;
         Ok(if keys.stage.writes != before {
@@ -132,7 +132,7 @@ fn put_shown(
             actors,
         };
         // All its actors are known, and it was decoded before.
-        let _ = apart.absorb(&incoming);
+        let _ = apart.absorb_at_once(&incoming);
     }
     let record = apart.record(key)?;
     if record.is_dead(keys.now) {

@@ -12,7 +12,7 @@ use crate::node::hashes::Hashes;
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::{Partition, Space};
 use crate::record::collection::Lack;
-use crate::record::{self, Peek, Simple};
+use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Entry, entry};
 use crate::types::{Database, PartitionId, Token};
 
@@ -117,7 +117,13 @@ impl Durable {
         for (database, space) in partition.spaces() {
             for _ in 0..SAMPLE_PAGES {
                 let page = space.table.sample_page(sampler.bits());
-                let clean = page.filter(|slot| is_evictable(&slot.entry, epoch));
+                // What is being sifted would have to be read again, and leave again.
+                let clean = page.filter(|slot| {
+                    is_evictable(&slot.entry, epoch)
+                        && !space
+                            .standing_for(&slot.entry)
+                            .is_some_and(Collection::has_sieve)
+                });
                 victims.extend(clean.map(|slot| {
                     let idle = now.wrapping_sub(slot.entry.used());
                     (idle, database, slot.token, slot.entry.key().into())

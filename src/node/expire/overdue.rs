@@ -121,11 +121,6 @@ impl Locked<'_> {
     /// The number of the collection that stands under a key.
     pub(in crate::node) fn number_of(&self, place: Place, key: &[u8]) -> Option<u32> {
         let space = self.partition(place.partition).space(self.database)?;
-        let found = space.table.get(place.token, key)?;
-        let found = found.is(entry::COLLECTION).then(|| found.record())?;
-        match record::peek(found) {
-            Ok(Peek::Collection(number)) => Some(number),
-            _ => None,
-        }
+        space.number_of(place.token, key)
     }
 }

@@ -44,6 +44,6 @@ impl Locked<'_> {
     /// The collection that a key shows, all of it or a part.
     pub fn shown_collection(&mut self, key: &[u8]) -> Result<Option<&Collection>, Refusal> {
         let (place, kind) = (self.place(key), self.kind(key)?);
-        Ok(kind.and(self.resident(place, key)))
+        Ok(kind.and(self.collection_at(place, key)))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{Locked, Refusal, Shown, find};
-use crate::node::keyspace::{Keyspace, Place};
+use crate::node::keyspace::Keyspace;
 use crate::node::policy::Conflict;
 use crate::record::{self, Collection, Kind, Peek, Record, Simple};
 use crate::types::WallMs;
@@ -118,15 +118,6 @@ impl Locked<'_> {
             None => Ok(None),
             Some(shown) if shown == kind => Ok(collection),
             Some(_) => Err(Refusal::WrongType),
-        }
-    }
-
-    /// The collection of a key that has one, whatever it shows.
-    pub(in crate::node) fn resident(&self, place: Place, key: &[u8]) -> Option<&Collection> {
-        let space = self.partition(place.partition).space(self.database)?;
-        match record::peek(space.table.get(place.token, key)?.record()) {
-            Ok(Peek::Collection(number)) => space.collections.get(number),
-            _ => None,
         }
     }
 }

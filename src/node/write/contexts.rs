@@ -6,7 +6,10 @@ use super::dots;
 use crate::node::keyspace::Place;
 use crate::node::locked::{Locked, Refusal};
 use crate::node::planted;
-use crate::record::{Kind, Payload, Record, SIBLINGS_MAX};
+use crate::node::stage::Shape;
+use crate::record::collection::Arrival;
+use crate::record::{self, Kind, Payload, Record, SIBLINGS_MAX};
+use crate::store::log::EntryKind;
 use crate::types::WallMs;
 use crate::version::{Dot, History};
 
@@ -78,6 +81,59 @@ impl Locked<'_> {
         (record, mint.dot)
     }
 
+    /// Is a key a large collection and nothing else, of which a context may have missed elements?
+    pub fn is_partly_seen_by(&mut self, key: &[u8], context: &History) -> bool {
+        let place = self.place(key);
+        self.collection_at(place, key).is_some_and(|ours| {
+            ours.needs_sieve(&removal(context))
+                && ours.has_elements_alone()
+                && !ours.is_all_seen_by(context)
+        })
+    }
+
+    /// DELCTX of such a key; its dot. `None`: nothing was done, the key is to be [loaded](crate::node::Node::load) first.
+    pub fn delete_seen(&mut self, key: &[u8], context: &History) -> Option<Dot> {
+        let (keyspace, place, database, now) =
+            (self.keyspace, self.place(key), self.database, self.now);
+        let (number, mut arrival) = (self.number_of(place, key)?, removal(context));
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let ours = space.collections.get_mut(number)?;
+        if !keyspace
+            .sieves
+            .is_sifted((database, key), (ours, &arrival), now)
+        {
+            return None;
+        }
+        let clock = ours.clock().clone();
+        let mint = self.mint_for(place, key, &clock);
+        self.has_seen(key, context);
+        self.changing(place, key);
+        arrival.history.insert(mint.dot.actor, mint.interval());
+        // What stays does not travel: log and owners are told what a replica would be, who has none of it.
+        let mut encoded = Vec::new();
+        record::encode(
+            &Record::from_parts(arrival.history.clone(), Vec::new()),
+            &mut encoded,
+        );
+        let (floor, generation) = (self.floor_at(place.partition), self.stage.sampler.bits());
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let mut ours = space.collections.lend(number)?;
+        let end = |gone| space.end_life(key, gone);
+        ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.lock(), end);
+        self.stage.own(EntryKind::BESIDE, &[]);
+        self.stage.exact(true);
+        let (at, shape) = ((place, key, Some(number)), Shape::Record(&encoded));
+        self.settle(at, ours, (mint.dot.hlc, true), shape);
+        self.stage.exact(false);
+        Some(mint.dot)
+    }
+
+    /// The same for somebody who cannot come again.
+    pub fn delete_seen_at_once(&mut self, key: &[u8], context: &History) -> Option<Dot> {
+        let place = self.place(key);
+        self.at_once((place, key), |keys| keys.delete_seen(key, context))
+    }
+
     /// DELCTX of one type: of its cells those go that `context` has seen.
     pub fn delete_kind(
         &mut self,
@@ -97,4 +153,9 @@ impl Locked<'_> {
         self.stage.exact(false);
         Ok(())
     }
+}
+
+/// What says that all is gone that a context has seen.
+fn removal(context: &History) -> Arrival {
+    Record::from_parts(context.clone(), Vec::new()).into()
 }

@@ -74,14 +74,14 @@ impl Collection {
                 self.bytes -= old.bytes();
                 self.digest.toggle(old.renew(dot, value));
                 self.bytes += old.bytes();
-                self.unkept.note(kind, old.shared());
+                self.notes.note(kind, old.shared());
                 (member(old.shared()), Some(before))
             }
             Some(_) => return Err(value),
             None => {
                 let element = Element::new(prefix, name.into(), dot, value);
                 self.bytes += element.bytes();
-                self.unkept.note(kind, element.shared());
+                self.notes.note(kind, element.shared());
                 let member = member(element.shared());
                 part.elements.put(&spot, element);
                 (member, None)
@@ -117,7 +117,7 @@ impl Collection {
             element.dots().for_each(|dot| self.digest.toggle(dot));
         }
         self.bytes += element.bytes();
-        self.unkept.note(kind, element.shared());
+        self.notes.note(kind, element.shared());
         if let Some(rest) = &mut self.rest {
             self.bytes -= rest.came(kind, element.element());
         }
@@ -157,7 +157,7 @@ impl Collection {
     }
 
     fn taken(&mut self, kind: Kind, old: Element, gone: impl FnMut(Dot)) -> Element {
-        self.unkept.note(kind, old.shared());
+        self.notes.note(kind, old.shared());
         if kind == Kind::SortedSet {
             self.index.note(old.shared(), Some(old.value().score()));
         }

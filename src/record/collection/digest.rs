@@ -91,6 +91,16 @@ impl Digest {
         }
     }
 
+    /// A floor, as far as it may concern live dots.
+    pub(super) fn reached_by(&self, floor: &Floor) -> Floor {
+        let live = self.sums.iter().filter(|sum| sum.times != 0);
+        live.filter_map(|sum| {
+            let end = floor.get(sum.actor).filter(|end| *end >= sum.first)?;
+            Some((sum.actor, end.min(sum.last)))
+        })
+        .collect()
+    }
+
     /// Is every live dot at or below a floor?
     pub(super) fn is_below(&self, floor: &Floor) -> bool {
         let covers = |sum: &Sum| floor.covers(Dot::new(sum.actor, sum.last));

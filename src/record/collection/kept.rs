@@ -1,5 +1,6 @@
 //! Which cells the tree does not have as they are: what the next ingestion takes there.
 
+use super::sieve::Sieve;
 use super::stored::{Stored, encode_versions};
 use super::{Collection, Element};
 use crate::datatypes::brief::Brief;
@@ -7,19 +8,30 @@ use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 
 /// See the module's head.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub enum Unkept {
     /// The tree has none of this generation.
+    #[default]
     All,
     /// These have changed since, some perhaps more than once.
     Some(Vec<(Kind, Brief)>),
 }
 
-impl Unkept {
+/// Who is told of each element that changes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Notes {
+    pub(super) unkept: Unkept,
+    pub(super) sieve: Option<Box<Sieve>>,
+}
+
+impl Notes {
     #[inline]
     pub(super) fn note(&mut self, kind: Kind, name: &Brief) {
-        if let Self::Some(changed) = self {
+        if let Unkept::Some(changed) = &mut self.unkept {
             changed.push((kind, name.clone()));
+        }
+        if let Some(sieve) = &mut self.sieve {
+            sieve.note(kind, name);
         }
     }
 }
@@ -57,7 +69,7 @@ impl Changed {
 impl Collection {
     /// What the tree lacks; from now on it counts as kept.
     pub fn take_changed(&mut self) -> Vec<Changed> {
-        match std::mem::replace(&mut self.unkept, Unkept::Some(Vec::new())) {
+        match std::mem::replace(&mut self.notes.unkept, Unkept::Some(Vec::new())) {
             Unkept::All => {
                 let count = self.parts.iter().map(|part| part.elements.len()).sum();
                 let mut changed = Vec::with_capacity(count);

@@ -16,7 +16,7 @@ impl Collection {
     ) {
         self.clock.insert(mint.dot.actor, mint.interval());
         self.digest.toggle(mint.dot);
-        self.unkept.note(Kind::List, &position);
+        self.notes.note(Kind::List, &position);
         let element = Element::new(prefix, position, mint.dot, Value::Bytes(value));
         self.bytes += element.bytes();
         self.part_mut(Kind::List)

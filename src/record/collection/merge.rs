@@ -8,7 +8,7 @@ use crate::record::{Cell, Kind, Record};
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Interval};
 
-use super::{Collection, Value, is_single};
+use super::{Brief, Collection, Value, is_single};
 
 /// Of fewer cells the order does not matter.
 const MANY: usize = 64;
@@ -33,36 +33,6 @@ impl Arrival {
         self.whole
             && ours.digest.is_covered_by(&self.history)
             && !dots.any(|version| known(version.dot))
-    }
-
-    /// The cells here that it does not simply take away, if these are few: so it is with a DEL that has missed some. To look at
-    /// a million takes some milliseconds, to take them out one by one half a second.
-    pub fn spares(&self, ours: &Collection) -> Option<Vec<Cell>> {
-        let most = ours.len() / 16;
-        if !self.whole || ours.is_partial() || self.cells.len() > most {
-            return None;
-        }
-        let mut spared = Vec::new();
-        for part in &ours.parts {
-            let unseen = part.elements.iter();
-            let unseen = unseen.filter(|one| !one.dots().all(|dot| self.history.covers(dot)));
-            spared.extend(
-                unseen
-                    .take(most + 1)
-                    .map(|one| ours.cell(part.kind, one.element())),
-            );
-        }
-        let named = self
-            .cells
-            .iter()
-            .map(|cell| ours.cell(cell.kind, &cell.element));
-        (spared.len() <= most).then(|| {
-            spared
-                .into_iter()
-                .chain(named)
-                .chain(ours.single.clone())
-                .collect()
-        })
     }
 
     /// Drops what a flush has killed, as [`Collection::strip`] does.
@@ -129,7 +99,11 @@ impl Collection {
             }
             let (kind, name) = (cell.kind, cell.element);
             let ours = self.versions(kind, &name);
-            let merged = merge_versions(ours.clone(), here, cell.versions, there);
+            let takes_all = is_planted(Wrong::RemovalTakesUnseen) && cell.versions.is_empty();
+            let mut merged = merge_versions(ours.clone(), here, cell.versions, there);
+            if takes_all {
+                merged.clear();
+            }
             for version in &merged {
                 for side in [here, there] {
                     if side.floor.covers(version.dot) {
@@ -198,25 +172,26 @@ impl Collection {
     /// Drops the versions that the other side has heard of and does not have, of the cells that it does
     /// not name.
     fn drop_covered(&mut self, there: Side<'_>, named: &[Cell], actors: &ActorTable) -> bool {
-        let names = |kind: Kind, name: &[u8]| {
-            let order = |cell: &Cell| (cell.kind, cell.element.as_ref()).cmp(&(kind, name));
-            named.binary_search_by(order).is_ok()
-        };
         let mut touched = Vec::new();
         for part in &self.parts {
-            for element in &part.elements {
-                if element.dots().any(|dot| there.covers(dot))
-                    && !names(part.kind, element.element())
-                {
-                    touched.push((part.kind, element.element().to_vec()));
-                }
-            }
+            let elements = part.elements.iter();
+            let covered = elements.filter(|one| one.dots().any(|dot| there.covers(dot)));
+            let unnamed = covered.filter(|one| !names(named, part.kind, one.element()));
+            touched.extend(unnamed.map(|one| (part.kind, one.shared().clone())));
         }
-        for cell in &self.single {
-            if !names(cell.kind, &cell.element) {
-                touched.push((cell.kind, Vec::new()));
-            }
-        }
+        self.drop_covered_of(touched, there, named, actors)
+    }
+
+    /// The same where no other elements than these have such versions.
+    pub(super) fn drop_covered_of(
+        &mut self,
+        mut touched: Vec<(Kind, Brief)>,
+        there: Side<'_>,
+        named: &[Cell],
+        actors: &ActorTable,
+    ) -> bool {
+        touched.extend(self.single.iter().map(|cell| (cell.kind, Brief::default())));
+        touched.retain(|(kind, name)| !names(named, *kind, name));
         let mut changed = false;
         for (kind, name) in touched {
             let ours = self.versions(kind, &name);
@@ -229,4 +204,10 @@ impl Collection {
         }
         changed
     }
+}
+
+/// Is this one among cells that are sorted?
+fn names(cells: &[Cell], kind: Kind, name: &[u8]) -> bool {
+    let order = |cell: &Cell| (cell.kind, cell.element.as_ref()).cmp(&(kind, name));
+    cells.binary_search_by(order).is_ok()
 }

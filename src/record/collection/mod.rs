@@ -30,6 +30,7 @@ mod ranks;
 mod reach;
 mod scores;
 pub mod shown;
+mod sieve;
 mod single;
 pub mod stored;
 mod stretch;
@@ -45,6 +46,7 @@ use crate::version::{ActorTable, History, Mint};
 pub use change::Stood;
 use digest::Digest;
 pub use element::{Element, Value};
+use kept::Notes;
 pub use kept::{Changed, Unkept};
 pub use merge::Arrival;
 use part::Part;
@@ -73,7 +75,7 @@ pub struct Collection {
     digest: Digest,
     element_key: ElementKey,
     bytes: usize,
-    unkept: Unkept,
+    notes: Notes,
     /// What the tree has of a sorted set's order by score.
     index: Index,
     /// Logical bytes that the table's sum has of it.
@@ -102,7 +104,7 @@ impl Collection {
             digest: Digest::default(),
             element_key,
             bytes: BASE_BYTES,
-            unkept: Unkept::All,
+            notes: Notes::default(),
             index: Index::None,
             settled: 0,
             indexed: None,

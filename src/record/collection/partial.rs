@@ -123,7 +123,7 @@ impl Collection {
     }
 
     /// Has it nothing but elements, and perhaps a deadline?
-    pub(super) fn has_elements_alone(&self) -> bool {
+    pub fn has_elements_alone(&self) -> bool {
         self.single.iter().all(|cell| cell.kind == Kind::Deadline)
     }
 

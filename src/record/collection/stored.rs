@@ -259,7 +259,7 @@ impl Collection {
         for cell in head.single {
             collection.set_single(cell.kind, cell.versions);
         }
-        collection.unkept = Unkept::Some(Vec::new());
+        collection.notes.unkept = Unkept::Some(Vec::new());
         if head.is_indexed {
             collection.index = Index::Kept(Vec::new());
         }
@@ -279,7 +279,7 @@ impl Collection {
         let index = std::mem::replace(&mut self.index, Index::None);
         self.set_cell(kind, element, versions, actors);
         self.index = index;
-        self.unkept = Unkept::Some(Vec::new());
+        self.notes.unkept = Unkept::Some(Vec::new());
         Ok(())
     }
 
@@ -307,7 +307,7 @@ impl Collection {
 
     /// Has the tree cells of this generation?
     pub fn is_kept(&self) -> bool {
-        matches!(self.unkept, Unkept::Some(_))
+        matches!(self.notes.unkept, Unkept::Some(_))
     }
 }
 

@@ -2,6 +2,7 @@
 //! come late, twice and in any order, whole records in between.
 
 mod excerpts;
+mod sieve;
 
 use std::collections::BTreeSet;
 
@@ -603,7 +604,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     let element = collection.element(Kind::SortedSet, b"m");
     assert_eq!(element.map(Element::value), Some(&Value::Score(2.5)));
     collection.set_cell(Kind::Hash, b"f", SmallVec::new(), &actors());
-    collection.unkept = Unkept::All;
+    collection.notes.unkept = Unkept::All;
     let again = collection.take_changed();
     let again = again.iter().filter_map(|changed| changed.stored().bytes);
     assert_eq!(again.collect::<Vec<_>>(), [bytes]);

@@ -56,7 +56,7 @@ impl OnDisk {
         let out = loop {
             match self.bench.end(words) {
                 (Ended::Load(database, key), _) => {
-                    self.runtime.block_on(self.durable.load(database, &key));
+                    self.runtime.block_on(self.bench.node.load(database, &key));
                 }
                 (_, out) => break out,
             }

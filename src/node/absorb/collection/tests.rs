@@ -50,7 +50,7 @@ fn deliver_named(from: &mut Fixture, to: &mut Fixture, actors: &[ActorIndex]) ->
         };
         answers.push(to.run(|l| match entry.kind {
             EntryKind::DELTA => l.absorb_delta(&incoming).expect("decodes"),
-            _ => l.absorb(&incoming).expect("decodes"),
+            _ => l.absorb_at_once(&incoming).expect("decodes"),
         }));
     }
     answers
@@ -224,6 +224,32 @@ fn f2_a_delete_leaves_an_earlier_add_that_it_has_missed() {
     plant(None);
 }
 
+/// With one dot for all three, the first that came would have made the others look removed.
+#[test]
+fn f2_elements_of_one_write_may_come_one_by_one() {
+    let [mut a, mut b] = pair();
+    a.run(|l| {
+        let mut change = l.change(b"s", Kind::Set).expect("a set");
+        for member in [b"x", b"y", b"z"] {
+            change.add(member);
+        }
+    });
+    let (other, _) = b.keyspace.actors.lock().intern(Actor(1));
+    let place = b.keyspace.place(b"s");
+    let all = a.run(|l| l.record(b"s")).expect("a set");
+    for (count, cell) in (1..).zip(all.cells()) {
+        let mut history = History::default();
+        cell.versions
+            .iter()
+            .for_each(|one| history.insert_dot(one.dot));
+        let cells = vec![cell.clone()];
+        let delta = Delta { history, cells }.renamed(|_| Ok::<_, NotAbsorbed>(other));
+        let taken = b.run(|l| l.take_delta((place, b"s"), delta?));
+        assert_eq!(taken, Ok(Absorbed::Changed { hidden: false }));
+        assert_eq!(members(&mut b).len(), count);
+    }
+}
+
 /// It was away while others prolonged a deadline that it knew: it let the cells go by itself a minute after, and took
 /// them from everybody when it was back.
 #[test]
@@ -336,4 +362,28 @@ fn a_delete_takes_what_would_outlive_a_deadline() {
     assert!(!b.delete("s"));
     assert_eq!(b.overdue(), []);
     assert_eq!((members(&mut b).len(), b.count()), (0, 0));
+}
+
+/// Who has brought it may never come again; whoever brings another one would wait for ever.
+#[test]
+fn a_sieve_that_nobody_comes_for_goes() {
+    let [mut a, _] = pair();
+    for number in 0..2_000 {
+        add(&mut a, &number.to_string());
+    }
+    let place = a.keyspace.place(b"s");
+    assert_eq!(a.run(|l| l.delete_seen(b"s", &History::default())), None);
+    for (ms, is_there) in [(1_000, true), (60_000, false)] {
+        a.keyspace.drop_idle_sieves(WallMs(a.now.0 + ms));
+        let has = a.run(|l| l.collection_at(place, b"s").map(Collection::has_sieve));
+        assert_eq!(has, Some(is_there));
+    }
+    let first = a.run(|l| l.heard(place, b"s"));
+    add(&mut a, "later");
+    assert_eq!(a.run(|l| l.delete_seen(b"s", &History::default())), None);
+    a.now.0 += 1_000;
+    assert_eq!(a.run(|l| l.delete_seen(b"s", &first)), None);
+    let (now, is_idle) = (a.now, |ms| ms > 0);
+    let idle = a.run(|l| l.collection_at(place, b"s")?.sieve_idle_ms(now, None));
+    assert_eq!(idle.map(is_idle), Some(false), "it is another one's");
 }

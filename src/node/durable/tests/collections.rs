@@ -320,7 +320,7 @@ fn what_another_node_wrote_beside_a_set_does_not_replace_it() {
             record.expect("decodes")
         };
         let absorbed = store.on(&key, |l| {
-            l.absorb(&Incoming {
+            l.absorb_at_once(&Incoming {
                 place: l.keyspace().place(key.as_bytes()),
                 key: key.as_bytes(),
                 record: &record,
@@ -391,4 +391,36 @@ fn a_large_collection_is_written_down_while_others_have_the_lock() {
     drop(locked);
     assert_eq!(changes.len(), 1 + MEMBERS as usize);
     store.stop();
+}
+
+/// The log has what a delete with a context had seen, and nothing of what it left.
+#[test]
+fn what_a_context_has_missed_of_a_large_set_outlives_a_restart() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (unseen, drains) in [(3, false), (3, true), (3_000, true)] {
+        let (key, seen) = (format!("s{unseen}{drains}"), 2_000);
+        let read = |store: &Store| store.on(&key, |l| l.record(key.as_bytes())).expect("a set");
+        let store = Store::open(&config(directory.path()));
+        store.add(&key, 0..seen);
+        let context = read(&store).history().clone();
+        store.add(&key, seen..seen + unseen);
+        store.stop();
+        // By now all of it is below the floor.
+        let store = Store::open(&config(directory.path()));
+        drop(read(&store));
+        store.on(&key, |l| {
+            assert!(l.is_partly_seen_by(key.as_bytes(), &context));
+            assert_eq!(l.delete_seen(key.as_bytes(), &context), None);
+            assert!(l.delete_seen_at_once(key.as_bytes(), &context).is_some());
+        });
+        if drains {
+            store.drain();
+        }
+        let left = read(&store);
+        assert_eq!(left.dots().count(), unseen as usize);
+        store.stop();
+        let store = Store::open(&config(directory.path()));
+        assert_eq!(read(&store).cells(), left.cells());
+        store.stop();
+    }
 }

@@ -1,0 +1,146 @@
+//! A merge through the sieve is the plain merge at the moment at which it ends, whatever was written meanwhile.
+
+use super::*;
+use crate::record::collection::sieve::CHUNK;
+use crate::types::WallMs;
+
+const NOW: WallMs = WallMs(1_000);
+
+/// Writers of a large hash and a large sorted set under one key.
+struct Writers {
+    chance: Chance,
+    hlc: u64,
+}
+
+impl Writers {
+    /// A put, or a removal, of one of some thousand elements.
+    fn write(&mut self, collection: &mut Collection, actor: u32) {
+        self.hlc += 1;
+        let mint = mint(collection.clock(), ActorIndex(actor), Hlc(self.hlc), true);
+        let name = self.chance.below(2 * CHUNK as u64).to_string();
+        let (kind, value) = match self.chance.below(2) {
+            0 => (Kind::Hash, Value::Bytes(name.as_bytes().into())),
+            _ => (Kind::SortedSet, Value::Score(self.chance.below(9) as f64)),
+        };
+        if self.chance.below(8) == 0 {
+            collection.take(kind, name.as_bytes(), |_| {});
+            collection.cover(mint);
+        } else {
+            collection.put((kind, name.as_bytes()), value, mint, Floor::default, |_| {});
+        }
+    }
+
+    fn written(&mut self, actor: u32, writes: usize) -> Collection {
+        let mut collection = Collection::new(History::default(), 1, KEY);
+        (0..writes).for_each(|_| self.write(&mut collection, actor));
+        collection
+    }
+}
+
+/// Our copy has what the deleter had seen, and others' writes beside and over it. Is the sifted merge the plain one, and has
+/// it begun a new life?
+fn sifted(seed: u64, (seen, unseen): (usize, usize), is_told: bool) -> (bool, bool) {
+    let (chance, table) = (Chance(seed), actors());
+    let mut writers = Writers { chance, hlc: 0 };
+    let mut theirs = writers.written(0, seen);
+    let mut ours = writers.written(1, unseen);
+    ours.merge(Floor::NONE, theirs.record().into(), Floor::NONE, &table);
+    // These come late, though the deleter has seen them.
+    let late = writers.written(2, 20);
+    theirs.merge(Floor::NONE, late.record().into(), Floor::NONE, &table);
+    let kept = theirs
+        .record()
+        .cells()
+        .iter()
+        .step_by(97)
+        .cloned()
+        .collect();
+    drop(theirs.empty(2));
+    theirs.keep(kept, &table);
+    (0..20).for_each(|_| writers.write(&mut theirs, 0));
+    let arrival = Arrival::from(theirs.record());
+    assert!(ours.needs_sieve(&arrival) && !ours.is_sifted_for(&arrival, NOW));
+    let mut chunks = 0;
+    while ours.sift(NOW, &table) {
+        let untold = ours.notes.sieve.take_if(|_| !is_told);
+        (0..30).for_each(|_| writers.write(&mut ours, 1));
+        chunks += 1;
+        if chunks == 2 {
+            ours.merge(Floor::NONE, late.record().into(), Floor::NONE, &table);
+        }
+        ours.notes.sieve = untold.or(ours.notes.sieve.take());
+    }
+    assert!(chunks >= ours.len() / CHUNK && ours.is_sifted_for(&arrival, NOW));
+    let mut plain = ours.clone();
+    plain.merge(Floor::NONE, arrival.clone(), Floor::NONE, &table);
+    assert!(ours.merge_sifted(Floor::NONE, (arrival, 3), &table, drop));
+    let all = |one: &Collection| {
+        let scored = one.scored(0..usize::MAX);
+        let scored: Vec<_> = scored.map(|one| one.member().to_vec()).collect();
+        (
+            one.record(),
+            one.digest(table.entries()),
+            one.bytes(),
+            scored,
+        )
+    };
+    (all(&ours) == all(&plain), ours.generation() == 3)
+}
+
+#[test]
+fn few_go_one_by_one_and_many_at_once() {
+    for seed in 1..=8 {
+        for (writes, is_new) in [
+            ((9_000, 10), true),
+            ((9_000, 3_000), true),
+            ((300, 9_000), false),
+        ] {
+            assert_eq!(
+                sifted(seed, writes, true),
+                (true, is_new),
+                "{seed} {writes:?}"
+            );
+            assert!(
+                !sifted(seed, writes, false).0,
+                "a sieve that is told of no changes"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_sieve_is_its_own_arrivals_until_nobody_has_come_for_it() {
+    let chance = Chance(1);
+    let mut writers = Writers { chance, hlc: 0 };
+    let mut ours = writers.written(0, 3_000);
+    let mut delete = |ours: &mut Collection| {
+        let record = Record::from_parts(ours.clock().clone(), Vec::new());
+        writers.write(ours, 1);
+        Arrival::from(record)
+    };
+    let (first, second) = (delete(&mut ours), delete(&mut ours));
+    assert!(!ours.is_sifted_for(&first, NOW));
+    while ours.sift(NOW, &actors()) {
+        assert!(!ours.is_sifted_for(&second, NOW));
+    }
+    assert!(ours.is_sifted_for(&first, NOW));
+    let later = WallMs(NOW.0 + 1_000);
+    let idle = [&first, &second].map(|own| ours.sieve_idle_ms(later, Some(own)));
+    assert_eq!(idle, [None, Some(1_000)]);
+    drop(ours.take_sieve());
+    assert!(!ours.is_sifted_for(&second, later));
+    while ours.sift(later, &actors()) {}
+    assert!(ours.is_sifted_for(&second, later));
+}
+
+/// An old copy that came again, a backup's, made a new life of all of it.
+#[test]
+fn what_has_nothing_to_take_changes_nothing() {
+    let chance = Chance(1);
+    let mut writers = Writers { chance, hlc: 0 };
+    let mut ours = writers.written(0, 2_000);
+    let old = Arrival::from(ours.record());
+    assert!(old.cells.len() > CHUNK && !ours.is_sifted_for(&old, NOW));
+    while ours.sift(NOW, &actors()) {}
+    assert!(!ours.merge_sifted(Floor::NONE, (old, 2), &actors(), drop));
+}
