@@ -2,6 +2,7 @@
 //! frame by itself (one operation, one command, one reply) travels in chunks.
 
 use super::epochs::{DISK, Epochs, STAMPS, put_epochs};
+use crate::node::fanout::UNITED;
 use crate::peer::{FrameKind, Header, encode_long};
 use crate::store::log::Entries;
 use crate::version::wire::put_varint;
@@ -20,7 +21,10 @@ pub(super) fn operation(ops: &[u8], place: usize) -> Option<&[u8]> {
 /// Bytes of operations in one frame: below the limit of a frame with room for its head.
 const FRAME_OPS_BYTES: usize = 512 << 10;
 
-/// One group as frames, cut between operations.
+/// Beyond so many a frame is cut also between operations that belong together.
+pub(super) const UNIT_BYTES: usize = 16 << 20;
+
+/// One group as frames, cut between operations; not between those that belong together.
 pub(super) fn encode_apply(
     header: &Header,
     (stamps, wants_disk): (&Epochs, bool),
@@ -41,9 +45,15 @@ pub(super) fn encode_apply(
     let (mut from, mut number, mut start) = (0, first, first);
     loop {
         let before = ops.len() - entries.left();
+        let is_united = entries.next_flags() & UNITED != 0;
+        let room = if is_united {
+            UNIT_BYTES
+        } else {
+            FRAME_OPS_BYTES
+        };
         let more = entries.next().is_some();
         let after = ops.len() - entries.left();
-        if (!more || after - from > FRAME_OPS_BYTES) && number > start {
+        if (!more || after - from > room) && number > start {
             let part = ops.get(from..before).unwrap_or_default();
             encode_ops(header, extensions, (start, number - 1), part, out);
             (from, start) = (before, number);

@@ -52,7 +52,7 @@ pub use pass::{Anew, Asked, Pass, Span};
 pub use patience::travel_ms;
 pub use plane::Plane;
 pub use seating::{Act, Seating};
-pub use serve::{Cold, Served, put_synced};
+pub use serve::{Served, put_synced};
 pub use wire::Malformed;
 
 #[cfg(test)]

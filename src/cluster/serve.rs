@@ -4,48 +4,30 @@
 
 mod glance;
 mod hints;
+mod merge;
 mod reads;
+mod units;
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use self::glance::glance;
+use self::merge::{Cold, Operation};
 use self::reads::Unread;
+use self::units::pass_united;
 use super::asks::{Ask, commands};
 use super::epochs::{self, Epochs};
 use super::observed::Observed;
-use super::operations::{Acknowledged, Payload, key_entry, key_entry_of, name_actors, put_ack};
+use super::operations::{Acknowledged, key_entry, name_actors, put_ack};
 use super::plane::Plane;
 use super::wire::Malformed;
-use crate::coordinator::seat::Epoch;
-use crate::node::fanout::{EXACT, Named, PASSED_ON};
-use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, Place, Stage, TOGETHER};
+use crate::node::fanout::PASSED_ON;
+use crate::node::{Node, Stage, TOGETHER};
 use crate::peer::{FrameKind, Parsed};
 use crate::store::log::{Body, Entries, EntryKind, EntryRef};
-use crate::types::{ActorIndex, Database, NodeId, WallMs};
+use crate::types::{ActorIndex, NodeId, WallMs};
 use crate::version::wire::Reader;
-
-/// Keys that must be loaded before an operation can be merged.
-#[derive(Debug)]
-pub struct Cold {
-    /// The operation, as it came.
-    entry: Box<[u8]>,
-    origin: Origin,
-    /// In which database.
-    pub database: Database,
-    /// The key.
-    pub key: Box<[u8]>,
-}
-
-/// Where an operation comes from.
-#[derive(Clone, Copy, Debug)]
-struct Origin {
-    number: u64,
-    /// Of the entry.
-    flags: u8,
-    /// The epoch that came with it.
-    stamp: Option<Epoch>,
-}
 
 /// See the module's head.
 #[derive(Debug, Default)]
@@ -135,25 +117,21 @@ impl Served {
             self.acknowledged = first - 1;
         }
         let entries = reader.rest();
-        let mut number = first;
+        let (mut number, mut glanced) = (first, first);
         let mut left = Entries::new(entries);
         loop {
-            if count > 1 && (number - first).is_multiple_of(TOGETHER as u64) {
+            if count > 1 && number >= glanced {
                 glance(node, left.clone());
+                glanced = number + TOGETHER as u64;
             }
             let before = entries.len() - left.left();
             let Some(entry) = left.next() else { break };
+            let entry = entry.map_err(|_| Malformed)?;
+            let united = pass_united(&entry, &mut left);
             let after = entries.len() - left.left();
             let bytes = entries.get(before..after).unwrap_or_default();
-            self.operation(
-                node,
-                &entry.map_err(|_| Malformed)?,
-                bytes,
-                number,
-                stage,
-                now,
-            )?;
-            number += 1;
+            self.operation(node, &entry, bytes, number..=number + united, stage, now)?;
+            number += 1 + united;
         }
         if number != end {
             return Err(Malformed);
@@ -162,49 +140,41 @@ impl Served {
         Ok(())
     }
 
-    /// One operation: merged, kept for another node, or waiting for its key.
+    /// One operation, with those that are united with it: merged, kept for another node, or waiting for a key.
     fn operation(
         &mut self,
         node: &Node,
         entry: &EntryRef<'_>,
         bytes: &[u8],
-        number: u64,
+        numbers: RangeInclusive<u64>,
         stage: &mut Stage,
         now: WallMs,
     ) -> Result<(), Malformed> {
         if self.is_late && entry.flags & PASSED_ON == 0 {
             // Others own it, and would miss it (counterexample F11). Gossip tells the sender.
-            self.refused.push(number);
+            self.refused.extend(numbers);
             return Ok(());
         }
         if let Some((named, payload)) = key_entry(entry) {
             if named.partition.0 >= node.keyspace.partition_count() {
                 return Err(Malformed);
             }
-            let behind = self
-                .cold
-                .iter()
-                .any(|cold| cold.database == named.database && *cold.key == *named.key);
             let stamp = self.stamps.iter().find(|(at, _)| *at == named.partition);
-            let origin = Origin {
-                number,
+            let first = Operation {
+                number: *numbers.start(),
                 flags: entry.flags,
                 stamp: stamp.map(|(_, epoch)| *epoch),
+                named,
+                payload,
             };
-            if behind || !self.merge(node, named, payload, origin, stage, now) {
-                self.cold.push_back(Cold {
-                    entry: bytes.into(),
-                    origin,
-                    database: named.database,
-                    key: named.key.into(),
-                });
-            }
+            let is_unit = numbers.start() != numbers.end();
+            self.take(node, (first, is_unit), bytes, stage, now);
             return Ok(());
         }
         match entry.body {
             Body::Opaque(bytes) if entry.kind == EntryKind::HINT => {
                 if !self.keep_hint(node, bytes, stage)? {
-                    self.refused.push(number);
+                    self.refused.extend(numbers);
                 }
                 Ok(())
             }
@@ -212,105 +182,10 @@ impl Served {
         }
     }
 
-    /// False: the key must be loaded first.
-    fn merge(
-        &mut self,
-        node: &Node,
-        named: Named<'_>,
-        payload: Payload<'_>,
-        origin: Origin,
-        stage: &mut Stage,
-        now: WallMs,
-    ) -> bool {
-        let Origin {
-            number,
-            flags,
-            stamp,
-        } = origin;
-        let (Payload::Record(record) | Payload::Delta(record) | Payload::Patch(record)) = payload;
-        if node.may_merge(record.len(), stage).is_err() {
-            self.refused.push(number);
-            return true;
-        }
-        if let Payload::Record(record) = payload {
-            stage.ahead.copy_record(record);
-        }
-        let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
-        locked.lock_at(named.partition);
-        let incoming = Incoming {
-            place: Place {
-                partition: named.partition,
-                token: named.token,
-            },
-            key: named.key,
-            record,
-            actors: &self.actors,
-        };
-        let absorbed = match payload {
-            Payload::Record(_) => locked.absorb(&incoming),
-            Payload::Delta(_) => locked.absorb_delta(&incoming),
-            Payload::Patch(_) => locked.absorb_patch(&incoming),
-        };
-        let may_hide = flags & (PASSED_ON | EXACT) == 0;
-        let is_hidden = may_hide
-            && match absorbed {
-                Ok(Absorbed::Changed { hidden }) => hidden,
-                Ok(Absorbed::Known) => locked.hides(&incoming),
-                _ => false,
-            };
-        drop(locked);
-        stage.ahead.clear();
-        if is_hidden {
-            self.hidden.push(number);
-        }
-        match absorbed {
-            Ok(Absorbed::Cold) => return false,
-            Ok(Absorbed::Known | Absorbed::Changed { .. }) => {}
-            Err(NotAbsorbed::Unfounded) => {
-                self.refused.push(number);
-                return true;
-            }
-            Err(error) => {
-                tracing::error!(%error, "an operation of a peer was refused");
-                self.refused.push(number);
-                return true;
-            }
-        }
-        if flags & PASSED_ON != 0 {
-            let peer = self.peer.unwrap_or(NodeId(0));
-            let bytes = named.key.len() + record.len();
-            node.transfers.received(named.partition, peer, bytes);
-        } else {
-            // First it is taken, then it is looked at whether it was the seat's.
-            self.observed.took(named.partition, stamp);
-        }
-        true
-    }
-
-    /// The next key to load before waiting operations can go on.
-    pub fn cold(&self) -> Option<(Database, &[u8])> {
-        self.cold.front().map(|cold| (cold.database, &*cold.key))
-    }
-
-    /// Its key is loaded: tries the operations that wait, in order.
-    pub fn warmed(&mut self, node: &Node, stage: &mut Stage) {
-        let now = node.clock.wall();
-        while let Some(cold) = self.cold.pop_front() {
-            let merged = match key_entry_of(&cold.entry) {
-                Some((named, payload)) => self.merge(node, named, payload, cold.origin, stage, now),
-                None => true,
-            };
-            if !merged {
-                self.cold.push_front(cold);
-                return;
-            }
-        }
-    }
-
     /// Up to which operation everything taken in is merged.
     pub fn merged(&self) -> u64 {
         let waiting = self.cold.front();
-        waiting.map_or(self.taken, |cold| cold.origin.number - 1)
+        waiting.map_or(self.taken, |cold| cold.number - 1)
     }
 
     /// Is an acknowledgement due?

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::keyspace::Place;
 use super::shared::LeftOut;
 use super::view::{NodeIndex, View};
 use crate::store::log::{
@@ -21,6 +22,10 @@ pub const PASSED_ON: u8 = 4;
 /// Flag of a write made with a client's context: it keeps its dots, hidden or not, since a context may
 /// have been given for them.
 pub const EXACT: u8 = 8;
+
+/// Flag of a write that one command, or one EXEC, has made in the same partition right after the operation before it: an owner
+/// takes them in together.
+pub const UNITED: u8 = 16;
 
 /// Room for a group's operations before they come, at most.
 const NEXT_BYTES: usize = 16 << 10;
@@ -129,6 +134,14 @@ pub struct Named<'k> {
     pub key: &'k [u8],
 }
 
+impl Named<'_> {
+    /// Its partition, and its place there.
+    pub fn place(&self) -> Place {
+        let (partition, token) = (self.partition, self.token);
+        Place { partition, token }
+    }
+}
+
 impl Fanout {
     /// Nothing to send yet.
     pub fn new(view: Arc<View>) -> Self {
@@ -215,14 +228,17 @@ impl Fanout {
         if !self.on {
             return;
         }
+        let mut flags = if self.exact { EXACT } else { 0 };
         match self.touched.last_mut() {
-            Some(last) if last.partition == named.partition => last.count += 1,
+            Some(last) if last.partition == named.partition => {
+                last.count += 1;
+                flags |= UNITED;
+            }
             _ => self.touched.push(Touched {
                 partition: named.partition,
                 count: 1,
             }),
         }
-        let flags = if self.exact { EXACT } else { 0 };
         let Self {
             view,
             batches,

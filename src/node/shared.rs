@@ -44,12 +44,14 @@ impl Ahead {
 
     /// The same of the value of an encoded record, in the place of all others.
     pub fn copy_record(&mut self, record: &[u8]) {
+        self.copy_records(std::iter::once(record));
+    }
+
+    /// The same of several.
+    pub fn copy_records<'r>(&mut self, records: impl Iterator<Item = &'r [u8]>) {
         self.clear();
-        if record.len() > AHEAD_BYTES
-            && let Ok(Some(plain)) = record::plain(record)
-        {
-            self.copy(plain.version.value.into_iter());
-        }
+        let long = records.filter(|record| record.len() > AHEAD_BYTES);
+        self.copy(long.filter_map(|record| record::plain(record).ok()??.version.value));
     }
 
     /// This record, if its value has been copied ahead.

@@ -4,12 +4,10 @@
 use smallvec::SmallVec;
 
 use crate::cluster::operations::{Payload, key_entry};
-use crate::node::fanout::Named;
-use crate::node::{Node, Place, TOGETHER};
+use crate::node::{Node, TOGETHER};
 use crate::record::Collection;
 use crate::record::collection::delta::Delta;
 use crate::store::log::Entries;
-use crate::types::Database;
 
 type Few<T> = SmallVec<[T; TOGETHER]>;
 
@@ -19,7 +17,7 @@ pub(super) fn glance(node: &Node, next: Entries<'_>) {
     let (mut first, mut deltas) = (None, Few::new());
     let keys = next.filter_map(|entry| {
         let (named, payload) = key_entry(&entry)?;
-        let key = (place_of(&named), named.key);
+        let key = ((named.database, named.place()), named.key);
         if let Payload::Delta(delta) = payload
             && *first.get_or_insert(key) == key
         {
@@ -32,11 +30,6 @@ pub(super) fn glance(node: &Node, next: Entries<'_>) {
         let within = |collection: &Collection| elements(collection, &deltas);
         node.keyspace.glance_within(at, key, within);
     }
-}
-
-fn place_of(named: &Named<'_>) -> (Database, Place) {
-    let (partition, token) = (named.partition, named.token);
-    (named.database, Place { partition, token })
 }
 
 /// Looks at the first element of each delta.

@@ -10,11 +10,11 @@ use crate::cluster::floors::FLOORS;
 use crate::cluster::wire::{ReadItem, put_read};
 use crate::config::{Config, Engine};
 use crate::env::Clock;
-use crate::node::Deadline;
 use crate::node::view::{NodeIndex, Route, View};
+use crate::node::{Deadline, Locked, Place};
 use crate::peer::FrameReader;
 use crate::store::log::{append_opaque, append_record};
-use crate::types::Hlc;
+use crate::types::{Database, Hlc};
 use crate::version::wire::put_varint;
 
 fn node() -> Arc<Node> {

@@ -12,6 +12,7 @@ mod published;
 mod quorums;
 mod scripts;
 mod seats;
+mod units;
 mod waiting;
 
 use std::collections::BTreeSet;

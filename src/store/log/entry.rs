@@ -266,6 +266,12 @@ impl<'a> Entries<'a> {
         self.left.len()
     }
 
+    /// The flags of the next entry; none if there is none.
+    #[inline]
+    pub fn next_flags(&self) -> u8 {
+        self.left.get(1).copied().unwrap_or(0)
+    }
+
     fn take(&mut self) -> Option<EntryRef<'a>> {
         let (&[kind, flags], rest) = self.left.split_first_chunk::<2>()?;
         self.left = rest;
