@@ -79,7 +79,7 @@ pub(super) fn record_entry(entry: &[u8]) -> Option<(Named<'_>, Place, &[u8])> {
         token,
         key,
     };
-    Some((named, Place { partition, token }, record))
+    Some((named, named.place(), record))
 }
 
 /// A peer names its actors: ours for each of its indexes, kept before anything uses them.

@@ -157,6 +157,7 @@ impl Locked<'_> {
             [] => Record::default(),
             record => translated(&record::decode(record)?, incoming.actors)?,
         };
+        // Of a large one no dot is looked at: its digest tells how far they reach.
         let large = self.collection_at(place, key).filter(|ours| is_large(ours));
         if let Some(ours) = large {
             theirs.spell_out(floor, &[]);

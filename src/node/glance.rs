@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::keyspace::{Keyspace, Place};
 use super::partition::Partition;
-use crate::record::{self, Collection, Peek};
+use crate::record::Collection;
 use crate::store::table::Directory;
 use crate::types::{Database, Token};
 
@@ -58,8 +58,7 @@ impl Keyspace {
             .as_ref()
             .and_then(|partition| partition.space(database))
             && let Some(found) = space.table.get(place.token, key)
-            && let Ok(Peek::Collection(number)) = record::peek(found.record())
-            && let Some(collection) = space.collections.get(number)
+            && let Some(collection) = space.standing_for(found)
         {
             glance(collection);
         }

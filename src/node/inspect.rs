@@ -201,10 +201,7 @@ impl Locked<'_> {
         let place = self.place(key);
         let space = self.partition(place.partition).space(self.database)?;
         let found = space.table.get(place.token, key)?;
-        let beside = match record::peek(found.record()) {
-            Ok(Peek::Collection(number)) => space.collections.get(number),
-            _ => None,
-        };
+        let beside = space.standing_for(found);
         Some(found.bytes() + beside.map_or(0, record::Collection::bytes_of_all))
     }
 }

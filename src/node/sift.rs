@@ -75,11 +75,11 @@ impl Node {
         let (keyspace, place) = (&*self.keyspace, self.keyspace.place(key));
         let (of, lock) = ((database, place, key), || keyspace.lock(place.partition));
         let sift = || sift(keyspace, &mut lock(), of, self.clock.wall());
-        if !sift() {
-            if collection(&mut lock(), of).is_some_and(|ours| ours.has_sieve()) {
-                sleep(PAUSE).await;
-            }
+        if !collection(&mut lock(), of).is_some_and(|ours| ours.has_sieve()) {
             return;
+        }
+        if !sift() {
+            return sleep(PAUSE).await;
         }
         let mut ends = self.clock.now() + TURN;
         while sift() {

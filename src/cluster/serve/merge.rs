@@ -58,7 +58,7 @@ impl<'a> Operation<'a> {
         })
     }
 
-    pub(super) fn bytes(&self) -> &'a [u8] {
+    fn bytes(&self) -> &'a [u8] {
         let (Payload::Record(bytes) | Payload::Delta(bytes) | Payload::Patch(bytes)) = self.payload;
         bytes
     }
@@ -68,7 +68,7 @@ impl<'a> Operation<'a> {
         matches!(self.payload, Payload::Record(_)).then(|| self.bytes())
     }
 
-    pub(super) fn incoming(&self, actors: &'a [ActorIndex]) -> Incoming<'a> {
+    fn incoming(&self, actors: &'a [ActorIndex]) -> Incoming<'a> {
         Incoming {
             place: self.named.place(),
             key: self.named.key,
@@ -166,7 +166,7 @@ impl Served {
             let bytes = one.named.key.len() + one.bytes().len();
             node.transfers.received(one.named.partition, peer, bytes);
         } else {
-            // First it is taken, then it is loaded at whether it was the seat's.
+            // First it is taken, then it is looked at whether it was the seat's.
             self.observed.took(one.named.partition, one.stamp);
         }
     }

@@ -255,12 +255,17 @@ pub(super) fn delctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         write_versions(context, key, &record, &history);
         return Ok(Flow::Done);
     }
-    let token = self::token(context, key, &history);
     let siblings = record.live_siblings(context.keys.now).count();
+    Ok(written(context, key, &history, siblings))
+}
+
+/// The short reply of a write: the context to go on with, and how many siblings are left.
+fn written(context: &mut Context<'_>, key: &[u8], history: &History, siblings: usize) -> Flow {
+    let token = token(context, key, history);
     context.reply.array(2);
     context.reply.bulk(token.as_bytes());
     context.reply.integer(siblings as i64);
-    Ok(Flow::Done)
+    Flow::Done
 }
 
 /// DELCTX of a large collection, of which something may stay. The context that it returns names none of that.
@@ -276,11 +281,7 @@ fn delete_of_many(context: &mut Context<'_>, key: &[u8], mut seen: History) -> F
     let blind = &context.node.keyspace.sums.blind_writes;
     blind.fetch_add(seen.is_empty().into(), Relaxed);
     seen.insert_dot(dot);
-    let token = token(context, key, &seen);
-    context.reply.array(2);
-    context.reply.bulk(token.as_bytes());
-    context.reply.integer(0);
-    Flow::Done
+    written(context, key, &seen, 0)
 }
 
 fn write(
@@ -311,10 +312,6 @@ fn write(
     } else {
         record.returned_context(&seen, dot, &floor)
     };
-    let token = token(context, key, &returned);
     let siblings = record.into_read().live_siblings(context.keys.now).count();
-    context.reply.array(2);
-    context.reply.bulk(token.as_bytes());
-    context.reply.integer(siblings as i64);
-    Ok(Flow::Done)
+    Ok(written(context, key, &returned, siblings))
 }

@@ -12,7 +12,7 @@ use super::stretches::Part;
 use crate::node::keyspace::Keyspace;
 use crate::node::partition::{Known, Partition, Space};
 use crate::record::collection::Lack;
-use crate::record::{self, CodecError, Collection, Peek};
+use crate::record::{CodecError, Collection};
 use crate::store::table::entry;
 use crate::store::tree::{Tree, TreeError};
 use crate::types::{Database, Token};
@@ -93,10 +93,7 @@ impl More {
 /// after it was written and evicted, and what was read is older than that. Without a number: whichever is
 /// there.
 fn same(space: &Space, (token, key): (Token, &[u8]), serial: Option<u64>) -> Option<u32> {
-    let found = space.table.get(token, key)?;
-    let Ok(Peek::Collection(number)) = record::peek(found.record()) else {
-        return None;
-    };
+    let number = space.number_of(token, key)?;
     let collection = space.collections.get(number)?;
     let is_it = serial.is_none() || collection.serial() == serial;
     (collection.is_partial() && is_it).then_some(number)

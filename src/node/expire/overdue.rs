@@ -7,8 +7,7 @@
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::locked::Locked;
 use crate::node::partition::Space;
-use crate::record::{self, Collection, Peek};
-use crate::store::table::entry;
+use crate::record::Collection;
 use crate::types::{Database, PartitionId, Token, WallMs};
 
 /// Where other nodes have copies, a collection is ended so long after its deadline unless all is calm: who has moved
@@ -57,12 +56,7 @@ impl Space {
         key: &[u8],
         now: WallMs,
     ) -> Option<WallMs> {
-        let found = self.table.get(token, key);
-        let found = found.filter(|found| found.is(entry::COLLECTION));
-        let Some(Ok(Peek::Collection(number))) = found.map(|found| record::peek(found.record()))
-        else {
-            return None;
-        };
+        let number = self.number_of(token, key)?;
         let deadline = self.collections.get(number).and_then(Collection::indexed);
         let since = deadline.filter(|at| *at <= now)?;
         self.expiring.insert((WallMs(now.0 + AGAIN_MS), token));

@@ -176,8 +176,7 @@ impl Collection {
         for part in &self.parts {
             let elements = part.elements.iter();
             let covered = elements.filter(|one| one.dots().any(|dot| there.covers(dot)));
-            let unnamed = covered.filter(|one| !names(named, part.kind, one.element()));
-            touched.extend(unnamed.map(|one| (part.kind, one.shared().clone())));
+            touched.extend(covered.map(|one| (part.kind, one.shared().clone())));
         }
         self.drop_covered_of(touched, there, named, actors)
     }
