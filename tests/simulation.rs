@@ -26,6 +26,8 @@ mod flushes;
 mod late_writes;
 #[path = "simulation/oracle.rs"]
 mod oracle;
+#[path = "simulation/partial_failures.rs"]
+mod partial_failures;
 #[path = "simulation/quorums.rs"]
 mod quorums;
 #[path = "simulation/serializability.rs"]

@@ -191,9 +191,15 @@ fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
                 policy.ttl_seconds = value::number(&text, 1..=1 << 32);
                 (policy.ttl_seconds.map(|_| ()), "seconds, at least 1")
             }
+            "reads" => (
+                value::word(&text, &[("strict", false), ("available", true)])
+                    .map(|available| policy.available_reads = Some(available)),
+                "strict or available",
+            ),
             other => {
-                let reason =
-                    format!(".{other}: unknown key; a policy has conflict, r, w, dw and ttl");
+                let reason = format!(
+                    ".{other}: unknown key; a policy has conflict, r, w, dw, ttl and reads"
+                );
                 return Err(named(&reason));
             }
         };
@@ -275,7 +281,7 @@ mod tests {
                 "d.toml:3: client.port = x: must be a port from 1 to 65535",
                 "d.toml:6: unknown setting storage.durabilty; did you mean storage.durability?",
                 "d.toml:7: policy.\"a:\".conflict = maybe: must be lww or siblings",
-                "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw and ttl",
+                "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw, ttl and reads",
                 "d.toml:12: log.level: must be a plain value",
             ]
         );
@@ -296,7 +302,7 @@ mod tests {
     #[test]
     fn policies_and_lists_are_read() {
         let text = "[client]\nbind = ['::1', '127.0.0.1']\n[policy.'cart:']\nconflict = 'siblings'\n\
-                    w = 1\nttl = 60\n[policy.a]\n";
+                    w = 1\nttl = 60\nreads = 'available'\n[policy.a]\n";
         let config = loaded(text).expect("loads").config;
         assert_eq!(config.client.bind, ["::1", "127.0.0.1"]);
         let cart = PolicyConfig {
@@ -306,6 +312,7 @@ mod tests {
             w: Some(1),
             dw: None,
             ttl_seconds: Some(60),
+            available_reads: Some(true),
         };
         let prefixes: Vec<_> = config.policies.iter().map(|p| p.prefix.as_str()).collect();
         assert_eq!(prefixes, ["a", "cart:"]);

@@ -109,6 +109,8 @@ pub struct PeerConfig {
     pub other_secret: String,
     /// `HOST:PORT`s to join a cluster through.
     pub seeds: Vec<String>,
+    /// Whether to reach a member through another one while the direct link is broken, and to relay for others.
+    pub(crate) relay: bool,
 }
 
 /// `[http]`
@@ -234,6 +236,8 @@ pub struct PolicyConfig {
     pub dw: Option<u8>,
     /// Seconds to live for writes that name no expiry.
     pub ttl_seconds: Option<u64>,
+    /// Whether a read that cannot reach R copies answers from fewer.
+    pub(crate) available_reads: Option<bool>,
 }
 
 impl Config {
@@ -296,6 +300,7 @@ impl Default for PeerConfig {
             secret: String::new(),
             other_secret: String::new(),
             seeds: Vec::new(),
+            relay: true,
         }
     }
 }

@@ -112,12 +112,16 @@ impl Control {
     }
 
     pub(super) fn detect(&mut self, input: DetectorInput) {
+        self.detect_at(self.now(), input);
+    }
+
+    pub(super) fn detect_at(&mut self, at: MonoMs, input: DetectorInput) {
         let mut effects = Vec::new();
-        self.detector.step(self.now(), input, &mut effects);
+        self.detector.step(at, input, &mut effects);
         let mut changed = false;
         for effect in effects {
             match effect {
-                DetectorEffect::Probe { to } => self.send(to, FrameKind::PROBE, &[]),
+                DetectorEffect::Probe { to } => self.probe(to),
                 DetectorEffect::BelievedDown { node } => {
                     if self.layouts.placed().contains(&node) {
                         let name = self.name(node);
@@ -129,6 +133,7 @@ impl Control {
                     }
                     self.node.stats.peers.believed_down.fetch_add(1, Relaxed);
                     changed |= self.up.remove(&node);
+                    self.round_trips.entry(node).or_default().interrupted(at);
                     self.skip_unseen_timestamps();
                     self.seat(SeatInput::BelievedDown(node));
                 }

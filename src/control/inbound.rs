@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use super::Control;
+use super::{Control, IDLE_PULSE};
 use crate::membership::{DetectorInput, Input as GossipInput, Message};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
@@ -35,13 +35,13 @@ impl Control {
             },
             FrameKind::JOIN => self.asked(body, back),
             // It is answered where it came in.
-            FrameKind::PROBE => self.detect(DetectorInput::Contacted(from)),
+            FrameKind::PROBE => self.probed(from, body),
             FrameKind::SEAT => {
                 self.detect(DetectorInput::Contacted(from));
                 self.seat_said(from, body);
             }
             FrameKind::FORMER => self.former_told(body),
-            FrameKind::PROBE_ANSWER => self.detect(DetectorInput::ProbeAnswered(from)),
+            FrameKind::PROBE_ANSWER => self.probe_answered(from, body),
             _ => {}
         }
     }
@@ -62,7 +62,11 @@ impl Control {
                 self.detect(DetectorInput::Heard(known.id));
             }
             if asked != told.0 && asked > heard {
-                self.detect(DetectorInput::Asked(known.id));
+                // The silence began with the request, up to one pulse ago.
+                let age_ms = self.node.mono_us().saturating_sub(asked) / 1_000;
+                let age_ms = age_ms.min(IDLE_PULSE.as_millis() as u64);
+                let at = MonoMs(self.now().0.saturating_sub(age_ms));
+                self.detect_at(at, DetectorInput::Asked(known.id));
             }
         }
     }

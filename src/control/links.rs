@@ -9,19 +9,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::Event;
-use crate::config::Config;
+use super::{Event, probes, relay};
 use crate::env::net::Stream;
 use crate::env::{rng, task};
 use crate::membership::MemberEntry;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::{
-    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HANDSHAKE_TIMEOUT, Header,
-    Local, Secrets, Unparsed, VERSIONS, dial, encode_extended, parse,
+    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, Header, Unparsed,
+    encode_extended, parse,
 };
 use crate::types::{MonoMs, NodeId};
 use crate::worker::net::fault_injection::{not_heard, not_sent, until_sent};
+use crate::worker::net::path::{self, Dialled};
+pub(crate) use crate::worker::net::path::{local_of, secrets};
 use crate::worker::net::reconnect;
 
 /// Frames on their way to one member; what does not fit is lost, as gossip and probes may be.
@@ -30,26 +31,6 @@ const QUEUE: usize = 256;
 /// A control task may be at its disk for so long, in microseconds, and probes are answered for it. One that takes longer
 /// has no part in the cluster for now: others are to do without it.
 pub(super) const AT_WORK_US: u64 = 2_000_000;
-
-/// What this node proves that it knows, and what it takes from others.
-pub(super) fn secrets(config: &Config) -> Secrets {
-    let other = Some(config.peer.other_secret.as_bytes()).filter(|other| !other.is_empty());
-    Secrets::new(config.peer.secret.as_bytes(), other)
-}
-
-/// Who we are, for a handshake.
-pub(crate) fn local_of(node: &Node) -> Local {
-    let actor = node.keyspace.actors.lock().actor(node.keyspace.actor());
-    let config = node.config.load();
-    Local {
-        node: node.id,
-        actor: actor.expect("this life's actor was interned when the keyspace was made"),
-        cluster: Some(node.cluster),
-        hlc: node.keyspace.clock.last(),
-        versions: VERSIONS,
-        secrets: secrets(&config),
-    }
-}
 
 /// Extension of a control frame: what the sender's wall clock shows, in milliseconds (8 bytes).
 const CLOCK: u64 = 2;
@@ -76,12 +57,12 @@ pub(super) struct Outgoing {
     pub(super) address: String,
     frames: mpsc::Sender<Vec<u8>>,
     stands: Arc<AtomicBool>,
-    task: tokio::task::JoinHandle<()>,
+    tasks: [tokio::task::JoinHandle<()>; 2],
 }
 
 impl Drop for Outgoing {
     fn drop(&mut self) {
-        self.task.abort();
+        self.tasks.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }
 
@@ -93,6 +74,7 @@ impl Outgoing {
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let stands = Arc::new(AtomicBool::new(false));
+        let paths = relay::choose_paths(Arc::clone(node), member.id, events.clone());
         let run = talk(
             Arc::clone(node),
             (member.id, member.peer_address.clone()),
@@ -104,7 +86,10 @@ impl Outgoing {
             address: member.peer_address.clone(),
             frames: sender,
             stands,
-            task: task::local("control link", run),
+            tasks: [
+                task::local("control link", run),
+                task::local("paths", paths),
+            ],
         }
     }
 
@@ -129,22 +114,23 @@ async fn talk(
     let began = node.clock.now();
     let elapsed = || MonoMs((node.clock.now() - began).as_millis() as u64);
     let mut backoff = Backoff::default();
+    let mut successor = None;
     loop {
         until_sent(&node, to).await;
-        let dialled = dial(
-            &address,
-            &local_of(&node),
-            Class::Control,
-            0,
-            HANDSHAKE_TIMEOUT,
-        )
-        .await;
+        let dialled = match successor.take() {
+            Some(dialled) => Ok(dialled),
+            None => path::connect(&node, (to, &address), (Class::Control, 0)).await,
+        };
         match dialled {
-            Ok((_, established)) if !node.observe(established.peer_hlc) => {
+            Ok(dialled) if !node.observe(dialled.established.peer_hlc) => {
                 let reason = "its clock is, or was, more than a day ahead of ours";
                 node.others.dialled(to, Some(reason.to_owned()));
             }
-            Ok((stream, established)) if established.peer == to => {
+            Ok(Dialled {
+                stream,
+                established,
+                path,
+            }) if established.peer == to => {
                 backoff.connected(elapsed());
                 let _ = events.send(Event::Lives(to, established.actor)).await;
                 let _ = events.send(Event::Connected(to)).await;
@@ -154,6 +140,10 @@ async fn talk(
                     biased;
                     () = exchange(&node, to, stream, &mut frames, &events) => {}
                     () = not_sent(&node, to) => {}
+                    next = path::successor(&node, (to, path), (Class::Control, 0)) => {
+                        successor = Some(next);
+                        continue;
+                    }
                 }
                 stands.store(false, Ordering::Relaxed);
                 let _ = events.send(Event::Unlinked(to)).await;
@@ -298,7 +288,8 @@ async fn heard(
             }
             if kind == FrameKind::PROBE && is_at_work(node) {
                 // At once, for nothing rests on it. Lost if it does not fit: nobody reads there.
-                let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, &[]));
+                let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();
+                let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, echo));
             }
             let event = Event::Frame {
                 from: peer,
@@ -319,7 +310,7 @@ async fn heard(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Engine;
+    use crate::config::{Config, Engine};
     use crate::env::Clock;
     use crate::node::status::stats::WorkerStats;
 

@@ -10,19 +10,23 @@
 //!
 //! - `join`, `seeds`, `state_file`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
-//! - `seat`, `warming`, `read_only`: seats.
+//! - `probes`, `relay`: slow and broken links.
+//! - `seat`, `warming`, `read_only`, `health`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
 
 mod admin;
 mod data_loss;
 mod effects;
+mod health;
 mod inbound;
 mod join;
 mod links;
+mod probes;
 mod publish;
 mod read_only;
 mod rebalance;
+pub(crate) mod relay;
 pub mod routing_table;
 pub(crate) mod seat;
 pub(crate) mod second_cluster;
@@ -51,8 +55,8 @@ use crate::control::seat::effects::Seating;
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::{
-    Belief, Detector, DetectorInput, Gossip, Input as GossipInput, Lifecycle, LifecycleInput,
-    Message, Start,
+    Belief, Detector, DetectorInput, Gossip, Health, Impairment, Input as GossipInput, Lifecycle,
+    LifecycleInput, Message, RoundTrips, Start,
 };
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
@@ -82,6 +86,12 @@ pub(crate) struct Control {
     gossip: Gossip,
     lifecycle: Lifecycle,
     detector: Detector,
+    round_trips: BTreeMap<NodeId, RoundTrips>,
+    /// For each peer whose direct link is broken, the member that relays to it.
+    relays: BTreeMap<NodeId, NodeId>,
+    health: Health,
+    /// The members that rank last for seats because they are slow or unreliable.
+    impaired: BTreeMap<NodeId, Impairment>,
     layouts: Layouts,
     /// Layouts, or what members say of them, may have changed.
     look: bool,
@@ -169,6 +179,10 @@ impl Control {
             gossip,
             lifecycle,
             detector: Detector::default(),
+            round_trips: BTreeMap::new(),
+            relays: BTreeMap::new(),
+            health: Health::default(),
+            impaired: BTreeMap::new(),
             layouts: Layouts::new(node.id),
             look: true,
             refused_at: None,
@@ -236,6 +250,7 @@ impl Control {
             let wait = next.map_or(pulse, |at| {
                 Duration::from_millis(at.0.saturating_sub(now.0)).min(pulse)
             });
+            let due = node.clock.now() + wait;
             tokio::select! {
                 biased;
                 count = events.recv_many(&mut heard, EVENTS) => {
@@ -248,6 +263,7 @@ impl Control {
                 () = node.desk.some() => {}
                 () = sleep(wait) => {}
             }
+            self.woke_late(node.clock.now().saturating_duration_since(due));
             self.come_by(AT_WORK_US);
             if !heard.is_empty() {
                 self.hear_all(heard.drain(..));
@@ -278,6 +294,7 @@ impl Control {
             self.look_at_layouts();
             self.live(LifecycleInput::Ticked);
         }
+        self.measure_links();
         self.follow_silent_clocks();
         self.facts_ticked();
         self.seats_ticked();
@@ -288,6 +305,7 @@ impl Control {
         self.look_at_memory();
         self.look_at_disk();
         self.look_at_warmth();
+        self.check_health();
         self.look_at_layouts();
         self.leave_when_done();
     }
@@ -314,7 +332,12 @@ impl Control {
                 self.unlinked.remove(&peer);
                 self.refresh_entry(peer);
                 self.detect(DetectorInput::Heard(peer));
+                if self.relays.contains_key(&peer) {
+                    // The outages were the direct link's, so the peer is probed and trusted at once.
+                    self.detect(DetectorInput::Restarted(peer));
+                }
             }
+            Event::Path(peer, via) => self.set_path(peer, via),
             Event::Unlinked(peer) => {
                 self.unlinked.insert(peer);
                 self.hear(Event::Lost(peer), gossip);

@@ -10,10 +10,17 @@ use super::Control;
 use super::links::{Outgoing, framed};
 use super::rebalance::stand_in;
 use crate::control::routing_table::{Quorums, Sources, view};
-use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, drained};
+use crate::membership::{
+    Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
+};
+use crate::node::replication::routing_table::Condition;
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
 use crate::types::{MonoMs, NodeId};
+
+/// A request gets this many round trips on top of `cluster.request_timeout_ms`. The longest path of a write has a clock
+/// probe, the hop to the coordinator, the read of an unseated coordinator, and replication.
+const ROUND_TRIPS: u64 = 4;
 
 /// What routes follow from, but for the seats.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,6 +45,8 @@ impl Control {
         let ids: Vec<NodeId> = others.iter().map(|entry| entry.id).collect();
         self.links.retain(|id, _| ids.contains(id));
         self.unlinked.retain(|id| ids.contains(id));
+        self.round_trips.retain(|id, _| ids.contains(id));
+        self.relays.retain(|id, _| ids.contains(id));
         for entry in &others {
             let index = self.indexes.of(entry.id);
             self.node.pulses.named(index, entry.actor);
@@ -117,11 +126,22 @@ impl Control {
             next.take_no_part();
         }
         let drained = drained(self.gossip.state().facts());
+        let read_only = refuses(self.gossip.state().facts());
+        let zone = next.nodes.first().map(|me| me.zone.clone());
         for known in &mut next.nodes {
+            let trips = self.round_trips.get(&known.id);
+            known.condition = Condition {
+                timing: trips.map(RoundTrips::timing).unwrap_or_default(),
+                via: self.relays.get(&known.id).copied(),
+                impairment: self.impaired.get(&known.id).copied(),
+                is_read_only: read_only.contains(&known.id),
+                is_in_other_zone: zone.as_ref() != Some(&known.zone),
+            };
             let why = drained.get(&known.id);
             known.drained = why.is_some_and(|why| *why > Drained::Warms);
             known.warms = why == Some(&Drained::Warms);
         }
+        next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);
         self.node.drained.store(is_drained, Relaxed);
         let now = MonoMs(self.node.mono_ms());

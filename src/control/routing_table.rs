@@ -6,7 +6,9 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::membership::{Capabilities, MemberEntry, Members};
-use crate::node::replication::routing_table::{Known, NodeIndex, Route, Share, Target, View};
+use crate::node::replication::routing_table::{
+    Condition, Known, NodeIndex, Route, Share, Target, View,
+};
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::ring::{Layout, Targets, reachable};
 use crate::types::{NodeId, PartitionId};
@@ -175,6 +177,7 @@ fn known(
         reachable,
         unpromised: false,
         capabilities: entry.map(Capabilities::of).unwrap_or_default(),
+        condition: Condition::default(),
     }
 }
 

@@ -91,7 +91,7 @@ impl Control {
         if live.is_empty() {
             return self.publish();
         }
-        // A drained owner is the last that anybody turns to, but for one that takes no writes.
+        // Healthy owners rank first, then impaired, drained and read-only ones.
         let facts = self.gossip.state().facts();
         let (drained, refuses) = (drained(facts), refuses(facts));
         let owners = |layout: &Layout, partition| -> Vec<NodeId> {
@@ -100,7 +100,10 @@ impl Control {
                 // No write needs a quorum of them: see `control::routing_table`.
                 owners.clear();
             }
-            owners.sort_by_key(|owner| (refuses.contains(owner), drained.get(owner)));
+            owners.sort_by_key(|owner| {
+                let is_impaired = self.impaired.contains_key(owner);
+                (refuses.contains(owner), drained.get(owner), is_impaired)
+            });
             owners
         };
         let table = |layout: &Arc<Layout>| -> Vec<Vec<NodeId>> {

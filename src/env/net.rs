@@ -79,6 +79,16 @@ fn wait_unheard(_socket: &SockRef<'_>, _time: Duration) -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps the retransmission timeout from doubling for the first six losses in a row, while few packets are in flight.
+/// A kernel without this option only recovers more slowly.
+#[cfg(target_os = "linux")]
+fn retransmit_linearly(socket: &SockRef<'_>) {
+    let _ = socket.set_tcp_thin_linear_timeouts(true);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn retransmit_linearly(_socket: &SockRef<'_>) {}
+
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;

@@ -18,16 +18,22 @@ use crate::version::wire::{Reader, put_varint};
 pub(crate) enum Capability {
     /// Atomic transactions over keys on several nodes.
     Transactions = 0,
+    /// Timed probes, relays, impaired nodes, and brief deadlines for forwarded writes.
+    LinkHealth = 1,
+    /// `READS AVAILABLE` in policies and forwarded commands.
+    AvailableReads = 2,
 }
 
 impl Capability {
     /// Every capability of this release.
-    pub(crate) const ALL: &[Self] = &[Self::Transactions];
+    pub(crate) const ALL: &[Self] = &[Self::Transactions, Self::LinkHealth, Self::AvailableReads];
 
     /// The name that operators see.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Transactions => "transactions",
+            Self::LinkHealth => "link-health",
+            Self::AvailableReads => "available-reads",
         }
     }
 
@@ -105,6 +111,8 @@ mod tests {
     #[test]
     fn the_wire_format_is_frozen() {
         assert_eq!(Capabilities::decode(&[1]).to_string(), "transactions");
+        assert_eq!(Capabilities::decode(&[2]).to_string(), "link-health");
+        assert_eq!(Capabilities::decode(&[4]).to_string(), "available-reads");
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);
     }

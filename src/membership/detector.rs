@@ -28,7 +28,7 @@ use crate::types::{MonoMs, NodeId};
 /// Silence after which a node is probed and no longer first choice.
 const SUSPECT_AFTER_MS: u64 = 200;
 
-/// Silence after which a node is down. With a timer that is 100 ms late it is under half a second.
+/// Silence after which a node on a LAN is down. With a timer that is 100 ms late it is under half a second.
 pub const DOWN_AFTER_MS: u64 = 400;
 
 /// Probes of a suspect: two before it is down.
@@ -139,6 +139,8 @@ struct Peer {
     up_since: MonoMs,
     /// How often it went down, less what was forgiven.
     relapses: u32,
+    /// Silence after which it is down.
+    patience_ms: u64,
 }
 
 /// One node's opinion of all others.
@@ -157,6 +159,18 @@ impl Detector {
             Some(Phase::Suspect) => Belief::Suspect,
             Some(Phase::Down { .. }) | None => Belief::Down,
         }
+    }
+
+    /// How often a node that is down has been down lately; zero if it is up.
+    pub(crate) fn outages(&self, node: NodeId) -> u32 {
+        let peer = self.peers.get(&node);
+        let down = peer.filter(|peer| matches!(peer.phase, Phase::Down { .. }));
+        down.map_or(0, |peer| peer.relapses)
+    }
+
+    /// Lets a node be silent this much longer than one on a LAN.
+    pub(crate) fn set_grace(&mut self, node: NodeId, grace_ms: u64) {
+        self.with(node, |peer| peer.patience_ms = DOWN_AFTER_MS + grace_ms);
     }
 
     /// When to step with [`Input::ProbeDue`].
@@ -197,6 +211,7 @@ impl Detector {
                 due: now,
                 up_since: now,
                 relapses: 0,
+                patience_ms: DOWN_AFTER_MS,
             });
         }
         self.next = self.peers.values().map(|peer| peer.due).min();
@@ -291,7 +306,7 @@ impl Peer {
     /// The due time has come.
     fn look(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
         let silent = self.asked.map_or(0, |asked| now.0.saturating_sub(asked.0));
-        let gave_up = self.asked.is_some() && silent >= DOWN_AFTER_MS;
+        let gave_up = self.asked.is_some() && silent >= self.patience_ms;
         match &mut self.phase {
             Phase::Up | Phase::Suspect if gave_up => self.down(node, now, effects),
             Phase::Up if silent >= SUSPECT_AFTER_MS => self.suspect(node, now, effects),
@@ -316,7 +331,7 @@ impl Peer {
                 answers, back_off, ..
             } => {
                 if self.asked.is_some() && !gave_up {
-                    self.due = MonoMs(now.0 + DOWN_AFTER_MS - silent);
+                    self.due = MonoMs(now.0 + self.patience_ms - silent);
                     return;
                 }
                 if gave_up {
@@ -330,7 +345,7 @@ impl Peer {
                     return;
                 }
                 self.probe(node, now, effects);
-                self.due = MonoMs(now.0 + DOWN_AFTER_MS);
+                self.due = MonoMs(now.0 + self.patience_ms);
             }
         }
     }
@@ -347,7 +362,7 @@ impl Peer {
     }
 
     fn wait_for_suspect(&mut self, now: MonoMs) {
-        let down = self.asked.map_or(now.0, |asked| asked.0) + DOWN_AFTER_MS;
+        let down = self.asked.map_or(now.0, |asked| asked.0) + self.patience_ms;
         self.due = MonoMs(down.min(now.0 + SUSPECT_PROBE_MS));
     }
 

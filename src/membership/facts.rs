@@ -21,8 +21,8 @@ use crate::types::{Hlc, NodeId};
 /// Policies that a cluster can ever have, those that were deleted included. Whoever says one more is told so there.
 pub const MAX_POLICIES: usize = 4096;
 
-/// What is said of one member: its progress, that it is drained, that it refuses writes, and three staged changes.
-const MEMBER_FACTS: usize = 6;
+/// What is said of one member: its progress, that it is drained, read-only or impaired, and three staged changes.
+const MEMBER_FACTS: usize = 7;
 
 /// Settings, and policies that several nodes say at once.
 const OTHER_FACTS: usize = 1024;

@@ -21,10 +21,12 @@ mod detector;
 mod exchange;
 mod facts;
 mod gossip;
+mod health;
 mod lifecycle;
 mod member;
 mod message;
 mod persist;
+mod round_trip;
 pub(crate) mod staged;
 mod state;
 
@@ -39,6 +41,7 @@ pub use facts::{
     MAX_POLICIES, MAX_VALUE_BYTES,
 };
 pub use gossip::{Change, Effect, Gossip, Input, MAX_SEEDS, ROUND_MS, Reason, Start};
+pub(crate) use health::{Health, Impairment, Report, impaired, impaired_fact};
 pub use lifecycle::{
     Effect as LifecycleEffect, Input as LifecycleInput, Lifecycle, Phase, Saved, Setup, View,
     held_up,
@@ -48,6 +51,7 @@ pub use member::{
 };
 pub use message::{FORMAT, JoinAnswer, MAX_MESSAGE_BYTES, Message, Refusal};
 pub use persist::Persisted;
+pub(crate) use round_trip::{LinkTiming, RoundTrips};
 pub use staged::{
     DRAINED_PREFIX, Drained, REFUSES_PREFIX, Staged, drained, drained_fact, refuses, refuses_fact,
     staged,

@@ -108,7 +108,10 @@ pub fn drained_fact(of: NodeId, drained: Drained) -> (Bytes, Bytes) {
 }
 
 /// The members that facts of one prefix are about, with their values.
-fn about<'a>(facts: &'a Facts, prefix: &'a [u8]) -> impl Iterator<Item = (NodeId, &'a Bytes)> {
+pub(super) fn about<'a>(
+    facts: &'a Facts,
+    prefix: &'a [u8],
+) -> impl Iterator<Item = (NodeId, &'a Bytes)> {
     facts.with_prefix(prefix).filter_map(|(name, value)| {
         let name = std::str::from_utf8(name.strip_prefix(prefix)?).ok()?;
         Some((node(name)?, value))

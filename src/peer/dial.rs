@@ -12,6 +12,10 @@ use super::hello::WELCOME_BYTES;
 use super::kind::Class;
 use super::link::{is_closing, prepare, random_nonce};
 use crate::env::net::{Stream, end_when_unheard};
+use crate::types::NodeId;
+
+/// As the worker number of a control connection, this asks for a relay.
+pub(crate) const RELAY: u16 = u16::MAX;
 
 /// Who lives is heard on control connections. What was lost is sent again ever more seldom, so that after a cut nobody
 /// would be heard for as long again: the connection ends, and is dialled anew. Not so others: this also ends one whose
@@ -60,21 +64,68 @@ pub async fn dial(
     worker: u16,
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
-    let connect = async {
-        let stream = Stream::connect(address).await;
-        let mut stream = stream.map_err(DialError::Unreachable)?;
-        prepare(&stream)?;
-        if class == Class::Control {
-            end_when_unheard(&stream, CONTROL_UNHEARD)?;
-        }
-        let dialer = Dialer::new(local.clone(), class, worker, random_nonce());
-        stream.write_all(dialer.hello()).await?;
-        let mut welcome = [0; WELCOME_BYTES];
-        stream.read_exact(&mut welcome).await?;
-        let (established, proof) = dialer.welcomed(&welcome)?;
-        stream.write_all(&proof).await?;
+    let shake = async {
+        let mut stream = open(address, class).await?;
+        let established = handshake(&mut stream, local, class, worker).await?;
         Ok((stream, established))
     };
-    let within = tokio::time::timeout(limit, connect).await;
+    let within = tokio::time::timeout(limit, shake).await;
     within.unwrap_or(Err(DialError::TimedOut(limit)))
+}
+
+/// Like [`dial`], through the relay at `address`. The caller proves itself to the relay and names the target. The relay
+/// then copies the handshake with the target, and all that follows.
+pub(crate) async fn dial_via(
+    address: &str,
+    target: NodeId,
+    local: &Local,
+    (class, worker): (Class, u16),
+    limit: Duration,
+) -> Result<(Stream, Established), DialError> {
+    let shake = async {
+        let mut stream = open(address, class).await?;
+        handshake(&mut stream, local, Class::Control, RELAY).await?;
+        stream.write_all(&target.0.to_le_bytes()).await?;
+        let established = handshake(&mut stream, local, class, worker).await?;
+        Ok((stream, established))
+    };
+    match tokio::time::timeout(limit, shake).await {
+        // The relay closes the connection if it does not reach the target.
+        Ok(Err(DialError::Closed)) => Err(DialError::Unreachable(
+            io::ErrorKind::HostUnreachable.into(),
+        )),
+        Ok(dialled) => dialled,
+        Err(_) => Err(DialError::TimedOut(limit)),
+    }
+}
+
+/// A socket to a peer port, before any handshake.
+pub(crate) async fn connect(address: &str) -> Result<Stream, DialError> {
+    let stream = Stream::connect(address).await;
+    let stream = stream.map_err(DialError::Unreachable)?;
+    prepare(&stream)?;
+    Ok(stream)
+}
+
+async fn open(address: &str, class: Class) -> Result<Stream, DialError> {
+    let stream = connect(address).await?;
+    if class == Class::Control {
+        end_when_unheard(&stream, CONTROL_UNHEARD)?;
+    }
+    Ok(stream)
+}
+
+async fn handshake(
+    stream: &mut Stream,
+    local: &Local,
+    class: Class,
+    worker: u16,
+) -> Result<Established, DialError> {
+    let dialer = Dialer::new(local.clone(), class, worker, random_nonce());
+    stream.write_all(dialer.hello()).await?;
+    let mut welcome = [0; WELCOME_BYTES];
+    stream.read_exact(&mut welcome).await?;
+    let (established, proof) = dialer.welcomed(&welcome)?;
+    stream.write_all(&proof).await?;
+    Ok(established)
 }

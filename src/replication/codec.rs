@@ -49,6 +49,12 @@ pub(super) const INNER: u8 = 4;
 
 /// Whoever got it first was not the seat and has passed it on: the next one runs it or refuses.
 pub(super) const PASSED_ON: u8 = 8;
+/// The write has half the usual time to begin. Needs the capability `link-health`.
+pub(super) const BRIEF: u8 = 16;
+/// The connection has chosen `READS AVAILABLE`. Needs the capability `available-reads`.
+pub(super) const READS_AVAILABLE: u8 = 32;
+/// The connection has chosen `READS STRICT`, which overrides a policy.
+pub(super) const READS_STRICT: u8 = 64;
 
 /// A forwarded command, borrowed from its frame.
 #[derive(Clone, Copy, Debug)]

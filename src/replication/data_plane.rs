@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::codec::Malformed;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
-use super::codec::{self, Malformed, Outcome};
-use super::link::in_flight::{Answered, Standing};
-use super::link::request_age::clock_of;
+use super::link::in_flight::Standing;
 use super::link::{Fate, Link, Told};
 use super::quorum::acks::Held;
 use super::quorum::restamp::Again;
@@ -18,7 +17,6 @@ use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::{Node, Stage};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::types::Actor;
-use crate::version::wire::Reader;
 
 /// See the module's head.
 pub struct Plane {
@@ -251,6 +249,12 @@ impl Plane {
         self.wake();
     }
 
+    /// The connection is closed, and its successor is [connected](Self::connected) next.
+    pub(crate) fn replaced(&mut self, to: NodeIndex) {
+        self.link(to).replaced();
+        self.node.stats.peers.links.fetch_sub(1, Relaxed);
+    }
+
     /// Puts the operations, commands and digests of the group into frames; tells whether there is something to
     /// [write](Self::write).
     pub fn flush(&mut self, stage: &mut Stage) -> bool {
@@ -258,6 +262,7 @@ impl Plane {
             return false;
         }
         self.mint_hidden(stage);
+        self.shed(stage);
         self.note_missed(stage);
         let header = self.header();
         self.refresh_actors();
@@ -294,6 +299,7 @@ impl Plane {
             let speaks = !link.out.is_empty();
             if speaks {
                 node.pulses.asked(*to, now_us);
+                link.silent_since_us.get_or_insert(now_us);
                 any = true;
             }
             // What is kept for a peer without a connection may have to be given up with the next group.
@@ -348,7 +354,7 @@ impl Plane {
         if !self.node.observe(frame.header.hlc) {
             return Err(Malformed);
         }
-        self.link(from).lags = false;
+        self.link(from).heard();
         self.node.pulses.heard(from, self.node.mono_us());
         self.node.pulses.heard_at(from, frame.header.hlc);
         match frame.header.kind {
@@ -360,7 +366,10 @@ impl Plane {
                 }
                 self.acknowledged(from, ack);
             }
-            FrameKind::ANSWER => self.answered(from, frame)?,
+            FrameKind::ANSWER => {
+                let now_us = self.node.mono_us();
+                self.link(from).take_answers(frame, now_us)?;
+            }
             FrameKind::READ_ANSWER => self.compared(from, frame, stage)?,
             FrameKind::FAREWELL => self.link(from).parted(),
             _ => {}
@@ -371,22 +380,5 @@ impl Plane {
     fn actors_named(&mut self, from: NodeIndex, body: &[u8]) -> Result<(), Malformed> {
         let node = Arc::clone(&self.node);
         name_actors(&node, &mut self.link(from).actors, body)
-    }
-
-    fn answered(&mut self, from: NodeIndex, frame: &Parsed<'_>) -> Result<(), Malformed> {
-        let (shown_us, now_us) = (clock_of(frame)?, self.node.mono_us());
-        let mut reader = Reader::new(frame.body);
-        while !reader.is_empty() {
-            let (number, outcome, reply) = codec::take_answer(&mut reader)?;
-            let answered = match outcome {
-                Outcome::Replied => Answered::Reply(reply.into()),
-                Outcome::NotSeat => Answered::NotSeat,
-                Outcome::Busy => Answered::Busy,
-            };
-            let link = self.link(from);
-            link.hear_clock(number, shown_us, now_us);
-            link.answered(number, answered);
-        }
-        Ok(())
     }
 }

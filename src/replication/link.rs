@@ -57,6 +57,21 @@ struct Writes {
     spare: Vec<u8>,
 }
 
+impl Writes {
+    /// The peer will never have these operations.
+    fn give_up(&mut self, first: u64, last: u64) {
+        match self.given_up.back_mut() {
+            Some((_, end)) if *end + 1 == first => *end = last,
+            _ => self.given_up.push_back((first, last)),
+        }
+        while self.given_up.len() > GIVEN_UP_KEPT
+            && let Some((_, last)) = self.given_up.pop_front()
+        {
+            self.void = self.void.max(last);
+        }
+    }
+}
+
 /// What a replica said of a digest, once what it sent has been merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compared {
@@ -114,10 +129,16 @@ pub struct Link {
     pub(super) latency: Latency,
     /// It has kept a read waiting for longer than it should: others are asked first until it answers.
     pub(super) lags: bool,
+    /// When the first request left since the last frame arrived, in microseconds.
+    pub(super) silent_since_us: Option<u64>,
+    /// Commands are held back (see [`super::stalls`]).
+    pub(super) is_stalled: bool,
     /// When a long frame last grew that has not come whole, in microseconds.
     pub(super) grew_us: Option<u64>,
     /// It has lost data: until then, in microseconds, others are asked first.
     pub(super) lacks_until_us: u64,
+    /// It has refused a command: until then, in microseconds, writes get their full time to begin.
+    pub(super) refused_until_us: u64,
     /// Whoever pends wants to know what is promised.
     consulting: bool,
     pub(super) commands: Requests<Answered>,
@@ -159,30 +180,13 @@ impl Link {
         }
     }
 
-    /// The connection broke: what waits for an answer has none.
-    pub(super) fn disconnected(&mut self) {
-        self.up = false;
-        self.grew_us = None;
-        self.out.clear();
-        self.unwritten = Rc::default();
-        self.clock = PeerClock::default();
-        self.dates = outgoing::Dates::default();
-        self.reads.lose_all();
-        self.commands.lose_all();
-    }
-
     /// Operations nobody has acknowledged, given up: the caller finds them another home.
     pub(super) fn give_up(&mut self) -> Vec<Vec<u8>> {
         let writes = &mut self.writes;
         if let (Some(first), Some(last)) = (writes.retained.front(), writes.retained.back()) {
             // Of the first group some may have been acknowledged.
             let first = first.first.max(writes.committed + 1);
-            writes.given_up.push_back((first, last.last));
-        }
-        while writes.given_up.len() > GIVEN_UP_KEPT
-            && let Some((_, last)) = writes.given_up.pop_front()
-        {
-            writes.void = writes.void.max(last);
+            writes.give_up(first, last.last);
         }
         writes.retained_bytes = 0;
         std::mem::take(&mut writes.retained)
@@ -248,6 +252,12 @@ impl Link {
             ops,
             restamp_until_us: u64::MAX,
         });
+    }
+
+    /// Gives up a group of operations without sending it.
+    pub(super) fn skip_ops(&mut self, last: u64, count: u32) {
+        self.writes.last = last;
+        self.writes.give_up(last + 1 - u64::from(count), last);
     }
 
     /// Sets the time until which operations of the group that was pushed last may be restamped.

@@ -31,6 +31,8 @@ mod read_repair;
 mod replica;
 mod route;
 pub mod rpc;
+mod shedding;
+mod stalls;
 pub(crate) mod transaction;
 mod wakeups;
 

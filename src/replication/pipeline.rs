@@ -138,6 +138,11 @@ impl Pass {
         self.push(Waits::Anew { consulted, silent }, span);
     }
 
+    /// Refuses all further writes of this pass and of its successors.
+    pub(crate) fn refuse_writes(&mut self) {
+        self.order.refuses_all = true;
+    }
+
     /// Gives the items added last their place in the output and the input.
     pub fn place_last(&mut self, count: usize, span: Span) {
         for item in self.items.iter_mut().rev().take(count) {
@@ -222,6 +227,23 @@ impl Pass {
         items.any(|item| matches!(&item.waits, Waits::Written { wanted, .. } if wanted.dw > 0 && !wanted.synced))
     }
 
+    /// Whether this many commands wait for a write quorum, and other nodes alone make up each of them.
+    pub(crate) fn is_replicated(&self, plane: &Plane, writes: usize) -> bool {
+        let (mut count, mut last) = (0, None);
+        for item in &self.items {
+            if let Waits::Written { copies, wanted } = &item.waits {
+                if !copies
+                    .iter()
+                    .all(|one| one.is_met_by_others(plane, *wanted))
+                {
+                    return false;
+                }
+                count += usize::from(last.replace(item.span) != Some(item.span));
+            }
+        }
+        count > 0 && count == writes
+    }
+
     /// This node has fsynced all that it had written when the pass began to wait.
     pub fn own_synced(&mut self) {
         for item in &mut self.items {
@@ -242,25 +264,7 @@ impl Pass {
                 Waits::Written { copies, wanted } => {
                     super::quorum::check::written(plane, copies, *wanted, last)
                 }
-                Waits::Read {
-                    asked,
-                    r,
-                    again,
-                    hedges_from_us,
-                    by_stand_ins,
-                    short,
-                    ahead,
-                } => {
-                    let may_hedge = hedges_from_us
-                        .is_some_and(|from| from == 0 || from <= plane.node.mono_us());
-                    let how = (*r, *short, may_hedge, &**by_stand_ins);
-                    let settled =
-                        super::quorum::check::read(plane, asked, how, (again, ahead), last);
-                    if settled.is_some() {
-                        plane.forget_reads(asked);
-                    }
-                    settled
-                }
+                Waits::Read(read) => read.advance(plane, last),
                 Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
                 Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),

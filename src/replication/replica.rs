@@ -195,6 +195,11 @@ impl Served {
         waiting.map_or(self.taken, |cold| cold.number - 1)
     }
 
+    /// Whether an operation or a read waits for a key from the disk.
+    pub(crate) fn is_loading(&self) -> bool {
+        !self.cold.is_empty() || !self.unread.is_empty()
+    }
+
     /// Is an acknowledgement due?
     pub fn owes(&self, merged: u64) -> bool {
         merged > self.acknowledged
@@ -207,8 +212,9 @@ impl Served {
 
     /// What was merged up to this operation and not acknowledged is in no log, and will not be.
     pub fn refuse_through(&mut self, merged: u64) {
-        self.refused = (self.acknowledged + 1..=merged).collect();
-        self.hidden.clear();
+        self.refused.retain(|number| *number > merged);
+        self.refused.extend(self.acknowledged + 1..=merged);
+        self.hidden.retain(|number| *number > merged);
     }
 
     /// The group that holds the operations up to `number` is committed: says so, once, and whether

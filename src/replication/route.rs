@@ -49,8 +49,6 @@ pub struct Hook<'a> {
     anyway: bool,
     /// Its reply shows what this node holds: nobody is asked.
     local_only: bool,
-    /// An EXEC: it cannot be made anew once it has run.
-    is_unit: bool,
     /// This node is not the seat, and says so.
     refuses: bool,
     /// So many items of the pass have no place in the output yet.
@@ -70,6 +68,8 @@ pub struct Hook<'a> {
     gate: LockGate,
     /// For a forwarded command, the time after which it must not begin to write.
     deadline_us: Option<u64>,
+    /// It was forwarded here as a brief write.
+    came_brief: bool,
 }
 
 impl<'a> Hook<'a> {
@@ -82,7 +82,6 @@ impl<'a> Hook<'a> {
             passed_on: false,
             anyway: false,
             local_only: false,
-            is_unit: false,
             refuses: false,
             unplaced: 0,
             partitions: SmallVec::new(),
@@ -93,6 +92,7 @@ impl<'a> Hook<'a> {
             was_refused: false,
             gate: LockGate::default(),
             deadline_us: None,
+            came_brief: false,
         }
     }
 
@@ -104,6 +104,7 @@ impl<'a> Hook<'a> {
             passed_on: ask.passed_on,
             anyway: ask.local,
             left_ms,
+            came_brief: ask.is_brief,
             deadline_us: Some(ask.deadline_us(plane.view.request_timeout_ms)),
             ..Self::new(plane, pass)
         }
@@ -190,8 +191,11 @@ impl<'a> Hook<'a> {
             return Routed::Split;
         }
         if to == NodeIndex::ME {
-            let unable = write.then(|| self.unable(session, &send.what));
-            return unable.flatten().map_or(Routed::Here, Routed::Refused);
+            let unable = write.then(|| self.unable(session, &send.what)).flatten();
+            if self.forwarded && write && self.is_losing_seat(unable.is_some()) {
+                return self.refuse(places, write);
+            }
+            return unable.map_or(Routed::Here, Routed::Refused);
         }
         if self.anyway {
             return Routed::Here;
@@ -239,7 +243,7 @@ enum What<'a> {
 
 impl Elsewhere for Hook<'_> {
     fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed {
-        (self.local_only, self.is_unit) = (false, false);
+        self.local_only = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
         if self.gate.take_timeout() {
@@ -291,7 +295,7 @@ impl Elsewhere for Hook<'_> {
     }
 
     fn route_exec(&mut self, session: &Session) -> Routed {
-        (self.local_only, self.is_unit) = (false, true);
+        self.local_only = false;
         self.asks = (session.database, Some(quorum_of(session)));
         self.gate.covers_partition = false;
         if self.gate.take_timeout() {

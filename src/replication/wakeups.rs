@@ -51,8 +51,8 @@ impl Waiting {
         }
         let awaited = match open {
             Some(Waits::Sent { to, number, .. }) => Awaited::Answer(*to, *number),
-            Some(Waits::Read { asked, .. }) if !asked.is_empty() => {
-                Awaited::Word(Sent::from_slice(asked))
+            Some(Waits::Read(read)) if read.open().next().is_some() => {
+                Awaited::Word(read.open().collect())
             }
             Some(Waits::Before(asked)) if !asked.sent.is_empty() => {
                 Awaited::Word(Sent::from_slice(&asked.sent))
@@ -72,11 +72,7 @@ impl Waiting {
         };
         // Others may be asked instead.
         let hedges_from_us = match open {
-            Some(Waits::Read {
-                asked,
-                hedges_from_us: Some(earliest),
-                ..
-            }) => plane.hedges_from_us(asked).map(|at| at.max(*earliest)),
+            Some(Waits::Read(read)) => read.next_hedge_us(plane),
             _ => None,
         };
         Self {
@@ -104,6 +100,16 @@ impl Plane {
         let waiting = Waiting::of(self, pass, deadline, context.waker().clone());
         self.waiting.push(waiting);
         Poll::Pending
+    }
+
+    /// Wakes a task once, after the next frame or tick.
+    pub(crate) fn wake_on_any_frame(&mut self, waker: &Waker) {
+        self.waiting.push(Waiting {
+            waker: waker.clone(),
+            awaited: Awaited::Anything,
+            deadline: self.node.clock.now(),
+            hedges_from_us: None,
+        });
     }
 
     /// Is there something more for the next group since this was last called?

@@ -276,10 +276,15 @@ impl Forwarded {
         if self.is_over.get() || is_too_late(ask, tools.began_us, shipped) {
             Reply::new(output, protocol_of(ask)).error(TOO_LATE);
             *consulted = Consulted::default();
+            // The client's node sends a brief write again, so no later write may run before it.
+            let refused = ask.is_brief && !ask.local;
+            if refused {
+                pass.refuse_writes();
+            }
             return Ran {
                 ended: Ended::Replied,
                 wrote: false,
-                refused: false,
+                refused,
             };
         }
         stage.fan_out(true);

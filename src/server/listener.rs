@@ -333,7 +333,10 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                     task::local("reached", follow(Rc::clone(worker)));
                 }
             }
-            task::local("dialer", peers::dial_all(Rc::clone(worker), events));
+            task::local(
+                "dialer",
+                super::dialler::dial_all(Rc::clone(worker), events),
+            );
         }
     }
 }

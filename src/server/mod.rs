@@ -7,6 +7,7 @@
 //! - `housekeeping`, `idle_clients`: periodic tasks.
 
 pub(crate) mod connection;
+mod dialler;
 mod forwarded;
 mod housekeeping;
 mod idle_clients;

@@ -16,6 +16,7 @@ use crate::env::net::{self, Stream};
 use crate::env::{Clock, task};
 use crate::node::status::second_cluster::Sighting;
 use crate::node::{Identity, Node, Part};
+use crate::peer::dial::RELAY;
 use crate::peer::{Class, Door};
 use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::Workers;
@@ -164,6 +165,11 @@ async fn deal(
             continue;
         }
         match established.class {
+            Class::Control if established.worker == RELAY => {
+                if established.peer_belongs {
+                    task::local("relay", control::relay::serve(Arc::clone(&node), stream));
+                }
+            }
             Class::Control => {
                 let run = accepted(Arc::clone(&node), stream, established, events.clone());
                 task::local("control peer", run);

@@ -192,6 +192,7 @@ impl Machine {
         } else if self.host > 0 {
             config.peer.seeds = vec![peer_address(0)];
         }
+        super::conditions::configure(self.host, &mut config);
         let disks = self.disks.clone();
         let starting = Starting {
             config,
@@ -281,6 +282,11 @@ impl Machine {
         let fault = Fault::Fail(std::io::ErrorKind::Other);
         self.disks.log.script(Some(Operation::Write), 1, fault);
         self.log_breaks = true;
+    }
+
+    /// Sets the size of the commit log's disk.
+    pub(super) fn limit_disk(&self, bytes: u64) {
+        self.disks.log.set_capacity(Some(bytes));
     }
 
     /// Moves the wall clock.

@@ -13,12 +13,14 @@
 //! looks at dots, after every step.
 
 mod client;
+mod conditions;
 mod direct;
 mod dots;
 mod drill;
 mod everywhere;
 pub mod history;
 mod link;
+mod load;
 mod machine;
 pub mod operate;
 pub mod oracle;
@@ -32,6 +34,8 @@ mod verdict;
 mod world;
 
 pub use crate::types::planted::Wrong;
+pub use conditions::deployment;
 pub use direct::{Outcome, simulate};
+pub use load::{Pace, Samples, load};
 pub use oracle::Violation;
 pub use script::{Cluster, script};

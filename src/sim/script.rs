@@ -58,7 +58,7 @@ where
 }
 
 impl Cluster {
-    fn at<T>(&self, node: Host, act: impl FnOnce(&mut Machine) -> T) -> Option<T> {
+    pub(super) fn at<T>(&self, node: Host, act: impl FnOnce(&mut Machine) -> T) -> Option<T> {
         self.machines
             .borrow_mut()
             .get_mut(usize::from(node))

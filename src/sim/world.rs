@@ -61,6 +61,7 @@ where
     count_panics();
     let _clean = Clean;
     DOTS.take();
+    super::conditions::begin(seed);
     observer::listen(true);
     rng::seed_thread(Some(seed));
     files::simulated::install(true);

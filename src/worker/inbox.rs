@@ -74,6 +74,8 @@ pub(crate) enum Event {
     },
     /// A connection of ours stands.
     Connected(NodeId),
+    /// Connections to a peer should go through this relay, or directly.
+    Path(NodeId, Option<NodeId>),
     /// A connection of a worker broke.
     Lost(NodeId),
     /// The control connection broke: until it stands again, nothing that is heard speaks for the peer.

@@ -6,6 +6,7 @@
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
 //! - `replicate`, `durable_acks`, `large_records`, `peer_wait`: traffic with peers.
+//! - `slow_disk`: commits on a disk that lags.
 //! - `backlog`, `lookahead`: client input.
 //! - `net`: socket utilities.
 
@@ -18,6 +19,7 @@ pub(crate) mod net;
 pub(crate) mod peer_wait;
 pub(crate) mod pool;
 mod replicate;
+mod slow_disk;
 pub(crate) mod transactions;
 
 use std::cell::{Cell, RefCell};
@@ -59,6 +61,8 @@ pub(super) struct Worker {
     committed: Cell<u64>,
     /// The last group that could not be committed. The log keeps groups in order, so a later commit covers it.
     refused: Cell<u64>,
+    /// The last commit was slow.
+    disk_lags: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,
     wanted: Notify,
     /// Somebody waits for other nodes: the time is to be looked at.
@@ -120,6 +124,7 @@ impl Worker {
             group: Cell::new(1),
             committed: Cell::new(0),
             refused: Cell::new(0),
+            disk_lags: Cell::new(false),
             waiting: RefCell::default(),
             wanted: Notify::new(),
             waited_for: Notify::new(),
@@ -206,12 +211,7 @@ impl Worker {
                 std::mem::swap(&mut stage.parts, &mut spare.parts);
             }
             self.plane.borrow_mut().own_leaving();
-            // Large requests take long on any disk.
-            if !self.spread.is_large(self.number) {
-                self.stats.commits(self.node.mono_us());
-            }
-            let committed = self.node.commit(&mut spare).await;
-            self.stats.committed();
+            let committed = self.commit_group(&mut spare).await;
             spare.clear();
             // An empty group commits without the log, so it says nothing about the refused ones before it.
             let is_behind =
@@ -295,7 +295,13 @@ impl Worker {
             let took = now.saturating_duration_since(began);
             let late = took.saturating_sub(ON_TIME);
             self.late_us.set(late.as_micros() as u64);
-            self.plane.borrow_mut().wake_due(now);
+            let plane = &mut *self.plane.borrow_mut();
+            // Every connection may be waiting for a node that is marked down by now.
+            plane.refresh(&mut self.stage.borrow_mut());
+            if plane.check_stalls() {
+                self.want_fan_out();
+            }
+            plane.wake_due(now);
         }
     }
 

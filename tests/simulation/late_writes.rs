@@ -22,6 +22,15 @@ struct Case(
 
 const SET: Case = Case("SET K first", &["SET K old"], "SET K new", "GET K", "new");
 
+/// A timeout below a second is not halved.
+const SET_WITH_FULL_WINDOW: Case = Case(
+    "SET K first",
+    &["QUORUM TIMEOUT 999", "SET K old"],
+    "SET K new",
+    "GET K",
+    "new",
+);
+
 const CASES: &[Case] = &[
     SET,
     Case("SET K first", &["DEL K"], "SET K new", "GET K", "new"),
@@ -87,15 +96,26 @@ impl Case {
 /// The write waits in the seat's socket. A node that has not forwarded anything yet does not know the seat's clock.
 #[test]
 fn a_write_that_waits_at_a_paused_seat() {
-    let all = CASES.iter().map(|case| (case, 600, 2));
-    let pauses = [450, 740, 790, 900, 1_500].into_iter();
-    let pauses = pauses.flat_map(|pause_ms| [(&SET, pause_ms, 2), (&SET, pause_ms, SEAT)]);
-    for (case, pause_ms, set_up_through) in all.chain(pauses) {
+    // The last number is the longest pause that causes no error.
+    let all = CASES.iter().map(|case| (case, 600, 2, 430));
+    let brief = [300, 370, 390, 420, 470, 1_500].map(|pause_ms| (&SET, pause_ms, 430));
+    let full = [450, 740, 790, 900].map(|pause_ms| (&SET_WITH_FULL_WINDOW, pause_ms, 750));
+    let pauses = brief
+        .into_iter()
+        .chain(full)
+        .flat_map(|(case, pause_ms, limit_ms)| {
+            [2, SEAT].map(|set_up_through| (case, pause_ms, set_up_through, limit_ms))
+        });
+    for (case, pause_ms, set_up_through, limit_ms) in all.chain(pauses) {
         script(3, move |cluster| async move {
             let key = case.set_up(&cluster, set_up_through).await;
             let writes = case.write_twice(&cluster, &key, (2, 1));
             let ((), reply) = tokio::join!(cluster.stand_still(SEAT, pause_ms), writes);
-            assert_eq!(reply.starts_with('-'), pause_ms > 750, "{reply}");
+            assert_eq!(
+                reply.starts_with('-'),
+                pause_ms > limit_ms,
+                "{pause_ms} ms: {reply}"
+            );
             case.check(
                 &cluster,
                 &key,
@@ -120,7 +140,7 @@ fn the_error_for_a_broken_connection_comes_after_the_deadline_and_within_the_tim
         let set = format!("SET {key} old");
         let (reply, ()) = tokio::join!(cluster.ask(2, &set), kill);
         assert!(reply.starts_with("-NOQUORUM"), "{reply}");
-        assert!((750..1_000).contains(&(simulated_ms() - began)));
+        assert!((375..500).contains(&(simulated_ms() - began)));
     });
 }
 

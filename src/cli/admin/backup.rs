@@ -157,13 +157,11 @@ impl Backup<'_> {
             let (Answer::Text(prefix), Answer::Map(fields)) = (prefix, policy) else {
                 continue;
             };
-            let numbers = fields
-                .iter()
-                .filter(|(_, value)| matches!(value, Answer::Number(_)));
-            let numbers = numbers.flat_map(|(name, number)| [name.plain(), number.plain()]);
+            let options = fields.iter().filter(|(name, _)| name.plain() != "conflict");
+            let options = options.flat_map(|(name, value)| [name.plain(), value.plain()]);
             let rest: Vec<String> = [word(policy, "conflict")]
                 .into_iter()
-                .chain(numbers)
+                .chain(options)
                 .collect();
             let before = [&b"POLICY"[..], b"SET", prefix].into_iter();
             let all = before.chain(rest.iter().map(String::as_bytes));

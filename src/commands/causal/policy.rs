@@ -36,6 +36,8 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         } else if args.take("DW") {
             let n = u8::try_from(args.integer()?).map_err(|_| CommandError::NotInteger)?;
             policy.dw = Some(n);
+        } else if args.take("READS") {
+            policy.reads = Some(super::quorum::reads(context.node, &mut args)?);
         } else if args.take("TTL") {
             let seconds = u64::try_from(args.integer()?).ok().filter(|s| *s > 0);
             policy.ttl_seconds = Some(seconds.ok_or(CommandError::NotInteger)?);
@@ -78,7 +80,7 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy) {
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
-    reply.map(1 + set.len());
+    reply.map(1 + set.len() + usize::from(policy.reads.is_some()));
     reply.bulk(b"conflict");
     reply.bulk(match policy.conflict {
         Conflict::Lww => b"lww",
@@ -87,6 +89,10 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy) {
     for (name, value) in set {
         reply.bulk(name);
         reply.integer(value as i64);
+    }
+    if let Some(reads) = policy.reads {
+        reply.bulk(b"reads");
+        reply.bulk(reads.name().as_bytes());
     }
 }
 

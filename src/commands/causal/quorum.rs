@@ -3,10 +3,19 @@
 
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::membership::Capability;
+use crate::node::Node;
 use crate::resp::Argv;
-use crate::session::Quorum;
+use crate::session::{Quorum, Reads};
 
-fn numbers(args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quorum, CommandError> {
+/// The word after `READS`.
+pub(super) fn reads(node: &Node, args: &mut Args<'_>) -> Result<Reads, CommandError> {
+    let reads = Reads::parse(args.bytes()?).ok_or(CommandError::Syntax)?;
+    node.view.load().require(Capability::AvailableReads)?;
+    Ok(reads)
+}
+
+fn numbers(node: &Node, args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quorum, CommandError> {
     let count = |args: &mut Args<'_>| -> Result<Option<u8>, CommandError> {
         let n = u8::try_from(args.integer()?).ok().filter(|n| *n > 0);
         n.map(Some).ok_or(CommandError::NotInteger)
@@ -22,6 +31,8 @@ fn numbers(args: &mut Args<'_>, mut quorum: Quorum) -> Result<Quorum, CommandErr
         } else if args.take("TIMEOUT") {
             let ms = u64::try_from(args.integer()?).map_err(|_| CommandError::NotInteger)?;
             quorum.timeout_ms = Some(ms);
+        } else if args.take("READS") {
+            quorum.reads = Some(reads(node, args)?);
         } else {
             return Err(CommandError::Syntax);
         }
@@ -47,9 +58,9 @@ pub(super) fn quorum(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         if args.is_done() {
             return Err(CommandError::Syntax);
         }
-        context.session.quorum_once = Some(numbers(&mut args, Quorum::default())?);
+        context.session.quorum_once = Some(numbers(context.node, &mut args, Quorum::default())?);
     } else {
-        context.session.quorum = numbers(&mut args, context.session.quorum)?;
+        context.session.quorum = numbers(context.node, &mut args, context.session.quorum)?;
     }
     let session = &mut *context.session;
     let once = session.quorum_once.and_then(|once| once.w);

@@ -37,6 +37,16 @@ const ONE_WRITE: KeySpec = KeySpec::Range {
     usage: &["RW", "access", "update"],
 };
 
+const READS: Arg = Arg::one_of(
+    "reads",
+    &[
+        Arg::word("strict", "STRICT"),
+        Arg::word("available", "AVAILABLE"),
+    ],
+)
+.with("READS")
+.maybe();
+
 const NUMBERS: &[Arg] = &[
     Arg::new("r", ArgKind::Integer).with("R").maybe(),
     Arg::new("w", ArgKind::Integer).with("W").maybe(),
@@ -44,6 +54,7 @@ const NUMBERS: &[Arg] = &[
     Arg::new("milliseconds", ArgKind::Integer)
         .with("TIMEOUT")
         .maybe(),
+    READS,
 ];
 
 /// The table.
@@ -173,6 +184,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::new("w", ArgKind::Integer).with("W").maybe(),
                     Arg::new("dw", ArgKind::Integer).with("DW").maybe(),
                     Arg::new("seconds", ArgKind::Integer).with("TTL").maybe(),
+                    READS,
                 ],
                 semantics: Semantics::NodeWide,
                 run: policy::set,

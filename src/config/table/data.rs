@@ -117,7 +117,7 @@ pub(super) const ROWS: &[Setting] = &[
         default: "1000",
         allowed: "a whole number from 1 to 600000",
         unit: "milliseconds",
-        doc: "How long a command waits for other nodes.",
+        doc: "How long a command waits for other nodes. Four round trips to the slowest node are added.",
         mutable: true,
         shared: true,
         get: |c| c.cluster.request_timeout_ms.to_string(),

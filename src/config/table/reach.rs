@@ -252,6 +252,15 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "peer.relay",
+        default: "true",
+        allowed: YES_NO,
+        doc: "Reach a node through a third one while the direct link is broken, and relay for others.",
+        get: |c| yes_no(c.peer.relay),
+        put: |c, text| truth(text).map(|on| c.peer.relay = on),
+        ..PLAIN
+    },
+    Setting {
         name: "peer.seeds",
         default: "[]",
         allowed: "a list of HOST:PORT, with peer ports",

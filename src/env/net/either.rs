@@ -112,6 +112,7 @@ pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> 
         return Ok(());
     };
     stream.set_nodelay(true)?;
+    super::retransmit_linearly(&SockRef::from(stream));
     SockRef::from(stream).set_tcp_keepalive(keepalive)
 }
 

@@ -74,6 +74,7 @@ pub fn read_there(stream: &Stream, into: &mut Vec<u8>) -> io::Result<usize> {
 /// Small writes go out at once, and a silent peer is probed.
 pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    super::retransmit_linearly(&SockRef::from(stream));
     SockRef::from(stream).set_tcp_keepalive(keepalive)
 }
 

@@ -11,6 +11,7 @@
 )]
 
 mod ends;
+mod loss;
 mod sides;
 
 use std::cell::RefCell;
@@ -104,6 +105,8 @@ pub struct Network {
     cut: BTreeSet<(Host, Host)>,
     gone: BTreeSet<Host>,
     delays: BTreeMap<(Host, Host), Delay>,
+    /// Packet loss, in percent.
+    losses: BTreeMap<(Host, Host), usize>,
     usual: Delay,
     chance: Sampler,
     /// A running hash of all that was delivered, and when.
@@ -127,6 +130,7 @@ pub fn install(seed: u64, usual: Delay) {
         cut: BTreeSet::new(),
         gone: BTreeSet::new(),
         delays: BTreeMap::new(),
+        losses: BTreeMap::new(),
         usual,
         chance: Sampler::seeded(seed),
         trace: 0,
@@ -320,7 +324,12 @@ impl Network {
             return;
         };
         let (from, to) = (connection.hosts[side], connection.hosts[1 - side]);
-        let wanted = self.now_ms + self.delay(from, to);
+        let last_ms = connection.directions[side].last_ms;
+        let mut wanted = self.now_ms + self.delay(from, to);
+        // Bytes behind a lost segment leave with its retransmission.
+        if last_ms <= wanted {
+            wanted += self.retransmissions_ms(from, to);
+        }
         let number = self.number();
         if let Some(connection) = self.connections.get_mut(&id) {
             let direction = &mut connection.directions[side];

@@ -138,6 +138,16 @@ fn a_node_under_traffic_that_stops_answering_is_down_within_400_ms() {
 }
 
 #[test]
+fn a_node_behind_a_long_link_has_longer_to_answer() {
+    let mut world = World::settled();
+    world.detector.set_grace(id(2), 300);
+    world.input(Input::Asked(id(2)));
+    world.run(800, |_| false);
+    assert_eq!(world.take().last(), Some(&(700, DOWN)));
+    assert_eq!(world.detector.outages(id(2)), 1);
+}
+
+#[test]
 fn an_idle_node_that_dies_is_down_within_a_second_and_a_half() {
     let mut world = World::settled();
     world.run(1450, |_| false);

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::session::Reads;
+
 /// What a plain read does with concurrent versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Conflict {
@@ -27,6 +29,8 @@ pub struct Policy {
     pub dw: Option<u8>,
     /// Seconds to live for writes that name no expiry.
     pub ttl_seconds: Option<u64>,
+    /// Kept in the cluster's facts only. The copy in the commit log omits it, so older releases can read that.
+    pub(crate) reads: Option<Reads>,
 }
 
 /// As the cluster's facts have it: `siblings r=1 w=3 ttl=60`.
@@ -47,7 +51,8 @@ impl fmt::Display for Policy {
                 write!(f, " {name}={number}")?;
             }
         }
-        Ok(())
+        self.reads
+            .map_or(Ok(()), |reads| write!(f, " reads={}", reads.name()))
     }
 }
 
@@ -66,6 +71,7 @@ impl Policy {
                 ("w", number) => policy.w = number.parse().ok(),
                 ("dw", number) => policy.dw = number.parse().ok(),
                 ("ttl", number) => policy.ttl_seconds = number.parse().ok(),
+                ("reads", word) => policy.reads = Reads::parse(word.as_bytes()),
                 _ => {}
             }
         }
@@ -134,12 +140,18 @@ mod tests {
             w: Some(3),
             dw: None,
             ttl_seconds: Some(60),
+            reads: None,
         };
+        let available = Policy {
+            reads: Some(Reads::Available),
+            ..Policy::default()
+        };
+        assert_eq!(available.to_string(), "lww reads=available");
         assert_eq!(all.to_string(), "siblings r=1 w=3 ttl=60");
         let on_disk = Policy { dw: Some(2), ..all };
         assert_eq!(on_disk.to_string(), "siblings r=1 w=3 dw=2 ttl=60");
         assert_eq!(Policy::default().to_string(), "lww");
-        for policy in [all, on_disk, Policy::default()] {
+        for policy in [all, on_disk, available, Policy::default()] {
             for held in [Conflict::Lww, Conflict::Siblings] {
                 assert_eq!(Policy::parse(&policy.to_string(), held), policy);
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::membership::{Capabilities, Capability};
+use crate::membership::{Capabilities, Capability, Impairment, LinkTiming};
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::types::{NodeId, PartitionId};
 
@@ -50,9 +50,28 @@ pub struct Known {
     pub unpromised: bool,
     /// The capabilities that it announced at its last start.
     pub(crate) capabilities: Capabilities,
+    pub(crate) condition: Condition,
+}
+
+/// How well a node works, and how this node reaches it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    pub(crate) timing: LinkTiming,
+    /// The node that relays our connections to it, while the direct link is broken.
+    pub(crate) via: Option<NodeId>,
+    pub(crate) impairment: Option<Impairment>,
+    /// Its disk is full, or its commit log has failed.
+    pub(crate) is_read_only: bool,
+    pub(crate) is_in_other_zone: bool,
 }
 
 impl Known {
+    /// The order in which reads choose among owners: healthy ones first, and of those the ones in this node's zone.
+    pub(crate) fn read_rank(&self) -> (bool, bool) {
+        let is_slow = self.rests() || self.condition.impairment.is_some();
+        (is_slow, self.condition.is_in_other_zone)
+    }
+
     /// Does it coordinate only what nobody else can?
     pub fn rests(&self) -> bool {
         self.drained || self.warms
@@ -147,7 +166,7 @@ pub struct View {
     pub w: u8,
     /// Of these, after an fsync.
     pub dw: u8,
-    /// Milliseconds until a request is given up.
+    /// Milliseconds until a request is given up: the setting, plus an allowance for slow links.
     pub request_timeout_ms: u64,
     /// No other member: nothing is routed, replicated or asked.
     pub alone: bool,
@@ -187,6 +206,7 @@ impl View {
                 reachable: true,
                 unpromised: false,
                 capabilities: Capabilities::all(),
+                condition: Condition::default(),
             }],
             routes: vec![route; usize::from(partitions)].into(),
             n: 1,
@@ -236,10 +256,6 @@ impl View {
 
     /// Checks that every member supports a capability. The error is the reply to the client; it names the nodes to
     /// upgrade.
-    #[cfg_attr(
-        not(test),
-        allow(dead_code, reason = "for features that need a capability")
-    )]
     pub(crate) fn require(&self, capability: Capability) -> Result<(), String> {
         if self.supports(capability) {
             return Ok(());
@@ -296,6 +312,26 @@ impl View {
     /// A node.
     pub fn node(&self, index: NodeIndex) -> Option<&Known> {
         self.nodes.get(usize::from(index.0))
+    }
+
+    /// The condition of a node.
+    #[inline]
+    pub(crate) fn condition(&self, index: NodeIndex) -> Condition {
+        self.node(index)
+            .map(|known| known.condition)
+            .unwrap_or_default()
+    }
+
+    /// What a round trip to the slowest reachable node can take, in milliseconds. Zero on a healthy LAN.
+    pub(crate) fn round_trip_ms(&self) -> u64 {
+        /// A slower link is broken, and must not hold up every request.
+        const MAX_MS: u64 = 1_000;
+        let reachable = self.nodes.iter().filter(|known| known.reachable);
+        let timings = reachable.map(|known| known.condition.timing);
+        let slowest = timings
+            .map(|timing| timing.round_trip_ms + timing.jitter_ms)
+            .max();
+        slowest.unwrap_or(0).min(MAX_MS)
     }
 
     /// A node's index.

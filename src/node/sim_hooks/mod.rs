@@ -2,6 +2,9 @@
 //!
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
+//! - `slow_disk`: fsync latency.
 
 pub(super) mod injected_bugs;
 pub mod observer;
+#[cfg(feature = "simulation")]
+pub(crate) mod slow_disk;

@@ -89,6 +89,9 @@ pub struct WorkerStats {
 /// A group that is not committed after so long waits for a disk that stands still, not for a slow one.
 const STANDS_STILL_US: u64 = 5_000_000;
 
+/// A commit or fsync of this length is slow. It is several times the fsync of a busy spinning disk.
+pub(crate) const SLOW_DISK_US: u64 = 100_000;
+
 impl WorkerStats {
     /// Counters for `commands` commands.
     pub fn new(commands: usize) -> Self {
@@ -153,6 +156,8 @@ pub struct Stats {
     pub hidden_writes: AtomicU64,
     /// Reads that asked another owner, since the first was slow.
     pub hedged_reads: AtomicU64,
+    /// Milliseconds spent in slow group commits since the control task last took this sum.
+    pub(crate) slow_commit_ms: AtomicU64,
     errors: Mutex<BTreeMap<String, u64>>,
     rates: Mutex<Rates>,
 }
@@ -201,6 +206,16 @@ impl Stats {
     /// All workers' blocks.
     pub fn workers(&self) -> Vec<Arc<WorkerStats>> {
         self.workers.lock().clone()
+    }
+
+    /// Notes the duration of a group commit. Returns whether it was slow.
+    #[inline]
+    pub(crate) fn commit_took(&self, us: u64) -> bool {
+        let is_slow = us >= SLOW_DISK_US;
+        if is_slow {
+            self.slow_commit_ms.fetch_add(us / 1_000, Ordering::Relaxed);
+        }
+        is_slow
     }
 
     /// Does some worker wait for a disk that stands still?

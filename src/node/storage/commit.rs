@@ -119,7 +119,12 @@ impl Node {
     /// Commits a worker's group.
     pub async fn commit(&self, stage: &mut Stage) -> Committed {
         match &self.durable {
-            Some(durable) if !stage.is_empty() => durable.commit(stage).await,
+            Some(durable) if !stage.is_empty() => {
+                let committed = durable.commit(stage).await;
+                #[cfg(feature = "simulation")]
+                crate::node::sim_hooks::slow_disk::fsync(self.id).await;
+                committed
+            }
             _ => Committed::Yes,
         }
     }

@@ -269,6 +269,7 @@ pub(super) fn decode_policies(bytes: &[u8]) -> Option<Policies> {
                 w: count(*w),
                 dw,
                 ttl_seconds,
+                reads: None,
             },
         );
         rest = tail;

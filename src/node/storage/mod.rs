@@ -121,6 +121,7 @@ pub struct Durable {
     /// The next start is to read all of the tree, and will know it.
     noted: AtomicBool,
     disk_full: AtomicBool,
+    delegation: syncer::Delegation,
     stall: room::Stall,
     reserve_bytes: u64,
     log_first: Duration,

@@ -239,6 +239,7 @@ pub fn open(
         directory: config.directory,
         noted: AtomicBool::new(false),
         disk_full: AtomicBool::new(false),
+        delegation: super::syncer::Delegation::default(),
         stall: super::room::Stall::default(),
         reserve_bytes: config.reserve_bytes,
         log_first: config.log_first,

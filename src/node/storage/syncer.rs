@@ -4,26 +4,42 @@
 //! if nobody else is at it, or else waits for who is and then looks again. A thread of its own does
 //! the rest: the fsync per second (`everysec`); rotation of full segments; the clock's lease; the
 //! high-water mark; free space. There is one fsync at a time, and it serves every group that was
-//! appended before it began.
+//! appended before it began. After a slow fsync, workers leave the next one to that thread too, and go on serving.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
 
 use super::{Durable, FAILED, Writer, meta};
 use crate::config::Durability;
+use crate::node::status::stats::SLOW_DISK_US;
 use crate::store::disk::{Disk as _, is_out_of_room};
 use crate::store::log::{EntryKind, LogError, Synced};
 use crate::types::Hlc;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Decides whether a worker leaves its fsync to the sync thread.
+#[derive(Debug, Default)]
+pub(super) struct Delegation {
+    /// The last fsync was slow.
+    is_slow: AtomicBool,
+    has_thread: AtomicBool,
+}
+
+impl Delegation {
+    fn is_on(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed) && self.has_thread.load(Ordering::Acquire)
+    }
+}
+
 impl Durable {
     /// Runs until the node stops.
     pub(super) fn sync_for_ever(self: &Arc<Self>) {
         let mut last_housekeeping = self.clock.now();
+        self.delegation.has_thread.store(true, Ordering::Release);
         while !self.stopping.load(Ordering::Acquire) && !self.failed.load(Ordering::Acquire) {
             let mut wanted = self.sync_wanted.lock();
             let due = last_housekeeping + SECOND;
@@ -41,6 +57,9 @@ impl Durable {
                 self.fail(&reason);
             }
         }
+        // Workers that wait for this thread fsync by themselves now.
+        self.delegation.has_thread.store(false, Ordering::Release);
+        self.publish_synced(0);
     }
 
     /// What the thread does each second, for whoever drives a node without threads.
@@ -94,7 +113,11 @@ impl Durable {
             if at >= sequence {
                 return true;
             }
-            if let Some(mine) = self.syncing.try_lock() {
+            let delegates = self.delegation.is_on();
+            if delegates {
+                self.want_sync();
+            }
+            if !delegates && let Some(mine) = self.syncing.try_lock() {
                 let result = self.sync_holding(&mine);
                 drop(mine);
                 match result {
@@ -127,6 +150,8 @@ impl Durable {
         let started: Instant = self.clock.now();
         let synced = handle.sync().map_err(|error| error.to_string())?;
         let took = self.clock.now().duration_since(started);
+        let is_slow = took >= Duration::from_micros(SLOW_DISK_US);
+        self.delegation.is_slow.store(is_slow, Ordering::Relaxed);
         if took > SECOND {
             tracing::warn!(
                 millis = took.as_millis() as u64,

@@ -7,7 +7,7 @@ use crate::replication::codec;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::request_age::{CLOCK, begin_window_us, clock_of};
 use crate::resp::OwnedArgv;
-use crate::session::Quorum;
+use crate::session::{Quorum, Reads};
 use crate::types::Database;
 use crate::version::wire::Reader;
 
@@ -24,6 +24,8 @@ pub struct Ask {
     pub inner: bool,
     /// Passed on once already: it runs here, or is refused.
     pub passed_on: bool,
+    /// A write with half the usual time to begin.
+    pub(crate) is_brief: bool,
     /// 2 or 3.
     pub protocol: u8,
     /// Chosen by SELECT.
@@ -40,8 +42,11 @@ impl Ask {
     /// The time after which this command must not begin if it writes, in microseconds since this node began.
     pub(crate) fn deadline_us(&self, default_timeout_ms: u64) -> u64 {
         let timeout_ms = self.quorum.timeout_ms.unwrap_or(default_timeout_ms);
-        self.since_us
-            .saturating_add(begin_window_us(timeout_ms, self.words.argv().span()))
+        self.since_us.saturating_add(begin_window_us(
+            timeout_ms,
+            self.words.argv().span(),
+            self.is_brief,
+        ))
     }
 
     /// For so many milliseconds whoever asked goes on waiting.
@@ -105,6 +110,7 @@ pub(in crate::replication) fn commands(
             unit: item.flags & codec::UNIT != 0,
             inner: item.flags & codec::INNER != 0,
             passed_on: item.flags & codec::PASSED_ON != 0,
+            is_brief: item.flags & codec::BRIEF != 0,
             protocol: item.protocol,
             database: item.database,
             quorum: Quorum {
@@ -112,6 +118,11 @@ pub(in crate::replication) fn commands(
                 w: (item.w > 0).then_some(item.w),
                 dw: item.dw.checked_sub(1),
                 timeout_ms: (item.timeout_ms > 0).then_some(item.timeout_ms),
+                reads: match item.flags & (codec::READS_AVAILABLE | codec::READS_STRICT) {
+                    0 => None,
+                    codec::READS_AVAILABLE => Some(Reads::Available),
+                    _ => Some(Reads::Strict),
+                },
             },
             since_us,
             words: item.words.to_owned(),

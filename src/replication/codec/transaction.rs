@@ -3,9 +3,9 @@
 //! Commands on their way to another node: what travels beside the words, and EXEC as words, first what
 //! is watched and then what is queued.
 
-use super::{CommandItem, INNER, Words};
+use super::{CommandItem, INNER, READS_AVAILABLE, READS_STRICT, Words};
 use crate::resp::Protocol;
-use crate::session::{Quorum, Session};
+use crate::session::{Quorum, Reads, Session};
 use crate::types::Database;
 
 /// EXEC's commands one after the other, each with its number of words before it; first what is
@@ -36,8 +36,13 @@ pub(in crate::replication) fn quorum_of(session: &Session) -> Quorum {
 /// A command as this session sends it.
 pub(in crate::replication) fn item(session: &Session, flags: u8) -> CommandItem<'static> {
     let quorum = quorum_of(session);
+    let reads = match quorum.reads {
+        None => 0,
+        Some(Reads::Available) => READS_AVAILABLE,
+        Some(Reads::Strict) => READS_STRICT,
+    };
     CommandItem {
-        flags,
+        flags: flags | reads,
         protocol: match session.protocol {
             Protocol::Resp2 => 2,
             Protocol::Resp3 => 3,

@@ -187,6 +187,12 @@ impl<T> Requests<T> {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
     }
 
+    /// Whether a request that has left is still awaited.
+    pub(super) fn has_unanswered(&self) -> bool {
+        let mut sent = self.slots.iter().rev().skip(self.pending_count as usize);
+        sent.any(|slot| matches!(slot, Slot::Waiting { .. }))
+    }
+
     /// Lets go of what has been taken at the front.
     fn trim(&mut self) {
         while matches!(self.slots.front(), Some(Slot::Taken)) {

@@ -1,21 +1,27 @@
 //! Batches the digest reads and forwarded commands for a peer into frames.
 
+use std::rc::Rc;
+
 use super::in_flight::Answered;
 use super::{Link, Told};
-use crate::peer::{FrameKind, Header};
+use crate::peer::{FrameKind, Header, Parsed};
 use crate::replication::codec::epochs::PROMISES;
 use crate::replication::codec::framing::put_extended;
 use crate::replication::codec::transaction::PLAIN;
-use crate::replication::codec::{self, CommandItem, ReadItem};
-use crate::replication::link::request_age::{CLOCK, PeerClock, begin_window_us, hold_us};
+use crate::replication::codec::{self, CommandItem, Malformed, Outcome, ReadItem};
+use crate::replication::link::request_age::{CLOCK, PeerClock, begin_window_us, clock_of, hold_us};
 use crate::replication::quorum::hedge::travel_ms;
 use crate::replication::rpc;
+use crate::version::wire::Reader;
 
 /// The number of the request that asks for the peer's clock. Other requests are numbered from 1.
 const CLOCK_PROBE: u64 = 0;
 
 /// A clock reading that took longer than this to fetch may be stale. It dates only the frames that waited for it.
 const PROMPT_US: u64 = 100_000;
+
+/// A peer counts as having just refused a command for this long.
+const REFUSED_US: u64 = 1_000_000;
 
 /// State for dating frames of commands (see [`super::request_age`]).
 #[derive(Debug, Default)]
@@ -28,6 +34,8 @@ pub(super) struct Dates {
     probed_us: u64,
     /// The answer to that probe.
     reading: PeerClock,
+    /// No new frame leaves, because the connection is about to be replaced.
+    is_draining: bool,
 }
 
 impl Link {
@@ -63,11 +71,12 @@ impl Link {
         let number = self.command(item, words);
         let due_by_us = &mut self.dates.due_by_us;
         self.commands.hold_last(|bytes| {
-            let window_us = begin_window_us(item.timeout_ms, bytes);
+            let is_brief = item.flags & codec::BRIEF != 0;
+            let window_us = begin_window_us(item.timeout_ms, bytes, is_brief);
             if let Some(latest_us) = deadline_us.map(|at| at.saturating_sub(window_us)) {
                 *due_by_us = Some(due_by_us.map_or(latest_us, |by| by.min(latest_us)));
             }
-            hold_us(window_us)
+            hold_us(item.timeout_ms, bytes, is_brief)
         });
         number
     }
@@ -124,6 +133,9 @@ impl Link {
     /// frame and all later ones wait for the answer to a probe.
     fn flush_commands(&mut self, header: &Header, now_us: u64) {
         self.send_undated(header);
+        if self.dates.is_draining || self.is_stalled {
+            return;
+        }
         let bytes = self.unacknowledged_bytes() + self.commands.pending_bytes();
         let due_us = now_us + travel_ms(bytes) * 1_000;
         let due_us = self
@@ -183,6 +195,60 @@ impl Link {
         }
     }
 
+    /// The connection broke: what waits for an answer has none.
+    pub(in crate::replication) fn disconnected(&mut self) {
+        self.commands.lose_all();
+        self.replaced();
+        self.dates = Dates::default();
+    }
+
+    /// Holds new commands back. Returns whether all earlier ones are answered.
+    pub(crate) fn drain(&mut self) -> bool {
+        self.dates.is_draining = true;
+        !self.commands.has_unanswered()
+    }
+
+    /// Starts or stops holding commands back. The ping ends the stall if the peer is only slow with one request.
+    pub(in crate::replication) fn set_stalled(
+        &mut self,
+        is_stalled: bool,
+        header: &Header,
+        now_us: u64,
+    ) {
+        self.is_stalled = is_stalled;
+        if is_stalled && self.dates.undated.is_empty() {
+            self.probe_clock(header, now_us);
+        }
+    }
+
+    /// A frame has arrived.
+    #[inline]
+    pub(in crate::replication) fn heard(&mut self) {
+        (self.lags, self.is_stalled, self.silent_since_us) = (false, false, None);
+    }
+
+    /// Sends commands again.
+    pub(crate) fn resume(&mut self) {
+        self.dates.is_draining = false;
+    }
+
+    /// The connection is closed. If it was drained, the commands that were held back leave on the next one.
+    pub(in crate::replication) fn replaced(&mut self) {
+        if self.commands.has_unanswered() {
+            self.commands.lose_all();
+        }
+        self.up = false;
+        (self.grew_us, self.is_stalled, self.silent_since_us) = (None, false, None);
+        self.out.clear();
+        self.unwritten = Rc::default();
+        self.clock = PeerClock::default();
+        self.dates = Dates {
+            due_by_us: self.dates.due_by_us,
+            ..Dates::default()
+        };
+        self.reads.lose_all();
+    }
+
     /// The peer is about to stop: whatever it has not answered it has not run.
     pub(crate) fn parted(&mut self) {
         self.up = false;
@@ -201,6 +267,30 @@ impl Link {
     /// The peer has said what its copy of a key is.
     pub(crate) fn compared(&mut self, number: u64, told: Told) {
         self.reads.answer(number, told);
+    }
+
+    /// Takes in a frame of answers to commands.
+    pub(in crate::replication) fn take_answers(
+        &mut self,
+        frame: &Parsed<'_>,
+        now_us: u64,
+    ) -> Result<(), Malformed> {
+        let shown_us = clock_of(frame)?;
+        let mut reader = Reader::new(frame.body);
+        while !reader.is_empty() {
+            let (number, outcome, reply) = codec::take_answer(&mut reader)?;
+            let answered = match outcome {
+                Outcome::Replied => Answered::Reply(reply.into()),
+                Outcome::NotSeat => {
+                    self.refused_until_us = now_us + REFUSED_US;
+                    Answered::NotSeat
+                }
+                Outcome::Busy => Answered::Busy,
+            };
+            self.hear_clock(number, shown_us, now_us);
+            self.answered(number, answered);
+        }
+        Ok(())
     }
 
     /// The peer has answered a command.

@@ -28,16 +28,21 @@ const DRIFT_PARTS: u64 = 1_000;
 
 /// The time within which the seat may begin a write of this size: three quarters of its timeout. The rest is for
 /// replication and for the answer.
-pub(crate) fn begin_window_us(timeout_ms: u64, bytes: usize) -> u64 {
+///
+/// A *brief* write has three eighths, so that its window closes as the failure detector marks a silent seat down. A
+/// seat that is only slow refuses it, and the forwarding node sends it again with the full window.
+pub(crate) fn begin_window_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> u64 {
+    let timeout_ms = if is_brief { timeout_ms / 2 } else { timeout_ms };
     timeout_ms
         .saturating_add(travel_ms(bytes))
         .saturating_mul(750)
 }
 
-/// The time for which the forwarding node withholds `NOQUORUM`: thirteen sixteenths of the timeout. The extra sixteenth
+/// The time for which the forwarding node withholds `NOQUORUM`: the window plus a sixteenth of the timeout, which
 /// separates the timestamps of the old write and of a retry. Other commands of the pipeline can retry in the rest.
-pub(crate) fn hold_us(window_us: u64) -> u64 {
-    window_us.saturating_add(window_us / 12)
+pub(crate) fn hold_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> u64 {
+    let margin_us = begin_window_us(timeout_ms, bytes, false) / 12;
+    begin_window_us(timeout_ms, bytes, is_brief).saturating_add(margin_us)
 }
 
 /// What the clock on a frame shows, if there is one.

@@ -38,6 +38,8 @@ pub(crate) struct Order {
     postpones_unseen: bool,
     /// Writes of these were not run where they had gone, or not here: they are made anew, and no later one runs before them.
     refused: BTreeSet<PartitionId>,
+    /// The same holds for every partition.
+    pub(super) refuses_all: bool,
 }
 
 impl Order {
@@ -122,7 +124,8 @@ impl Order {
     /// Has one been refused?
     pub(in crate::replication) fn has_refused(&self, partitions: &[PartitionId]) -> bool {
         let mut refused = partitions.iter();
-        !self.refused.is_empty() && refused.any(|partition| self.refused.contains(partition))
+        self.refuses_all
+            || !self.refused.is_empty() && refused.any(|partition| self.refused.contains(partition))
     }
 
     /// How a command on these came out that another node was sent. Whatever read them behind a write that was not run is
@@ -146,6 +149,7 @@ impl Order {
     pub(super) fn successor(&mut self) -> Self {
         Self {
             refused: std::mem::take(&mut self.refused),
+            refuses_all: self.refuses_all,
             ..Self::default()
         }
     }

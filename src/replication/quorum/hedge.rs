@@ -13,7 +13,7 @@ use crate::replication::link::in_flight::{Answered, Standing};
 /// No read asks another owner sooner: two thousand microseconds are a hiccup of any machine.
 pub(in crate::replication) const HEDGE_LEAST_US: u64 = 2_000;
 
-/// Nor later, however slow everybody is.
+/// Nor later than this after the link's round trip, however slow all peers are.
 const HEDGE_MOST_US: u64 = 100_000;
 
 /// A peer may take so much longer for each of many questions that it has been sent together.
@@ -36,14 +36,23 @@ impl Plane {
         Duration::from_millis(travel_ms(self.most_unacknowledged_bytes()))
     }
 
-    /// A read that waits for longer than this asks another owner: the fastest peer's 99th percentile,
-    /// within reason.
-    fn patience_us(&self) -> u64 {
-        let up = self.links().iter().skip(1).filter(|link| link.up);
-        let fastest = up.map(|link| link.latency.p99_us()).min();
-        fastest
-            .unwrap_or(HEDGE_MOST_US)
-            .clamp(HEDGE_LEAST_US, HEDGE_MOST_US)
+    /// The measured round trip to a peer with a quarter to spare, in microseconds. Zero on a LAN.
+    pub(super) fn round_trip_us(&self, to: NodeIndex) -> u64 {
+        self.view.condition(to).timing.round_trip_ms * 1_250
+    }
+
+    /// A read that waits longer than this for a peer asks another owner. It is the round trip to that peer, plus the
+    /// 99th percentile of the time that the promptest peer needs beyond its own round trip.
+    fn patience_us(&self, to: NodeIndex) -> u64 {
+        let links = (0..).map(NodeIndex).zip(self.links()).skip(1);
+        let up = links.filter(|(_, link)| link.up);
+        let beyond = up.map(|(peer, link)| {
+            link.latency
+                .p99_us()
+                .saturating_sub(self.round_trip_us(peer))
+        });
+        let beyond_us = beyond.min().unwrap_or(HEDGE_MOST_US);
+        self.round_trip_us(to) + beyond_us.clamp(HEDGE_LEAST_US, HEDGE_MOST_US)
     }
 
     /// Does a peer keep this read waiting for longer than it may? Its time begins when the question leaves:
@@ -53,19 +62,22 @@ impl Plane {
         left.is_some_and(|(at_us, questions)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
             // Most are answered before it is looked up how patient to be.
-            waited_us > HEDGE_LEAST_US && waited_us > self.patience_us() + questions * QUESTION_US
+            waited_us > HEDGE_LEAST_US && waited_us > self.patience_us(to) + questions * QUESTION_US
         })
     }
 
     /// When it is to be looked next whether one of these reads is kept waiting so, in microseconds.
-    pub(in crate::replication) fn hedges_from_us(&self, asked: &[(NodeIndex, u64)]) -> Option<u64> {
-        let each = asked.iter().map(|(to, number)| {
-            let left = self.link_of(*to).and_then(|link| link.reads.left(*number));
+    pub(in crate::replication) fn hedges_from_us(
+        &self,
+        asked: impl Iterator<Item = (NodeIndex, u64)>,
+    ) -> Option<u64> {
+        let each = asked.map(|(to, number)| {
+            let left = self.link_of(to).and_then(|link| link.reads.left(number));
             let (at_us, questions) = left.unwrap_or((self.pass_us, 0));
             if self.pass_us < at_us + HEDGE_LEAST_US {
                 at_us + HEDGE_LEAST_US
             } else {
-                at_us + self.patience_us() + questions * QUESTION_US
+                at_us + self.patience_us(to) + questions * QUESTION_US
             }
         });
         each.min()

@@ -62,6 +62,15 @@ impl Copies {
         (1..self.count).filter_map(|n| of(&self.before(n))).min()
     }
 
+    /// Whether the quorums are met without this node's copy.
+    pub(in crate::replication) fn is_met_by_others(&self, plane: &Plane, wanted: Wanted) -> bool {
+        let others = Self {
+            own: false,
+            ..self.clone()
+        };
+        others.short(plane, wanted).is_none()
+    }
+
     /// Has nobody refused any of the operations, nor hidden it? Then whoever has the last one has all.
     fn is_sound(&self, plane: &Plane) -> bool {
         let mut sent = self.sent.iter();

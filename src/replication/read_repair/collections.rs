@@ -27,24 +27,6 @@ pub(crate) struct Ahead {
     pub(in crate::replication) since_us: Option<u64>,
 }
 
-/// What a reply shows of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Shown {
-    pub(in crate::replication) database: Database,
-    pub(in crate::replication) place: Place,
-    pub(in crate::replication) key: Box<[u8]>,
-    pub(in crate::replication) digest: u64,
-}
-
-impl Shown {
-    /// Is it still what this node holds?
-    pub(in crate::replication) fn is_so(&self, plane: &Plane) -> bool {
-        let keyspace = &plane.node.keyspace;
-        let now = keyspace.digest(self.database, self.place, &self.key, &plane.actors);
-        now == Some(self.digest)
-    }
-}
-
 impl Ahead {
     /// Has our copy heard of all that by now?
     pub(in crate::replication) fn has_come(&mut self, plane: &Plane) -> bool {

@@ -6,7 +6,7 @@ use super::Hook;
 use super::atomicity::{is_per_key, placement_of};
 use crate::commands::elsewhere::Routed;
 use crate::commands::{Command, CommandError, Placement, is_script};
-use crate::node::replication::routing_table::NodeIndex;
+use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::replication::Plane;
 use crate::resp::Argv;
 use crate::session::Session;
@@ -56,7 +56,9 @@ impl Hook<'_> {
             return Some(NodeIndex::ME);
         }
         let live = |to: &&NodeIndex| self.plane.is_up(**to);
-        route.owners.iter().find(live).copied().or(route.seat)
+        let rank = |to: &&NodeIndex| self.plane.view.node(**to).map(Known::read_rank);
+        let nearest = route.owners.iter().filter(live).min_by_key(rank);
+        nearest.copied().or(route.seat)
     }
 
     /// Whom a write goes to: what was forwarded runs at the seat or nowhere.

@@ -5,7 +5,7 @@
 
 use super::{Hook, What};
 use crate::commands::{CommandError, is_to_write, queued};
-use crate::node::replication::routing_table::Route;
+use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::codec::transaction::quorum_of;
 use crate::session::Session;
 use crate::types::PartitionId;
@@ -23,6 +23,23 @@ impl Hook<'_> {
             return None;
         }
         self.too_few(session, what)
+    }
+
+    /// Whether this node cannot run a forwarded write, but another node soon will. The client's node then reroutes the
+    /// write instead of passing this node's error on. `is_unable`: the write cannot reach its quorum from here.
+    #[inline]
+    pub(super) fn is_losing_seat(&self, is_unable: bool) -> bool {
+        let view = &self.plane.view;
+        // The write has arrived, so a node that reaches nobody has just been reconnected.
+        let is_cut_off =
+            is_unable && !view.alone && !view.nodes.iter().skip(1).any(|known| known.reachable);
+        let can_write = |owner: NodeIndex| {
+            owner != NodeIndex::ME
+                && view.is_reachable(owner)
+                && !view.condition(owner).is_read_only
+        };
+        let has_successor = |at: &PartitionId| view.route(*at).keepers().any(can_write);
+        is_cut_off || self.plane.node.refuses_writes() && self.partitions.iter().all(has_successor)
     }
 
     /// Some nodes are away: are those that are left enough for this one?

@@ -8,21 +8,16 @@ use super::Hook;
 use crate::commands::CommandError;
 use crate::node::Locked;
 use crate::node::replication::outbox::{Fanout, Touched};
-use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::node::transaction::select;
 use crate::protocol::transaction::Key;
 use crate::replication::codec::ReadItem;
 use crate::replication::codec::transaction::quorum_of;
 use crate::replication::pipeline::Waits;
+use crate::replication::quorum::read::Read;
 use crate::replication::quorum::write::{Copies, Wanted};
-use crate::replication::read_repair::collections::Shown;
 use crate::resp::OwnedArgv;
-use crate::session::Session;
+use crate::session::{Reads, Session};
 use crate::types::planted::{Wrong, is_planted};
-
-/// A read waits this long for the seat before it asks another replica. Only the seat can rule out a stale result, so a
-/// seat that is slower counts as failed.
-const SEAT_PATIENCE_US: u64 = 100_000;
 
 const NO_SEAT: CommandError = CommandError::text(
     "CLUSTERDOWN no node that keeps this key can be reached; nothing was written",
@@ -106,8 +101,14 @@ impl Hook<'_> {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
-        let of = |key: &[u8]| quorum.r.or_else(|| policies.of(key).r).unwrap_or(view.r);
-        let mut asked = read.map(|key| (key, of(key).min(view.n)));
+        let mut asked = read.map(|key| {
+            let policy = policies.of(key);
+            let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
+            (
+                key,
+                (r, quorum.reads.or(policy.reads) == Some(Reads::Available)),
+            )
+        });
         self.compare(keys, &mut asked);
     }
 
@@ -160,33 +161,29 @@ impl Hook<'_> {
         let r = r.min(self.plane.view.n);
         for key in read {
             let name = select(keys, key);
-            self.compare(keys, &mut std::iter::once((name, r)));
+            self.compare(keys, &mut std::iter::once((name, (r, false))));
         }
     }
 
-    /// Shows other owners what we hold of the keys that were read, each with its R.
+    /// Shows other owners what we hold of the keys that were read, each with its R and whether it is an available read.
     pub(super) fn compare(
         &mut self,
         keys: &mut Locked<'_>,
-        read: &mut dyn Iterator<Item = (&[u8], u8)>,
+        read: &mut dyn Iterator<Item = (&[u8], (u8, bool))>,
     ) {
         if is_planted(Wrong::ReadsAskNobody) {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
-        let mut asked: SmallVec<[(NodeIndex, u64); 2]> = SmallVec::new();
-        let (mut most, mut short) = (1, None);
-        let mut may_hedge = !self.is_unit;
-        let mut hedges_from_us = 0;
-        let mut by_stand_ins = Vec::new();
+        let mut waits = Read::default();
         let is_whole = !self.plane.node.wholeness.is_partial();
         let owns = |partition| view.route(partition).mine;
-        for (key, r) in read {
+        for (key, quorum @ (r, _)) in read {
             let place = keys.place(key);
             if r < 2 && is_whole && owns(place.partition) {
                 continue;
             }
-            let before = asked.len();
+            let before = waits.asked_keys();
             let digest = keys.digest_at(place, key, &self.plane.actors);
             // A record that does not decode compares as nothing: the others' copies mend it.
             let digest = digest.unwrap_or(0);
@@ -197,66 +194,16 @@ impl Hook<'_> {
                 digest,
             };
             let route = view.route(place.partition);
-            let owners = &route.owners;
             // What is not found here may have been lost, or written before this node stood in: that is no answer.
             let unheard =
                 digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
-            let mut answers = u8::from(!unheard);
-            most = most.max(r);
-            // Who has its data at hand, and has answered in time, comes first.
-            let rests = |to: NodeIndex| view.node(to).is_some_and(Known::rests);
-            // Only the seat knows the locks and the latest write, so it comes before the others.
-            let seat = route.seat.filter(|_| view.has_transactions());
-            let busy = |to: &NodeIndex| (self.plane.lags(*to), seat != Some(*to), rests(*to));
-            let mut order: SmallVec<[NodeIndex; 3]> = owners.iter().copied().collect();
-            order.sort_by_key(busy);
-            for to in order {
-                if answers >= r || to == NodeIndex::ME || !self.plane.is_up(to) {
-                    continue;
-                }
-                answers += 1;
-                // Whoever has only slow ones left waits for them.
-                may_hedge &= !self.plane.lags(to);
-                if seat == Some(to) {
-                    hedges_from_us = self.plane.pass_us + SEAT_PATIENCE_US;
-                }
-                asked.push((to, self.plane.link(to).compare(&item)));
-            }
-            // Who holds something of it for an owner that is away has a copy, too.
-            let stand_ins = route.targets.iter().filter(|it| it.stands_for.is_some());
-            for stand_in in stand_ins.map(|it| it.to) {
-                if answers >= r {
-                    break;
-                }
-                if self.plane.is_up(stand_in) {
-                    answers += 1;
-                    by_stand_ins.push(Shown {
-                        database: keys.database,
-                        place,
-                        key: key.into(),
-                        digest,
-                    });
-                    asked.push((stand_in, self.plane.link(stand_in).compare(&item)));
-                }
-            }
-            if answers < r {
-                short = Some(answers);
-            }
-            if asked.len() > before {
+            waits.add((self.plane, &view), &item, quorum, !unheard);
+            if waits.asked_keys() > before {
                 self.pass.order.reads(place.token);
             }
         }
-        if !asked.is_empty() || short.is_some() {
-            let waits = Waits::Read {
-                asked,
-                r: most,
-                again: false,
-                hedges_from_us: may_hedge.then_some(hedges_from_us),
-                by_stand_ins,
-                short,
-                ahead: Vec::new(),
-            };
-            self.push(waits);
+        if !waits.is_needless() {
+            self.push(Waits::Read(waits));
         }
     }
 }

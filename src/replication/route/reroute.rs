@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::node::replication::routing_table::{Known, NodeIndex};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::Plane;
 use crate::types::PartitionId;
 
@@ -31,7 +31,7 @@ impl Plane {
 
     /// Whom a write goes to: the seat, as far as this node knows, or its owners in turn once that has refused. Not
     /// one that is drained, which coordinates nothing and may be about to stop with the write on its way, nor one that
-    /// warms up, which may take longer than the write has.
+    /// warms up or is impaired, which may take longer than the write has.
     pub(in crate::replication) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.view.route(partition);
         let refusals = self.refusals.0.get(&partition);
@@ -39,7 +39,11 @@ impl Plane {
         let Some((times, _)) = times.filter(|_| route.seat != Some(NodeIndex::ME)) else {
             return route.seat;
         };
-        let rests = |owner| self.view.node(owner).is_none_or(Known::rests);
+        let rests = |owner| {
+            self.view
+                .node(owner)
+                .is_none_or(|known| known.read_rank().0)
+        };
         let asked = |owner: &&NodeIndex| {
             let other = **owner != NodeIndex::ME && Some(**owner) != route.seat;
             other && self.is_up(**owner) && !rests(**owner)

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::Hook;
+use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::codec::CommandItem;
+use crate::replication::codec::{BRIEF, CommandItem};
 use crate::replication::pipeline::{Asked, Waits};
 use crate::replication::quorum::read_before_write::Consulted;
 
@@ -62,12 +63,33 @@ impl Hook<'_> {
         if write || self.left_ms < time_ms {
             item.timeout_ms = time_ms.min(self.left_ms).max(1);
         }
+        if write && self.is_brief(to, item.timeout_ms) {
+            item.flags |= BRIEF;
+        }
         let link = self.plane.link(to);
         if write {
             link.forward_write(&item, words, self.deadline_us)
         } else {
             link.command(&item, words)
         }
+    }
+
+    /// Whether a write gets the brief window, in which a failed seat costs its client under half a second. A seat that
+    /// has just refused a command may be overloaded, and would refuse brief writes in vain.
+    fn is_brief(&self, to: NodeIndex, timeout_ms: u64) -> bool {
+        /// With less, the full window is brief already.
+        const TIMEOUT_MIN_MS: u64 = 1_000;
+        if self.forwarded {
+            return self.came_brief;
+        }
+        let plane = &*self.plane;
+        let has_refused = plane
+            .link_of(to)
+            .is_some_and(|link| link.refused_until_us > plane.pass_us);
+        timeout_ms >= TIMEOUT_MIN_MS
+            && !self.was_refused
+            && !has_refused
+            && plane.view.supports(Capability::LinkHealth)
     }
 
     /// What has been asked for the command that is to be run again.

@@ -14,6 +14,7 @@ mod published;
 mod quorums;
 mod scripts;
 mod seats;
+mod slow_peers;
 mod units;
 mod waiting;
 
@@ -356,6 +357,7 @@ impl World {
             unpromised: false,
             capabilities: crate::membership::Capabilities::all(),
             gone: false,
+            condition: crate::node::replication::routing_table::Condition::default(),
         };
         let mut nodes = vec![known(me)];
         nodes.extend((0..3).filter(|other| *other != me).map(known));

@@ -315,6 +315,7 @@ fn ask(passed_on: bool) -> Ask {
         unit: false,
         inner: false,
         passed_on,
+        is_brief: false,
         protocol: 2,
         database: Database(0),
         quorum: crate::session::Quorum::default(),

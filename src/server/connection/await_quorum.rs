@@ -59,7 +59,11 @@ impl Connection {
             }
             return;
         }
-        if !self.worker.commit(self.group).await {
+        let (worker, writes) = (&self.worker, self.uncommitted.len());
+        if !worker
+            .commit_or_replicate(self.group, &self.pass, writes)
+            .await
+        {
             let plane = &mut self.worker.plane.borrow_mut();
             self.pass.unlogged(plane, &self.uncommitted);
         }

@@ -62,8 +62,12 @@ impl Pipeline for Running<'_> {
     async fn commit(&mut self) {
         let (worker, batch) = (&self.forwarded.worker, &mut *self.batch);
         let wrote = std::mem::take(&mut batch.wrote);
+        let writes = std::mem::take(&mut batch.writes);
         if wrote && worker.node.is_logged() {
-            if !worker.commit(worker.group()).await {
+            if !worker
+                .commit_or_replicate(worker.group(), &batch.pass, writes)
+                .await
+            {
                 batch.log_failed(&mut worker.plane.borrow_mut());
             }
         } else if wrote || !batch.pass.is_empty() {

@@ -27,6 +27,8 @@ pub(super) struct Batch {
     pub(super) output: Vec<u8>,
     pub(super) pass: Pass,
     pub(super) wrote: bool,
+    /// The commands that have written since the last commit.
+    pub(super) writes: usize,
     /// A command was passed on. The rest leaves with it, in one frame: the next node keeps the order of no more.
     pub(super) has_sent: bool,
     /// The log has failed, and the outcome of the commands that were passed on was not awaited.
@@ -68,6 +70,7 @@ impl Batch {
     /// The command at this place has run, as far as it goes.
     pub(super) fn ran(&mut self, place: usize, ran: Ran) -> Ended {
         self.wrote |= ran.wrote;
+        self.writes += usize::from(ran.wrote);
         self.has_sent |= matches!(ran.ended, Ended::Sent);
         if ran.refused {
             self.refuse(place);
@@ -132,6 +135,7 @@ mod tests {
             unit: false,
             inner: false,
             passed_on: false,
+            is_brief: false,
             protocol: 2,
             database: Database(0),
             quorum: Quorum::default(),

@@ -18,6 +18,7 @@ fn ask(words: &[&str]) -> Ask {
         unit: false,
         inner: false,
         passed_on: false,
+        is_brief: false,
         protocol: 2,
         database: Database(0),
         quorum: Quorum::default(),

@@ -268,8 +268,12 @@ async fn count_subscribers(
         }
     }
     worker.want_fan_out();
+    let round_trip = Duration::from_millis(worker.node.view.load().round_trip_ms());
     worker
-        .settle(&mut pass, worker.node.clock.now() + AUDIENCE_PATIENCE)
+        .settle(
+            &mut pass,
+            worker.node.clock.now() + AUDIENCE_PATIENCE + round_trip,
+        )
         .await;
     for reply in pass.take_answers().into_iter().flatten() {
         let theirs = rpc::bulk(&reply).and_then(|body| codec::decode::<Vec<u64>>(body).ok());

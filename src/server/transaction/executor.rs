@@ -16,12 +16,12 @@ use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
 use crate::server::retry::RETRY;
-use crate::session::Quorum;
+use crate::session::{Quorum, Reads};
 use crate::types::PartitionId;
 use crate::worker::Worker;
 use crate::worker::transactions::{Finish, Queued, Quorums};
 
-/// The shortest lease. A key stays locked this long if its executor dies, so it is well below the request timeout.
+/// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request timeout.
 /// A restart asks for twice the time that the last attempt took.
 const LEASE_MS: u64 = 400;
 
@@ -77,15 +77,38 @@ fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
         worker.node.keyspace.policies.load(),
     );
     let policies = || keys.iter().map(|key| policies.of(&key.name));
-    let r = policies().map(|policy| policy.r.unwrap_or(view.r)).max();
+    let r = keys.iter().zip(policies()).map(|(key, policy)| {
+        let r = asked.r.or(policy.r).unwrap_or(view.r);
+        (
+            key,
+            r,
+            asked.reads.or(policy.reads) == Some(Reads::Available),
+        )
+    });
+    let r = read_quorum(worker, r);
     let w = policies().map(|policy| policy.w.unwrap_or(view.w)).max();
     let dw = policies().map(|policy| policy.dw.unwrap_or(view.dw)).max();
     Quorums {
-        r: asked.r.or(r).unwrap_or(view.r),
+        r: r.or(asked.r).unwrap_or(view.r),
         w: asked.w.or(w).unwrap_or(view.w),
         dw: asked.dw.or(dw).unwrap_or(view.dw),
         patience_ms: asked.timeout_ms.unwrap_or(view.request_timeout_ms),
     }
+}
+
+/// The greatest R of the keys. If all of them allow available reads, it is at most the reachable owners of each.
+fn read_quorum<'k>(
+    worker: &Worker,
+    keys: impl Iterator<Item = (&'k Key, u8, bool)> + Clone,
+) -> Option<u8> {
+    let r = keys.clone().map(|(_, r, _)| r).max()?;
+    if !keys.clone().all(|(.., is_available)| is_available) {
+        return Some(r);
+    }
+    let (view, keyspace) = (worker.node.view.load(), &worker.node.keyspace);
+    let reachable =
+        keys.map(|(key, ..)| view.owners_up(view.route(keyspace.partition_of(&key.name))));
+    Some(reachable.fold(r, |r, owners| r.min(owners.max(1) as u8)))
 }
 
 /// Starts the batches that can start, once every connection that is ready has queued its job.
@@ -126,7 +149,9 @@ fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
 
 async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
     let (worker, node) = (&running.worker, &running.worker.node);
-    let (mut lease_ms, mut error, mut is_sloppy) = (LEASE_MS, CONTENDED.to_owned(), false);
+    // A lock must last until the prepare arrives, which may be passed on.
+    let mut lease_ms = LEASE_MS + 3 * node.view.load().round_trip_ms();
+    let (mut error, mut is_sloppy) = (CONTENDED.to_owned(), false);
     let mut wait_max_ms = if jobs.len() > 1 {
         first_wait_ms
     } else {

@@ -17,7 +17,7 @@ use crate::worker::Worker;
 /// A step travels over at most this many links.
 const HOPS_MAX: u8 = 2;
 
-/// The sender waits this much longer than the seat, so that it gets the seat's own account.
+/// For each hop, the sender waits this much and a round trip longer than the seat, so that it gets the seat's own account.
 const SLACK_MS: u64 = 200;
 
 const UNREACHABLE: &str =
@@ -71,7 +71,8 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
                 .any(|(_, step)| matches!(step, Step::Commit { .. }));
             let hops = terms.hops + 1;
             let body = codec::encode(&(Terms { hops, ..terms }, steps));
-            let slack_ms = SLACK_MS * u64::from(HOPS_MAX - terms.hops) + travel_ms(body.len());
+            let hop_ms = SLACK_MS + plane.view.round_trip_ms();
+            let slack_ms = hop_ms * u64::from(HOPS_MAX - terms.hops) + travel_ms(body.len());
             patience = patience.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = [rpc::TRANSACTION, &body].into_iter();
             if commits {

@@ -5,5 +5,6 @@
 //! - `shared_writer`: a writer that several tasks share.
 
 pub(crate) mod fault_injection;
+pub(crate) mod path;
 pub(crate) mod reconnect;
 pub(crate) mod shared_writer;

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::path::Path;
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
@@ -19,6 +20,7 @@ const LOOK: Duration = Duration::from_millis(10);
 struct Sign {
     reachable: bool,
     life: Option<Actor>,
+    path: Path,
 }
 
 fn sign(node: &Node, id: NodeId) -> Sign {
@@ -29,6 +31,7 @@ fn sign(node: &Node, id: NodeId) -> Sign {
         life: index
             .and_then(|index| node.pulses.minted(index))
             .map(|(life, _)| life),
+        path: index.and_then(|index| view.condition(index).via),
     }
 }
 
@@ -78,7 +81,8 @@ pub(crate) async fn rest(node: &Node, id: NodeId, wait_ms: u64) {
     while node.clock.now() < until {
         sleep(LOOK).await;
         let now = sign(node, id);
-        if now.life != before.life || now.reachable && !before.reachable {
+        if (now.life, now.path) != (before.life, before.path) || now.reachable && !before.reachable
+        {
             return;
         }
         before = now;

@@ -53,6 +53,14 @@ catalog! {
         node without keys only needs a restart. To keep them apart, remove the seed.";
     INTENTS: Warning "intents-pending", "Start the nodes that are down, or repair the network. The transactions then \
         finish by themselves. If a node will never return, run RING LOST.";
+    SLOW_DISK: Warning "slow-disk", "Check the disk of {} (iostat, the kernel log, other users of the device), or \
+        replace it. The node takes its seats back by itself.";
+    SLOW_CPU: Warning "slow-cpu", "Check the CPU quota of {}, swapping, and other processes on its machine. The node \
+        takes its seats back by itself.";
+    LINKS_UNSTABLE: Warning "links-unstable", "Check the network of {}, and whether its process or machine is being \
+        paused. The node takes its seats back by itself.";
+    RELAYED: Warning "link-relayed", "Check routes and firewalls between this node and the peer port of {}. The \
+        direct link is used again once it works.";
     SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on both nodes. No data is lost meanwhile, but keys \
         expire early or late.";
     CHANGE_WAITS: Warning "change-waits", "Start {}. If it will never return, run RING LOST {}; a new node can \

@@ -2,6 +2,7 @@
 
 use super::words::{all, size, span};
 use super::{Facts, Findings, Other, catalog};
+use crate::membership::Impairment;
 use crate::protocol::rebalance::Step;
 
 /// Clocks that differ by less do nobody harm; TTLs are counted in seconds.
@@ -75,6 +76,30 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
             facts.node
         );
         found.add(catalog::DRAINED, &facts.node, what);
+    }
+}
+
+/// Impaired nodes and broken links.
+pub(super) fn degraded(facts: &Facts, found: &mut Findings) {
+    for (name, impairment) in &facts.impaired {
+        let (ailment, symptom) = match impairment {
+            Impairment::Disk => (
+                catalog::SLOW_DISK,
+                "has a slow disk: commits take over 100 ms",
+            ),
+            Impairment::Cpu => (catalog::SLOW_CPU, "is short of CPU"),
+            Impairment::Links => (catalog::LINKS_UNSTABLE, "has been unreachable repeatedly"),
+        };
+        let what =
+            format!("{name} {symptom}. It coordinates a partition only if no healthy owner can.");
+        found.add(ailment, name, what);
+    }
+    for (name, relay) in &facts.relayed {
+        let what = format!(
+            "{} cannot reach {name} directly; {relay} relays the traffic.",
+            facts.node
+        );
+        found.add(catalog::RELAYED, name, what);
     }
 }
 

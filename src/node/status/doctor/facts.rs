@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustix::process::{Resource, getrlimit};
 
+use crate::membership::Impairment;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
@@ -34,6 +35,10 @@ pub struct Facts {
     pub others: Vec<Other>,
     /// Nodes that run an older release, each with the names of the capabilities that it lacks.
     pub outdated: Vec<(String, Vec<String>)>,
+    /// Reachable nodes that are impaired, this one included.
+    pub(crate) impaired: Vec<(String, Impairment)>,
+    /// Nodes that this one reaches through a relay, each with the relay's name.
+    pub(crate) relayed: Vec<(String, String)>,
     /// Other clusters that this node has met recently, one sentence each.
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
@@ -164,6 +169,7 @@ impl Facts {
         let view = node.view.load_full();
         let now = node.clock.wall();
         let members = || view.nodes.iter().filter(|known| known.member);
+        let reachable = || view.nodes.iter().filter(|known| known.reachable);
         let zones: BTreeSet<&str> = members().map(|known| known.zone.as_str()).collect();
         let (hints, _) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         let me = view.node(NodeIndex::ME);
@@ -180,6 +186,12 @@ impl Facts {
             ring: ring(node, &view),
             others: others(node, &view, now),
             outdated: outdated(&view),
+            impaired: reachable()
+                .filter_map(|it| Some((name(it), it.condition.impairment?)))
+                .collect(),
+            relayed: reachable()
+                .filter_map(|it| Some((name(it), named(&view, &it.condition.via?))))
+                .collect(),
             second_clusters: node.others.clusters.recent(node.mono_ms()),
             orphaned_intents: (
                 node.transactions.stats.orphans.load(Relaxed),

@@ -83,6 +83,7 @@ const CHECKS: &[Check] = &[
     machine::limits,
     cluster::coverage,
     cluster::others,
+    cluster::degraded,
     cluster::kept,
     cluster::remembered,
     cluster::change,

@@ -1,0 +1,48 @@
+//! Gives up seats while this node is impaired, and ranks other impaired nodes last.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::Control;
+use crate::membership::{Capability, impaired, impaired_fact};
+
+/// A timer that is later than this has waited for a CPU. The control task mostly sleeps, so the kernel runs it promptly
+/// however busy the workers are.
+const LATE: Duration = Duration::from_millis(25);
+
+impl Control {
+    /// The control task woke this long after its timer.
+    pub(super) fn woke_late(&mut self, by: Duration) {
+        if by > LATE {
+            self.health.waited_for_cpu(by.as_millis() as u64);
+        }
+    }
+
+    /// Announces a change of this node's health, and applies those of all nodes.
+    pub(super) fn check_health(&mut self) {
+        let waited_ms = self.node.stats.slow_commit_ms.swap(0, Relaxed);
+        self.health.waited_for_disk(waited_ms);
+        // An older node would rank the owners differently, and compete for seats.
+        let is_supported = self.node.view.load().supports(Capability::LinkHealth);
+        let verdict = self.health.judge(self.now(), self.links.len());
+        let verdict = verdict.filter(|_| is_supported);
+        let mut all = impaired(self.gossip.state().facts());
+        if all.get(&self.node.id).copied() != verdict {
+            if let Some(reason) = verdict {
+                tracing::warn!(
+                    ?reason,
+                    "this node is impaired; other owners take its seats"
+                );
+            } else {
+                tracing::info!("this node is no longer impaired");
+            }
+            self.set_fact(impaired_fact(self.node.id, verdict));
+            all = impaired(self.gossip.state().facts());
+        }
+        all.retain(|_, _| is_supported);
+        if all != self.impaired {
+            self.impaired = all;
+            self.layouts_changed();
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Sends probes and times their answers.
+//!
+//! A probe's body is the sender's time (8 bytes) and its [`Report`] (2 bytes). The answer repeats the time. A peer
+//! without the capability `link-health` gets an empty probe.
+
+use super::Control;
+use crate::membership::{Capability, DetectorInput, Report};
+use crate::peer::FrameKind;
+use crate::types::{MonoMs, NodeId};
+
+/// The length of the time in a probe.
+pub(super) const TIME_BYTES: usize = 8;
+
+impl Control {
+    pub(super) fn probe(&mut self, to: NodeId) {
+        let now = self.now();
+        self.round_trips.entry(to).or_default().probed(now);
+        let mut body = Vec::new();
+        if self.times_probes(to) {
+            body.extend(now.0.to_le_bytes());
+            body.push(u8::try_from(self.detector.outages(to)).unwrap_or(u8::MAX));
+            body.push(self.health.delay_percent());
+        }
+        self.send(to, FrameKind::PROBE, &body);
+    }
+
+    fn times_probes(&self, peer: NodeId) -> bool {
+        let view = self.node.view.load();
+        let known = view.index_of(peer).and_then(|index| view.node(index));
+        known.is_some_and(|known| known.capabilities.contains(Capability::LinkHealth))
+    }
+
+    /// Probes the peers that the failure detector leaves alone because they answer other requests.
+    pub(super) fn measure_links(&mut self) {
+        let now = self.now();
+        let all = self.round_trips.iter();
+        let due = all.filter(|(peer, trips)| trips.is_due(now) && self.up.contains(peer));
+        let due = due
+            .map(|(peer, _)| *peer)
+            .filter(|peer| self.times_probes(*peer));
+        for peer in due.collect::<Vec<NodeId>>() {
+            self.probe(peer);
+        }
+    }
+
+    /// Takes a peer's probe, which its connection has answered already.
+    pub(super) fn probed(&mut self, from: NodeId, body: &[u8]) {
+        self.detect(DetectorInput::Contacted(from));
+        if let Some(&[outages, delay_percent, ..]) = body.get(TIME_BYTES..) {
+            let report = Report {
+                outages,
+                delay_percent,
+            };
+            self.health.reported(self.now(), from, report);
+        }
+    }
+
+    pub(super) fn probe_answered(&mut self, from: NodeId, body: &[u8]) {
+        let now = self.now();
+        if let Some((sent, trips)) = body.first_chunk().zip(self.round_trips.get_mut(&from))
+            && trips.answered(MonoMs(u64::from_le_bytes(*sent)), now)
+        {
+            self.detector.set_grace(from, trips.timing().grace_ms());
+            self.publish();
+        }
+        self.detect(DetectorInput::ProbeAnswered(from));
+    }
+}

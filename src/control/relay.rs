@@ -1,0 +1,168 @@
+//! Routes around a broken link: finds a member that reaches both ends, and relays connections for other members.
+//!
+//! A relay copies bytes. The two ends run their usual handshake and protocols through it, so seats, quorums and repairs
+//! work as on a direct link.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, BufReader};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::{Control, Event};
+use crate::env::net::Stream;
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::node::replication::routing_table::Known;
+use crate::peer::dial::connect;
+use crate::peer::{Class, HANDSHAKE_TIMEOUT};
+use crate::types::NodeId;
+use crate::worker::net::path::{self, Path};
+
+/// Relays that are tried at once.
+const CANDIDATES: usize = 4;
+
+/// The time for a test connection to a peer that is down, apart from round trips.
+const TRIAL_MS: u64 = 150;
+
+/// The pause after a search. It doubles up to three times while the peer stays down.
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+
+/// While a peer is relayed, the direct link is tested at this interval.
+const RETEST: Duration = Duration::from_secs(1);
+
+/// The direct link is used again after this many good tests in a row.
+const GOOD_TESTS: u32 = 5;
+
+/// Bytes that a relay copies at once.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Whether this node reaches a member without a relay.
+fn is_direct(known: &Known) -> bool {
+    known.reachable && !known.gone && known.condition.via.is_none()
+}
+
+impl Control {
+    /// Moves all connections to a peer to another path.
+    pub(super) fn set_path(&mut self, peer: NodeId, path: Path) {
+        let name = self.name(peer);
+        if let Some(relay) = path {
+            tracing::warn!(
+                name,
+                via = self.name(relay),
+                "the link to a node is broken; relaying"
+            );
+            self.relays.insert(peer, relay);
+        } else {
+            tracing::info!(name, "no longer relaying to a node");
+            self.relays.remove(&peer);
+        }
+        self.publish();
+    }
+}
+
+/// Chooses the path to one peer, for as long as it is a member.
+pub(super) async fn choose_paths(node: Arc<Node>, to: NodeId, events: mpsc::Sender<Event>) {
+    if !node.config.load().peer.relay {
+        return;
+    }
+    let (mut searches, mut good_tests) = (0, 0);
+    loop {
+        path::until(&node, to, |known| !is_direct(known)).await;
+        let (current, is_up) = (path::of(&node, to), path::is_reachable(&node, to));
+        let (chosen, pause) = if is_up {
+            let works = trial(&node, to, None, RETEST).await;
+            (searches, good_tests) = (0, if works { good_tests + 1 } else { 0 });
+            (current.filter(|_| good_tests < GOOD_TESTS), RETEST)
+        } else {
+            let found = search(&node, to, current, searches).await;
+            let pause = SEARCH_PAUSE * (1 << searches.min(3));
+            (searches, good_tests) = (searches + 1, 0);
+            (found, pause)
+        };
+        if chosen != current && events.send(Event::Path(to, chosen)).await.is_err() {
+            return;
+        }
+        let turned = path::until(&node, to, |known| known.reachable != is_up);
+        if timeout(pause, turned).await.is_ok() {
+            searches = 0;
+        }
+    }
+}
+
+/// A path that works, if there is one, and otherwise the direct one. Each round tries other relays.
+async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
+    let limit = Duration::from_millis(TRIAL_MS);
+    if trial(node, to, None, limit).await {
+        return None;
+    }
+    if current.is_some() && trial(node, to, current, limit).await {
+        return current;
+    }
+    let view = node.view.load_full();
+    let mut relays: Vec<&Known> = view.nodes.iter().skip(1).collect();
+    relays.retain(|known| {
+        known.id != to && is_direct(known) && known.capabilities.contains(Capability::LinkHealth)
+    });
+    let skipped = (round * CANDIDATES).checked_rem(relays.len())?;
+    relays.rotate_left(skipped);
+    let mut trials = JoinSet::new();
+    for relay in relays.into_iter().take(CANDIDATES) {
+        let (node, via) = (Arc::clone(node), Some(relay.id));
+        trials.spawn_local(async move { (via, trial(&node, to, via, limit).await) });
+    }
+    // The first to succeed is the nearest.
+    while let Some(tried) = trials.join_next().await {
+        if let Ok((via, true)) = tried {
+            return via;
+        }
+    }
+    None
+}
+
+/// Whether a handshake with the peer succeeds on this path, within `limit` plus its round trips.
+async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
+    // An injected fault cuts two nodes off from each other on every path.
+    if !node.faults.may_send(to) {
+        return false;
+    }
+    let round_trip_ms = {
+        let view = node.view.load();
+        let own = view.index_of(to).map(|index| view.condition(index).timing);
+        view.round_trip_ms()
+            .max(own.unwrap_or_default().round_trip_ms)
+    };
+    let round_trips = if via.is_some() { 6 } else { 3 };
+    let limit = limit + Duration::from_millis(round_trips * round_trip_ms);
+    let dialled = path::dial(node, (to, via), (Class::Control, 0), limit).await;
+    dialled.is_ok_and(|dialled| dialled.established.peer == to)
+}
+
+/// Relays one connection of a member, until either end closes it. The target must be a member that this node reaches
+/// directly, so a relay opens no other address and paths have no loops.
+pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
+    let open = async {
+        let target = NodeId(caller.read_u128_le().await.ok()?);
+        let view = node.view.load_full();
+        let known = view.node(view.index_of(target).filter(|index| index.0 > 0)?)?;
+        let may_relay = node.config.load().peer.relay && node.faults.may_send(target);
+        if !may_relay || !is_direct(known) {
+            return None;
+        }
+        connect(&known.peer_address).await.ok()
+    };
+    let Ok(Some(target)) = timeout(HANDSHAKE_TIMEOUT, open).await else {
+        return;
+    };
+    let (from_caller, mut to_caller) = tokio::io::split(caller);
+    let (from_target, mut to_target) = tokio::io::split(target);
+    let mut from_caller = BufReader::with_capacity(BUFFER_BYTES, from_caller);
+    let mut from_target = BufReader::with_capacity(BUFFER_BYTES, from_target);
+    tokio::select! {
+        biased;
+        _ = tokio::io::copy_buf(&mut from_target, &mut to_caller) => {}
+        _ = tokio::io::copy_buf(&mut from_caller, &mut to_target) => {}
+    }
+}

@@ -1,0 +1,296 @@
+//! The read quorum: asks other replicas about the keys that a command has read, and counts their answers.
+//!
+//! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use smallvec::SmallVec;
+
+use crate::node::Place;
+use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::replication::codec::ReadItem;
+use crate::replication::data_plane::Plane;
+use crate::replication::link::Compared;
+use crate::replication::link::in_flight::Standing;
+use crate::replication::pipeline::Settled;
+use crate::replication::read_repair::collections::Ahead;
+use crate::types::Database;
+
+/// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
+/// rule out a stale result, so a seat that is slower counts as failed.
+const SEAT_PATIENCE_US: u64 = 100_000;
+
+/// One key of a read.
+#[derive(Debug)]
+struct Key {
+    place: Place,
+    database: Database,
+    name: SmallVec<[u8; 32]>,
+    /// Of the copy that the reply shows.
+    digest: u64,
+    /// Open requests: the replica, and the number on its link.
+    open: SmallVec<[(NodeIndex, u64); 2]>,
+    /// Every node that was asked.
+    asked: SmallVec<[NodeIndex; 4]>,
+    /// Answers that are still needed.
+    needed: u8,
+    /// Too few owners are reachable, so a fallback was asked.
+    has_fallback: bool,
+    /// `READS AVAILABLE`: fewer answers will do if there are no more.
+    is_available: bool,
+}
+
+impl Key {
+    fn ask(&mut self, plane: &mut Plane, to: NodeIndex) {
+        let number = plane.link(to).compare(&ReadItem {
+            place: self.place,
+            database: self.database,
+            key: &self.name,
+            digest: self.digest,
+        });
+        self.open.push((to, number));
+        self.asked.push(to);
+    }
+
+    /// The best reachable owner that has not been asked.
+    fn next_owner(&self, plane: &Plane) -> Option<NodeIndex> {
+        let (view, route) = (&plane.view, plane.view.route(self.place.partition));
+        // Only the seat knows the locks and the latest write, so it comes before the others.
+        let seat = route.seat.filter(|_| view.has_transactions());
+        let rank = |to: &NodeIndex| {
+            let known = view.node(*to);
+            let distance = known.map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
+            (plane.lags(*to), seat != Some(*to), distance)
+        };
+        let owners = route.owners.iter().copied();
+        let left = owners.filter(|to| *to != NodeIndex::ME && !self.asked.contains(to));
+        left.filter(|to| plane.is_up(*to)).min_by_key(rank)
+    }
+
+    fn is_short(&self) -> bool {
+        self.open.len() < usize::from(self.needed)
+    }
+
+    /// Asks owners until enough requests are open or none is left. An available read then lowers its quorum.
+    fn ask_owners(&mut self, plane: &mut Plane) {
+        while self.is_short()
+            && let Some(to) = self.next_owner(plane)
+        {
+            self.ask(plane, to);
+        }
+        if self.is_available && self.is_short() {
+            self.needed = self.open.len() as u8;
+        }
+    }
+
+    /// Asks another owner if too many requests are late. Returns whether a later hedge is possible.
+    fn hedge(&mut self, plane: &mut Plane) -> bool {
+        let open = self.open.iter();
+        let late = open.filter(|(to, number)| plane.is_kept_waiting(*to, *number));
+        let late: SmallVec<[NodeIndex; 2]> = late.map(|(to, _)| *to).collect();
+        if self.open.len() - late.len() >= usize::from(self.needed) {
+            return self.needed > 0;
+        }
+        let Some(spare) = self.next_owner(plane) else {
+            return false;
+        };
+        for to in late {
+            // Later reads ask it last, until it answers.
+            plane.link(to).lags = true;
+        }
+        self.ask(plane, spare);
+        plane.is_asking = true;
+        plane.node.stats.hedged_reads.fetch_add(1, Relaxed);
+        true
+    }
+
+    /// Whether this node still holds the copy that the reply shows.
+    fn is_unchanged(&self, plane: &Plane) -> bool {
+        let keyspace = &plane.node.keyspace;
+        keyspace.digest(self.database, self.place, &self.name, &plane.actors) == Some(self.digest)
+    }
+}
+
+/// The quorum that one command's reply waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Read {
+    keys: SmallVec<[Key; 1]>,
+    /// The greatest R of the keys.
+    r: u8,
+    /// Only this many replicas of some key could be asked, this node included.
+    short: Option<u8>,
+    /// This node's copy has grown, so the command runs again.
+    again: bool,
+    /// No hedge before this time, in microseconds.
+    hedges_from_us: u64,
+    /// No owner is left for a hedge.
+    is_exhausted: bool,
+    /// Copies that have seen more than this node's.
+    ahead: Vec<Ahead>,
+}
+
+impl Read {
+    /// Asks R replicas about a key. `counts_own`: this node's copy is one of them.
+    pub(in crate::replication) fn add(
+        &mut self,
+        (plane, view): (&mut Plane, &View),
+        item: &ReadItem<'_>,
+        (r, is_available): (u8, bool),
+        counts_own: bool,
+    ) {
+        let mut key = Key {
+            place: item.place,
+            database: item.database,
+            name: SmallVec::from_slice(item.key),
+            digest: item.digest,
+            open: SmallVec::new(),
+            asked: SmallVec::new(),
+            needed: r.saturating_sub(u8::from(counts_own)),
+            has_fallback: false,
+            is_available,
+        };
+        key.ask_owners(plane);
+        let route = view.route(item.place.partition);
+        let seat = route
+            .seat
+            .filter(|seat| view.has_transactions() && key.asked.contains(seat));
+        if let Some(seat) = seat {
+            let patience_us = SEAT_PATIENCE_US + plane.round_trip_us(seat);
+            self.hedges_from_us = self.hedges_from_us.max(plane.pass_us + patience_us);
+        }
+        // A fallback that holds something for an unreachable owner has a copy too.
+        for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
+            if key.is_short() && plane.is_up(fallback.to) {
+                key.has_fallback = true;
+                key.ask(plane, fallback.to);
+            }
+        }
+        if key.is_short() {
+            self.short = Some(u8::from(counts_own) + key.open.len() as u8);
+        }
+        self.r = self.r.max(r);
+        if !key.open.is_empty() {
+            self.keys.push(key);
+        }
+    }
+
+    /// The number of keys about which other replicas were asked.
+    pub(in crate::replication) fn asked_keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Whether the reply is final as it is.
+    pub(in crate::replication) fn is_needless(&self) -> bool {
+        self.keys.is_empty() && self.short.is_none()
+    }
+
+    /// The open requests.
+    pub(in crate::replication) fn open(&self) -> impl Iterator<Item = (NodeIndex, u64)> {
+        self.keys.iter().flat_map(|key| &key.open).copied()
+    }
+
+    /// When to check next whether to hedge, in microseconds.
+    pub(in crate::replication) fn next_hedge_us(&self, plane: &Plane) -> Option<u64> {
+        let due_us = plane.hedges_from_us(self.open().filter(|_| !self.is_exhausted))?;
+        Some(due_us.max(self.hedges_from_us))
+    }
+
+    /// Drops the open requests.
+    pub(in crate::replication) fn forget(&mut self, plane: &mut Plane) {
+        for key in &mut self.keys {
+            plane.forget_reads(&mut key.open);
+        }
+    }
+
+    /// Takes the answers that have come. `None`: more are needed. `last`: the time is up.
+    pub(in crate::replication) fn advance(
+        &mut self,
+        plane: &mut Plane,
+        last: bool,
+    ) -> Option<Settled> {
+        let settled = self.outcome(plane, last)?;
+        self.forget(plane);
+        Some(settled)
+    }
+
+    fn unmet(&self, answered: u8) -> Settled {
+        let (r, answered) = (self.r, answered.min(self.r.saturating_sub(1)));
+        Settled::Error(format!("NOQUORUM R={r} not met (answered {answered})"))
+    }
+
+    fn outcome(&mut self, plane: &mut Plane, last: bool) -> Option<Settled> {
+        if let Some(answered) = self.short {
+            return Some(self.unmet(answered));
+        }
+        let is_final = self.take_answers(plane, last);
+        if self.keys.iter().any(Key::is_short) {
+            return Some(if last || is_final {
+                self.unmet(1)
+            } else {
+                Settled::Retry
+            });
+        }
+        if self.open().next().is_some() {
+            if !self.is_exhausted && self.hedges_from_us <= plane.node.mono_us() {
+                let keys = self.keys.iter_mut();
+                self.is_exhausted = !keys.fold(false, |any, key| key.hedge(plane) | any);
+            }
+            return None;
+        }
+        self.ahead.retain_mut(|copy| !copy.has_come(plane));
+        if !self.ahead.is_empty() {
+            let is_available = self.keys.iter().all(|key| key.is_available);
+            return last.then(|| {
+                if is_available {
+                    Settled::Stands
+                } else {
+                    self.unmet(1)
+                }
+            });
+        }
+        // A fallback reports what it has seen, not whether its copy is the same.
+        let mut by_fallback = self.keys.iter().filter(|key| key.has_fallback).peekable();
+        let is_current =
+            by_fallback.peek().is_some() && by_fallback.all(|key| key.is_unchanged(plane));
+        Some(if self.again && !is_current {
+            Settled::Again
+        } else {
+            Settled::Stands
+        })
+    }
+
+    /// Returns whether some key lacks an answer that no retry would bring.
+    fn take_answers(&mut self, plane: &mut Plane, last: bool) -> bool {
+        let mut is_final = false;
+        for key in &mut self.keys {
+            for (to, number) in std::mem::take(&mut key.open) {
+                match plane.take_compared(to, number, last) {
+                    Standing::Waiting => key.open.push((to, number)),
+                    Standing::Answered(told) if told.heard => {
+                        key.needed = key.needed.saturating_sub(1);
+                        self.again |= told.compared == Compared::Grown;
+                        self.ahead.extend(told.ahead.map(|ahead| *ahead));
+                    }
+                    // It holds nothing of the key, and there is no other node to ask.
+                    Standing::Answered(_) if key.has_fallback => is_final = true,
+                    Standing::Answered(_) => {
+                        // It has lost data. A retry asks another owner first.
+                        let now_us = plane.node.mono_us();
+                        plane.link(to).lacks(now_us);
+                    }
+                    Standing::Lost | Standing::Unsent => {}
+                }
+            }
+            if key.is_available && last {
+                key.needed = 0;
+            } else if key.is_available && key.is_short() {
+                key.ask_owners(plane);
+                plane.is_asking = true;
+            }
+            if key.needed == 0 {
+                plane.forget_reads(&mut key.open);
+            }
+        }
+        is_final
+    }
+}

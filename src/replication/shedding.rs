@@ -1,0 +1,40 @@
+//! Keeps a slow replica from stopping the writes of the other nodes.
+//!
+//! A coordinator refuses writes once a replica is too far behind. If that replica is impaired and all others are well,
+//! the coordinator skips it instead, and records the keys in its missed list.
+
+use std::sync::Arc;
+
+use super::codec::operations::given_up;
+use super::data_plane::Plane;
+use crate::node::Stage;
+use crate::node::replication::routing_table::{Known, NodeIndex};
+
+impl Plane {
+    /// Takes the operations for such a replica out of the group.
+    pub(super) fn shed(&mut self, stage: &mut Stage) {
+        let Some(fanout) = &mut stage.fanout else {
+            return;
+        };
+        let Some(place) = fanout.filled.iter().position(|to| self.is_shed(*to)) else {
+            return;
+        };
+        let to = fanout.filled.remove(place);
+        let batch = fanout.batch(to);
+        let (count, ops) = batch.take();
+        self.link(to).skip_ops(batch.last, count);
+        given_up(to, &Arc::clone(&self.view), &[ops], &mut self.refused);
+    }
+
+    fn is_shed(&self, to: NodeIndex) -> bool {
+        let is_unwell = |known: &&Known| {
+            let condition = known.condition;
+            known.linked
+                && (!known.reachable || condition.impairment.is_some() || condition.is_read_only)
+        };
+        self.view.condition(to).impairment.is_some()
+            // Half of the limit, so that a large group does not cross it.
+            && self.link_of(to).is_some_and(|link| link.is_full(self.on_their_way_max / 2))
+            && self.view.nodes.iter().filter(is_unwell).count() == 1
+    }
+}

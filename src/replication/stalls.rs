@@ -1,0 +1,43 @@
+//! Holds forwarded commands back while their link is silent.
+//!
+//! A write that was sent to a failed seat has an unknown outcome, but one that was never sent can be rerouted. So a
+//! link that has owed an answer for a moment sends a ping, and no more commands until a frame arrives. If the failure
+//! detector marks the peer down instead, only the writes of that first moment fail.
+
+use super::data_plane::Plane;
+use crate::membership::{Capability, DOWN_AFTER_MS};
+use crate::node::replication::routing_table::NodeIndex;
+
+/// The silence after which a link is stalled, apart from round trips. The workers check every 10 ms.
+const STALLED_AFTER_MS: u64 = 20;
+
+/// The failure detector has given its verdict this long after its deadline. If the peer is still up, commands leave.
+const VERDICT_MS: u64 = 100;
+
+impl Plane {
+    /// Finds the links that are stalled. Returns whether there is something to send.
+    pub(crate) fn check_stalls(&mut self) -> bool {
+        // Without the capability, round trips are unknown.
+        let is_measured = self.view.supports(Capability::LinkHealth);
+        let (now_us, mut has_changed) = (self.node.mono_us(), false);
+        for to in (1..self.links().len()).map(|place| NodeIndex(place as u16)) {
+            let Some(link) = self.link_of(to) else {
+                continue;
+            };
+            let timing = self.view.condition(to).timing;
+            // The answer to a forwarded write takes two round trips.
+            let from_ms = STALLED_AFTER_MS + 3 * timing.round_trip_ms;
+            let until_ms = DOWN_AFTER_MS + timing.grace_ms() + VERDICT_MS;
+            let silent_ms = link
+                .silent_since_us
+                .map_or(0, |since| now_us.saturating_sub(since) / 1_000);
+            let is_stalled = is_measured && link.up && (from_ms..until_ms).contains(&silent_ms);
+            if is_stalled != link.is_stalled {
+                let header = self.header();
+                self.link(to).set_stalled(is_stalled, &header, now_us);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+}

@@ -1,0 +1,103 @@
+//! Keeps a connection from one worker to every member.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::peers::{Broken, talk};
+use crate::control::Event;
+use crate::env::{rng, task};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::peer::{Backoff, DialError};
+use crate::types::{MonoMs, NodeId};
+use crate::worker::Worker;
+use crate::worker::net::fault_injection::until_sent;
+use crate::worker::net::path::{self, Dialled};
+use crate::worker::net::reconnect;
+
+/// Dials each member as it appears in the routing table.
+pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
+    let mut dialling: BTreeMap<NodeIndex, JoinHandle<()>> = BTreeMap::new();
+    loop {
+        // Made before the look: no newer view is missed.
+        let viewed = worker.node.viewed.notified();
+        let view = worker.node.view.load_full();
+        dialling.retain(|_, link| !link.is_finished());
+        for (place, known) in view.nodes.iter().enumerate().skip(1) {
+            let index = NodeIndex(place as u16);
+            // One that is not wanted any more ends by itself.
+            if !known.linked || known.peer_address.is_empty() {
+                continue;
+            }
+            dialling.entry(index).or_insert_with(|| {
+                let run = keep_dialled(Rc::clone(&worker), index, known.id, events.clone());
+                task::local("peer link", run)
+            });
+        }
+        viewed.await;
+    }
+}
+
+async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mpsc::Sender<Event>) {
+    let began = worker.node.clock.now();
+    let elapsed = || MonoMs((worker.node.clock.now() - began).as_millis() as u64);
+    let mut backoff = Backoff::default();
+    let mut successor: Option<Box<Dialled>> = None;
+    loop {
+        let view = worker.node.view.load_full();
+        let Some(known) = view.node(to).filter(|known| known.linked) else {
+            return;
+        };
+        let address = known.peer_address.clone();
+        until_sent(&worker.node, id).await;
+        let purpose = (
+            worker.class(),
+            worker.spread.number_for_peers(worker.number),
+        );
+        let dialled = match successor.take() {
+            Some(dialled) => Ok(*dialled),
+            None => path::connect(&worker.node, (id, &address), purpose).await,
+        };
+        match dialled {
+            Ok(dialled) if !worker.node.observe(dialled.established.peer_hlc) => {}
+            Ok(Dialled {
+                stream,
+                established,
+                path,
+            }) if established.peer == id => {
+                worker
+                    .node
+                    .pulses
+                    .lives(to, established.actor, established.peer_hlc);
+                backoff.connected(elapsed());
+                let broken = talk(&worker, (to, id, path), stream).await;
+                tracing::debug!(%id, %broken, "a connection to a peer broke");
+                if let Broken::Replaced(next) = broken {
+                    successor = Some(next);
+                    continue;
+                }
+                if matches!(broken, Broken::Needless) {
+                    // The newest view may want it again: who looks for new members takes it for dialled.
+                    continue;
+                }
+                if matches!(broken, Broken::Silent) {
+                    reconnect::answering(&worker.node, to).await;
+                    continue;
+                }
+                // A full queue: the detector finds out by itself.
+                let _ = events.try_send(Event::Lost(id));
+            }
+            Ok(_) => {
+                tracing::warn!(%id, address, "a different node answers at this member's address");
+            }
+            Err(DialError::Unreachable(_)) => {
+                let _ = events.try_send(Event::Refused(id));
+            }
+            Err(error) => tracing::debug!(%id, address, %error, "failed to connect to a peer"),
+        }
+        let wait = backoff.lost(elapsed(), rng::random_u64());
+        reconnect::rest(&worker.node, id, wait).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads and answers the requests of a peer that has dialled this worker.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Broken, each, more};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::peer::FrameReader;
+use crate::replication::Served;
+use crate::server::forwarded::Forwarded;
+use crate::types::NodeId;
+use crate::worker::Worker;
+use crate::worker::durable_acks::tell_once_synced;
+use crate::worker::net::shared_writer::Wire;
+
+/// The serving side of one connection.
+pub(super) struct Requests<'a> {
+    worker: &'a Rc<Worker>,
+    wire: &'a Rc<Wire>,
+    forwarded: &'a Rc<Forwarded>,
+    from: Option<NodeIndex>,
+    reader: FrameReader,
+    served: Served,
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn new(
+        worker: &'a Rc<Worker>,
+        wire: &'a Rc<Wire>,
+        forwarded: &'a Rc<Forwarded>,
+        (peer, from): (NodeId, Option<NodeIndex>),
+    ) -> Self {
+        Self {
+            worker,
+            wire,
+            forwarded,
+            from,
+            reader: FrameReader::new(worker.node.cluster),
+            served: Served::of(peer),
+        }
+    }
+
+    /// Serves until the connection breaks.
+    pub(super) async fn serve(&mut self) -> Broken {
+        loop {
+            if let Err(broken) = self.turn().await {
+                return broken;
+            }
+        }
+    }
+
+    async fn turn(&mut self) -> Result<(), Broken> {
+        let worker = self.worker;
+        self.read().await?;
+        self.take_in()?;
+        self.acknowledge().await?;
+        while let Some((database, key)) = self.served.cold() {
+            let key: Box<[u8]> = key.into();
+            let others = self.served.cold_keys(&worker.node);
+            worker.node.load_with(database, &key, others).await;
+            self.served
+                .warmed(&worker.node, &mut worker.stage.borrow_mut());
+            self.acknowledge().await?;
+        }
+        self.answer_cold_reads().await;
+        Ok(())
+    }
+
+    async fn read(&mut self) -> Result<(), Broken> {
+        self.forwarded.until_taken().await;
+        more(&mut self.reader, &self.wire.stream).await
+    }
+
+    fn take_in(&mut self) -> Result<(), Broken> {
+        let worker = self.worker;
+        let mut plane = worker.plane.borrow_mut();
+        let mut stage = worker.stage.borrow_mut();
+        plane.refresh(&mut stage);
+        let mut asks = Vec::new();
+        each(&mut self.reader, |frame| {
+            if let Some(from) = self.from {
+                worker.node.pulses.heard_at(from, frame.header.hlc);
+            }
+            self.served
+                .received(&mut plane, frame, &mut stage, &mut asks)
+        })?;
+        worker.add_sums(&mut stage);
+        drop((plane, stage));
+        if !asks.is_empty() && !*worker.node.parting.borrow() {
+            let served = &worker.node.stats.peers.served;
+            served.fetch_add(asks.iter().filter(|ask| !ask.inner).count() as u64, Relaxed);
+            self.forwarded.run(asks);
+        }
+        Ok(())
+    }
+
+    /// Answers the reads of keys that are on the disk, once they are loaded.
+    async fn answer_cold_reads(&mut self) {
+        let (worker, served) = (self.worker, &mut self.served);
+        let mut hold = None;
+        loop {
+            let keys = served.unread();
+            if keys.is_empty() {
+                return;
+            }
+            worker.node.load_each(&keys).await;
+            served.read_again(
+                &mut worker.plane.borrow_mut(),
+                &mut worker.stage.borrow_mut(),
+            );
+            self.wire.send(&mut served.out);
+            if hold.is_none() && !served.unread().is_empty() {
+                // They left the table before they were looked at.
+                hold = worker.node.hold_cache().await;
+            }
+        }
+    }
+
+    /// Sends the pending answers, and acknowledges what was merged once its group is committed.
+    async fn acknowledge(&mut self) -> Result<(), Broken> {
+        let worker = self.worker;
+        while self.served.owes(self.served.merged()) {
+            let (merged, wants_disk) = (self.served.merged(), self.served.take_wants_disk());
+            let mut synced = 0;
+            if worker.node.is_logged() {
+                if !self.commit().await? {
+                    // Without an answer, the operations would pile up at the sender until it refuses writes.
+                    self.served.refuse_through(merged);
+                } else if worker.node.fsyncs_each_group() {
+                    synced = merged;
+                } else if wants_disk {
+                    tell_once_synced(worker, self.wire, merged);
+                }
+            }
+            self.served
+                .committed(&worker.plane.borrow(), merged, synced);
+        }
+        self.wire.send(&mut self.served.out);
+        Ok(())
+    }
+
+    /// Waits for the commit of the current group. While the disk lags, it goes on reading: commands must not wait for
+    /// the disk, and with one read for each commit this replica would fall ever further behind.
+    async fn commit(&mut self) -> Result<bool, Broken> {
+        let worker = self.worker;
+        let mut commit = pin!(worker.commit(worker.group()));
+        loop {
+            self.wire.send(&mut self.served.out);
+            if !worker.runs_ahead() || self.served.is_loading() {
+                return Ok(commit.await);
+            }
+            tokio::select! {
+                biased;
+                is_committed = &mut commit => return Ok(is_committed),
+                read = self.read() => read?,
+            }
+            self.take_in()?;
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Partial failures for scripts: long and lossy links, slow and full disks, a lack of CPU, and zones.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::script::{Cluster, script};
+use crate::config::Config;
+use crate::env::clock::simulated_ms;
+use crate::env::net::simulated::{Host, with};
+use crate::node::sim_hooks::slow_disk;
+
+/// Nodes of a deployment refuse writes below this much free space.
+const RESERVE_BYTES: u64 = 64 << 20;
+
+thread_local! {
+    /// The number of zones of the running deployment. `None`: the run is no deployment.
+    static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
+    static RELAYS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Like [`script`], with the defaults that other scripts turn off: relays, and a reserve on the disk. Node `i` is in
+/// zone `i % zones`.
+pub fn deployment<T: 'static, F>(
+    nodes: u8,
+    zones: u8,
+    body: impl FnOnce(Cluster) -> F + 'static,
+) -> T
+where
+    F: Future<Output = T> + 'static,
+{
+    ZONES.set(Some(zones));
+    let outcome = script(nodes, body);
+    ZONES.set(None);
+    outcome
+}
+
+/// Starts a run. A third of the seeds relay around broken links. In the others, and in plain scripts, a cut link stays
+/// cut, as it does where no relay is available.
+pub(super) fn begin(seed: u64) {
+    slow_disk::reset();
+    RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
+}
+
+/// Completes the settings of a node that starts.
+pub(super) fn configure(host: Host, config: &mut Config) {
+    config.peer.relay = RELAYS.get();
+    if let Some(zones) = ZONES.get() {
+        config.node.zone = format!("z{}", host % zones);
+        config.storage.reserve_bytes = RESERVE_BYTES;
+    }
+}
+
+impl Cluster {
+    /// Cuts the link between two nodes, in both directions.
+    pub fn cut(&self, one: Host, other: Host) {
+        self.deafen(one, other);
+        self.deafen(other, one);
+    }
+
+    /// Sets the round trip between two nodes.
+    pub fn set_round_trip(&self, one: Host, other: Host, ms: u64) {
+        self.slow(one, other, ms / 2);
+        self.slow(other, one, ms / 2);
+    }
+
+    /// Loses this share of the packets between two nodes, in both directions.
+    pub fn lose_packets(&self, one: Host, other: Host, percent: usize) {
+        with(|network| {
+            network.set_loss(one, other, percent);
+            network.set_loss(other, one, percent);
+        });
+    }
+
+    /// Sets the time that each fsync of a running node takes.
+    pub fn set_fsync(&self, node: Host, ms: u64) {
+        if let Some(node) = self.at(node, |machine| machine.node()).flatten() {
+            slow_disk::set(node.id, Duration::from_millis(ms));
+        }
+    }
+
+    /// Leaves a node of a deployment less free space than its reserve.
+    pub fn fill_disk(&self, node: Host) {
+        self.at(node, |machine| machine.limit_disk(RESERVE_BYTES / 2));
+    }
+
+    /// For `ms`, lets a node run only for this many milliseconds of every 100, as a CPU quota does.
+    pub async fn throttle(&self, node: Host, percent: u64, ms: u64) {
+        let until = simulated_ms() + ms;
+        while simulated_ms() < until {
+            self.stand_still(node, 100 - percent).await;
+            self.wait_ms(percent).await;
+        }
+    }
+}

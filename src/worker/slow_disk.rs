@@ -1,0 +1,85 @@
+//! Keeps a worker serving while its disk lags.
+//!
+//! After a slow commit, the worker goes on replicating during the next one. A write that W other nodes have is then
+//! acknowledged without this node's commit, and this node's copy is not counted.
+
+use std::pin::pin;
+use std::task::Poll;
+
+use super::Worker;
+use crate::node::{Committed, Stage};
+use crate::replication::Pass;
+
+/// Once this much waits for the next commit, writes and peers wait for the disk.
+const AHEAD_BYTES_MAX: usize = 8 << 20;
+
+impl Worker {
+    /// Whether the last commit was slow, and there is room to go on during the current one.
+    #[inline]
+    pub(crate) fn runs_ahead(&self) -> bool {
+        self.disk_lags.get() && self.stage.borrow().waiting_bytes() < AHEAD_BYTES_MAX
+    }
+
+    /// Commits a group and times it.
+    pub(super) async fn commit_group(&self, group: &mut Stage) -> Committed {
+        // Large requests take long on any disk.
+        if self.spread.is_large(self.number) {
+            return self.node.commit(group).await;
+        }
+        let (began_us, has_writes) = (self.node.mono_us(), !group.is_empty());
+        self.stats.commits(began_us);
+        let committed = if self.disk_lags.get() {
+            self.commit_while_sending(group).await
+        } else {
+            self.node.commit(group).await
+        };
+        self.stats.committed();
+        if has_writes {
+            let is_slow = self.node.stats.commit_took(self.node.mono_us() - began_us);
+            self.disk_lags.set(is_slow);
+        }
+        committed
+    }
+
+    async fn commit_while_sending(&self, group: &mut Stage) -> Committed {
+        let mut commit = pin!(self.node.commit(group));
+        let mut is_next_wanted = false;
+        let committed = loop {
+            tokio::select! {
+                biased;
+                committed = &mut commit => break committed,
+                () = self.wanted.notified() => {
+                    is_next_wanted = true;
+                    tokio::task::yield_now().await;
+                    self.fan_out();
+                }
+            }
+        };
+        if is_next_wanted {
+            self.wanted.notify_one();
+        }
+        committed
+    }
+
+    /// Like [`Self::commit`] for a pass in which this many commands have written. While the disk lags, it also
+    /// succeeds once each of them has W copies on other nodes.
+    pub(crate) async fn commit_or_replicate(&self, group: u64, pass: &Pass, writes: usize) -> bool {
+        if !self.disk_lags.get() {
+            return self.commit(group).await;
+        }
+        let replicated = std::future::poll_fn(|context| {
+            let mut plane = self.plane.borrow_mut();
+            if self.runs_ahead() && pass.is_replicated(&plane, writes) {
+                return Poll::Ready(());
+            }
+            plane.wake_on_any_frame(context.waker());
+            self.look_again();
+            Poll::Pending
+        });
+        tokio::select! {
+            biased;
+            is_committed = self.commit(group) => is_committed,
+            () = replicated => true,
+        }
+    }
+}
