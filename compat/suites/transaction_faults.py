@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import sys
 import time
 from pathlib import Path
@@ -16,24 +17,36 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cluster import Cluster  # noqa: E402
 
 RECOVERY_TIMEOUT_S = 30
+# The intents of a sloppy transaction wait until all nodes have been reachable for 15 s without a break.
+INTENTS_TIMEOUT_S = 120
 # More than the transfers of a run can take from an account.
 BALANCE = 10**9
 
 cluster = Cluster(os.environ["COMPAT_BINARY"], int(os.environ["COMPAT_NODES"]))
 
 
+def pending_intents():
+    info = "".join(node.call("INFO", "everything").text.decode() for node in cluster.nodes)
+    counts = re.findall(r"^transaction_intents:(\d+)", info, re.MULTILINE)
+    assert len(counts) == len(cluster.nodes)
+    return sum(map(int, counts))
+
+
 def after_recovery(check):
     """Waits until `check(client)` passes at every node."""
     cluster.settle()
-    deadline = time.monotonic() + RECOVERY_TIMEOUT_S
+    began = recovered = time.monotonic()
     while True:
         try:
             for port in cluster.ports:
                 check(Client(port=port))
             return
-        except (AssertionError, redis.ResponseError):
-            if time.monotonic() > deadline:
-                raise
+        except (AssertionError, redis.ResponseError) as error:
+            intents, now = pending_intents(), time.monotonic()
+            if intents and now < began + INTENTS_TIMEOUT_S:
+                recovered = now
+            if now > recovered + RECOVERY_TIMEOUT_S:
+                raise AssertionError(f"after {now - began:.0f} s, with {intents} intents pending: {error}") from error
             time.sleep(0.5)
 
 

@@ -20,6 +20,7 @@
 //! - A version never changes: what it has seen is noted when it is minted.
 
 mod number;
+mod receipt;
 mod strings;
 
 use std::cmp::Ordering;
@@ -32,6 +33,7 @@ use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
 use number::Number;
+pub(crate) use receipt::{IntentId, Receipt, Receipts};
 
 /// The versions of one cell, by dot.
 pub type Versions = SmallVec<[Version; 1]>;
@@ -42,7 +44,8 @@ pub struct Counts {
     /// It is no value but a run. Its value is what the number has come to with nothing but this run on what
     /// it began on: where nobody else has counted, the number.
     pub run: Option<Run>,
-    /// Runs that its writer had seen and replaced, as far as they may still go on unseen. By dot.
+    /// Runs that its writer had seen and replaced, as far as they may still go on unseen, and the receipts of
+    /// transactions (`receipt.rs`). By dot.
     pub seen: Box<[Seen]>,
 }
 
@@ -65,6 +68,13 @@ pub struct Seen {
     pub began: Hlc,
     /// What it had added, as bits.
     pub amount: u64,
+}
+
+impl Seen {
+    /// Entries are stored in this order. A receipt may have the dot of a note.
+    pub(crate) fn order(&self) -> (Dot, bool) {
+        (self.dot, self.receipt().is_some())
+    }
 }
 
 impl Counts {
@@ -115,6 +125,7 @@ fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
         versions
             .iter()
             .flat_map(|version| version.counts.seen.iter())
+            .filter(|seen| seen.receipt().is_none())
     };
     let mut found = SmallVec::new();
     for version in versions {
@@ -148,13 +159,15 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
         // every node.
         runs.sort_by_key(|one| (actors.actor(one.version.dot.actor), one.run.began));
     }
+    let duplicates = receipt::duplicates(kind, &runs, versions);
     let sum = |start: Number| {
         if is_planted(Wrong::CountersAreTheGreatest) {
             let amounts = runs.iter().map(|one| one.amount(kind));
             let greatest = amounts.max_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
             return greatest.map_or(start, |greatest| start.plus(greatest));
         }
-        runs.iter().fold(start, |sum, one| one.on(kind, sum))
+        let sum = runs.iter().fold(start, |sum, one| one.on(kind, sum));
+        duplicates.iter().fold(sum, |sum, one| sum.minus(*one))
     };
     let values = versions
         .iter()
@@ -191,7 +204,8 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
 
 /// What a write notes of the versions that it replaces: how far it has seen runs that may go on without
 /// having seen it. Its own do not, nor does one whose actor is known to have begun another since, nor one
-/// that is `settled`: below that nobody else has anything to say any more.
+/// that is `settled`: below that nobody else has anything to say any more. Receipts follow the same rules, except
+/// that permanent ones stay until they are settled.
 pub(super) fn noted(
     kind: Kind,
     gone: &[Version],
@@ -217,15 +231,19 @@ pub(super) fn noted(
     };
     let before = gone.iter().flat_map(|version| version.counts.seen.iter());
     let mut all: Vec<Seen> = before.copied().chain(gone.iter().filter_map(of)).collect();
-    all.retain(|seen| !clock.spans(seen.dot, by) && !settled.covers(seen.dot));
-    all.sort_by_key(|seen| seen.dot);
+    let is_permanent = |seen: &Seen| seen.receipt().is_some_and(|it| it.is_permanent);
+    all.retain(|seen| {
+        (is_permanent(seen) || !clock.spans(seen.dot, by)) && !settled.covers(seen.dot)
+    });
+    all.sort_by_key(Seen::order);
+    all.dedup_by_key(|seen| seen.order());
     let mut last: Vec<Seen> = Vec::with_capacity(all.len());
     while let Some(seen) = all.pop() {
         let is_over = |later: &Seen| {
             let same = later.dot.actor == seen.dot.actor && later.began == seen.began;
-            same || clock.spans(seen.dot, later.dot)
+            later.receipt().is_none() && (same || clock.spans(seen.dot, later.dot))
         };
-        if !last.iter().any(is_over) {
+        if is_permanent(&seen) || !last.iter().any(is_over) {
             last.push(seen);
         }
     }
@@ -245,6 +263,7 @@ pub(super) struct Increment<'a> {
     pub(super) begins: bool,
     /// Below it nobody else has anything to say any more: all that stands there is taken together.
     pub(super) settled: &'a Floor,
+    pub(super) receipts: Receipts<'a>,
 }
 
 impl Increment<'_> {
@@ -258,31 +277,37 @@ impl Increment<'_> {
             .peekable();
         let folds = others.peek().is_some()
             && (others.all(|v| self.settled.covers(v.dot)) || is_planted(Wrong::AnybodyFolds));
-        let (to, run, seen) = if self.begins || folds {
-            let seen = noted(kind, versions, self.clock, dot, self.settled);
-            versions.clear();
-            let began = dot.hlc;
-            (self.to, Run { began, from: 0 }, seen)
+        let zero = Number::from_bits(kind, 0);
+        let shown = if self.begins {
+            zero
         } else {
             let read = added_up(kind, versions, actors);
             let shown = winner(&read, actors).and_then(|shown| shown.value.as_deref());
-            let shown = shown.and_then(|value| Number::read(kind, value));
-            let shown = shown.unwrap_or(Number::from_bits(kind, 0));
-            let continues = |version: &Version| {
-                version.counts.run.is_some()
-                    && (is_own(version) || is_planted(Wrong::ForeignRunsAreTakenOver))
-            };
-            if let Some(place) = versions.iter().rposition(continues) {
-                let old = versions.remove(place);
-                let to = self.continued(&old, shown);
-                let Counts { run, seen } = old.counts;
-                let began = old.dot.hlc;
-                (to, run.unwrap_or(Run { began, from: 0 }), seen)
-            } else {
-                let (began, from) = (dot.hlc, shown.bits());
-                (self.to, Run { began, from }, Box::default())
-            }
+            shown
+                .and_then(|value| Number::read(kind, value))
+                .unwrap_or(zero)
         };
+        let amount = Number::read(kind, &self.to).map_or(zero, |to| to.minus(shown));
+        let continues = |version: &Version| {
+            version.counts.run.is_some()
+                && (is_own(version) || is_planted(Wrong::ForeignRunsAreTakenOver))
+        };
+        let (to, run, mut seen) = if self.begins || folds {
+            let seen = noted(kind, versions, self.clock, dot, self.settled);
+            versions.clear();
+            let began = dot.hlc;
+            (self.to, Run { began, from: 0 }, seen.into_vec())
+        } else if let Some(place) = versions.iter().rposition(continues) {
+            let old = versions.remove(place);
+            let began = old.dot.hlc;
+            let run = old.counts.run.unwrap_or(Run { began, from: 0 });
+            let seen = self.receipts.kept(&old, versions);
+            (self.continued(&old, shown), run, seen)
+        } else {
+            let (began, from) = (dot.hlc, shown.bits());
+            (self.to, Run { began, from }, Vec::new())
+        };
+        self.receipts.add_to(&mut seen, dot, amount);
         let place = versions.partition_point(|version| version.dot < dot);
         let version = Version {
             dot,
@@ -291,7 +316,7 @@ impl Increment<'_> {
             value: Some(to),
             counts: Counts {
                 run: Some(run),
-                seen,
+                seen: seen.into(),
             },
         };
         versions.insert(place, version);

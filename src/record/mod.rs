@@ -129,7 +129,7 @@ impl Version {
         for dot in seen.chain([&mut self.dot]) {
             dot.actor = name(dot.actor)?;
         }
-        self.counts.seen.sort_by_key(|seen| seen.dot);
+        self.counts.seen.sort_by_key(counter::Seen::order);
         Ok(())
     }
 }

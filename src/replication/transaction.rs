@@ -24,6 +24,7 @@ use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
+use crate::record::counter::IntentId;
 use crate::types::{Database, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
@@ -36,6 +37,28 @@ pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
 /// Does this node hold the partition's seat, with every acknowledged write in its copy?
 pub(crate) fn is_seated(view: &View, partition: PartitionId) -> bool {
     view.alone || matches!(view.seats.standing(partition), Standing::Seated { .. })
+}
+
+/// A coordinator's claim to a partition when a step began.
+#[derive(Clone, Copy, Debug)]
+struct Tenure {
+    epoch: Epoch,
+    is_seated: bool,
+}
+
+impl Tenure {
+    fn of(view: &View, partition: PartitionId) -> Self {
+        Self {
+            epoch: view.seats.promised(partition),
+            is_seated: is_seated(view, partition),
+        }
+    }
+
+    /// Does the node still have that epoch, and is it still seated if it was?
+    fn holds(self, view: &View, partition: PartitionId) -> bool {
+        let now = Self::of(view, partition);
+        now.epoch == self.epoch && (now.is_seated || !self.is_seated)
+    }
 }
 
 /// What a step waits for before it is tried again.
@@ -62,8 +85,10 @@ pub(crate) struct Participant {
     consulted_keys: usize,
     /// R replicas have shown their copies.
     is_confirmed: bool,
-    /// The answer counts only if the seat still has this epoch, and is still seated if it was.
-    tenure: Option<(Epoch, bool)>,
+    /// The answer counts only if this still holds.
+    tenure: Option<Tenure>,
+    /// The step has applied this intent. W acknowledgements within the tenure confirm that.
+    unconfirmed: Option<(IntentId, Tenure)>,
     /// The locks go once the answer is final.
     releases: bool,
     ticket: Option<Ticket>,
@@ -90,6 +115,7 @@ impl Participant {
             consulted_keys: 0,
             is_confirmed: false,
             tenure: None,
+            unconfirmed: None,
             releases: false,
             ticket: None,
         }
@@ -274,14 +300,17 @@ impl Participant {
         }
         let view = plane.node.view.load();
         for one in all.iter_mut().filter(|one| one.answer.is_some()) {
-            let has_kept = |(epoch, was_seated): (Epoch, bool)| {
-                view.seats.promised(one.partition) == epoch
-                    && (!was_seated || is_seated(&view, one.partition))
-            };
+            let has_kept = |tenure: Tenure| tenure.holds(&view, one.partition);
             let writes = !matches!(one.step, Step::Lock { .. } | Step::Validate { .. });
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
             if !one.tenure.take().is_none_or(has_kept) || has_written && !is_logged {
                 one.answer = Some(Answer::Unreplicated);
+            }
+            if let Some((intent, tenure)) = one.unconfirmed.take()
+                && has_kept(tenure)
+                && one.answer.as_ref().is_some_and(Answer::is_success)
+            {
+                plane.node.keyspace.unconfirmed.confirm(intent);
             }
             if std::mem::take(&mut one.releases) {
                 plane

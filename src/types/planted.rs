@@ -85,6 +85,7 @@ wrong! {
     AnEffectIsMissed "a key that a transaction has written on its copies is missing from its effects"
     PrepareIsUnchecked "a seat prepares a transaction that has lost its locks"
     RecoveryAborts "recovery aborts a transaction whatever was decided"
+    ReceiptsAreIgnored "an increment counts twice if two seats have applied its intent"
     CommandsIgnoreLocks "a plain command does not wait for a transaction's locks"
 }
 

@@ -140,13 +140,8 @@ impl Workload {
     /// Runs `clients` clients at once, each for `count` transactions.
     async fn run(self: &Rc<Self>, seed: u64, nodes: u8, (clients, count): (u8, usize)) {
         let client = |number: u8| {
-            let (this, mut state) = (Rc::clone(self), seed * 1_000 + u64::from(number));
-            let mut below = move |limit: usize| {
-                state = state
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1_442_695_040_888_963_407);
-                (state >> 33) as usize % limit
-            };
+            let this = Rc::clone(self);
+            let mut below = random(seed * 1_000 + u64::from(number));
             tokio::task::spawn_local(async move {
                 for _ in 0..count {
                     let (form, key) = (FORMS[below(FORMS.len())], below(3));
@@ -183,6 +178,16 @@ impl Workload {
             .iter()
             .filter(|one| one.end == end)
             .count()
+    }
+}
+
+/// Returns a function that draws a number below its argument.
+fn random(mut state: u64) -> impl FnMut(usize) -> usize {
+    move |limit| {
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % limit
     }
 }
 
@@ -418,6 +423,62 @@ fn transfers_add_up_while_a_network_partition_begins_and_heals() {
             }
         });
     }
+}
+
+/// Clients at all nodes move amounts between the same eight counters, while the network splits and heals three times.
+/// The total never changes, whether an interrupted transfer commits or not. `SIM_TRANSFER_SEEDS` runs more seeds.
+fn repeated_partitions(seed: u64) -> Result<(), String> {
+    script(5, move |cluster| async move {
+        let (cluster, is_over) = (Rc::new(cluster), Rc::new(Cell::new(false)));
+        let client = |node: u8| {
+            let (cluster, is_over) = (Rc::clone(&cluster), Rc::clone(&is_over));
+            let mut below = random(seed * 1_000 + u64::from(node));
+            tokio::task::spawn_local(async move {
+                while !is_over.get() {
+                    let (from, amount) = (below(8), 1 + below(1_000));
+                    let debit = format!("DECRBY account{from} {amount}");
+                    let credit = format!("INCRBY account{} {amount}", (from + 1 + below(7)) % 8);
+                    cluster
+                        .ask_all(node, &["MULTI", &debit, &credit, "EXEC"])
+                        .await;
+                    cluster.wait_ms(below(12) as u64).await;
+                }
+            })
+        };
+        let clients: Vec<_> = (0..5).map(client).collect();
+        let mut below = random(seed);
+        for _ in 0..3 {
+            cluster.wait_ms(300 + below(1_500) as u64).await;
+            // The links fail one after the other.
+            for (one, other) in (0..2).flat_map(|one| (2..5).map(move |other| (one, other))) {
+                cluster.cut(one, other);
+                cluster.wait_ms(below(2) as u64 * below(150) as u64).await;
+            }
+            cluster.wait_ms(700 + below(1_500) as u64).await;
+            cluster.heal();
+        }
+        is_over.set(true);
+        for client in clients {
+            client.await.unwrap();
+        }
+        cluster.wait_ms(5 * SETTLE_MS).await;
+        let accounts: Vec<_> = (0..8).map(|number| format!("account{number}")).collect();
+        let reply = cluster
+            .ask(2, &format!("MGET {}", accounts.join(" ")))
+            .await;
+        let balances = reply.trim_matches(['[', ']']).split(", ");
+        match balances.map(str::parse::<i64>).sum::<Result<i64, _>>() {
+            Ok(0) => Ok(()),
+            total => Err(format!("seed {seed}: {reply} add up to {total:?}")),
+        }
+    })
+}
+
+#[test]
+fn transfers_keep_the_total_through_repeated_network_partitions() {
+    let seeds = crate::number("SIM_TRANSFER_SEEDS").unwrap_or(2);
+    let failed = (0..seeds).filter_map(|seed| repeated_partitions(seed).err());
+    assert_eq!(failed.collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

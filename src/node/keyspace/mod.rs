@@ -43,7 +43,7 @@ use siphasher::sip::SipHasher13;
 use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
 use super::storage::barrier::Staged;
-use super::transaction::LedgerKeys;
+use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 use collection::incremental_delete::Sieves;
@@ -174,6 +174,8 @@ pub struct Keyspace {
     pub(super) sieves: Sieves,
     /// Where each partition keeps the intents and decisions of transactions.
     pub(in crate::node) ledgers: LedgerKeys,
+    /// Intents that a later seat could apply again.
+    pub(crate) unconfirmed: Unconfirmed,
     /// Scripts that may hold their partitions for long.
     pub(crate) long_scripts: LongScripts,
 }
@@ -208,6 +210,7 @@ impl Keyspace {
             handoff: Handoff::default(),
             sieves: Sieves::default(),
             ledgers: LedgerKeys::default(),
+            unconfirmed: Unconfirmed::default(),
             long_scripts: LongScripts::default(),
         })
     }

@@ -10,16 +10,15 @@ use crate::node::{Deadline, Locked, Node, Refusal};
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::protocol::transaction::ledger::Intent;
 use crate::record::collection::{Element, Value};
+use crate::record::counter::Receipt;
 use crate::record::{Kind, Version};
-use crate::types::{ActorIndex, Hlc, WallMs};
+use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
 /// What a late apply knows of the moment of the prepare.
 #[derive(Debug)]
 struct Late {
     hlc: Hlc,
-    /// The seat that prepared, if it stores increments as values.
-    folder: Option<ActorIndex>,
     history: History,
 }
 
@@ -33,44 +32,38 @@ impl Late {
 /// Applies the operations of one effect.
 #[derive(Debug)]
 pub(crate) struct Applier {
-    /// The effect comes from an intent. Another seat may have applied that too, and clients may have written since, so
-    /// a version that turns out to be hidden must not be restamped.
-    is_intent: bool,
-    folds: bool,
+    /// Set if the effect comes from an intent. Another seat may have applied that too, so increments carry the receipt.
+    /// Clients may have written since, so a version that turns out to be hidden must not be restamped.
+    receipt: Option<Receipt>,
     late: Option<Late>,
 }
 
 impl Applier {
     /// For a commit in one phase.
     pub(crate) const DIRECT: Self = Self {
-        is_intent: false,
-        folds: false,
+        receipt: None,
         late: None,
     };
 
-    /// For an intent whose key has not changed. With `folds` it stores increments as values.
-    pub(crate) fn on_time(folds: bool) -> Self {
+    /// For an intent whose key has not changed.
+    pub(crate) fn on_time(receipt: Receipt) -> Self {
         Self {
-            is_intent: true,
-            folds,
+            receipt: Some(receipt),
             late: None,
         }
     }
 
     /// For a key that has changed since `intent` was prepared. All of the key must be loaded.
-    pub(crate) fn late(node: &Node, intent: &Intent, history: &[u8], folds: bool) -> Self {
+    pub(crate) fn late(node: &Node, intent: &Intent, history: &[u8], receipt: Receipt) -> Self {
         let record = snapshot::decode(history, |actor| node.intern_actor(actor).ok());
-        let folder = node.keyspace.actors.lock().index(intent.actor);
         let late = Late {
             hlc: intent.hlc,
-            folder: folder.filter(|_| intent.folds),
             history: record
                 .map(|record| record.into_parts().0)
                 .unwrap_or_default(),
         };
         Self {
-            is_intent: true,
-            folds,
+            receipt: Some(receipt),
             late: Some(late),
         }
     }
@@ -82,7 +75,7 @@ impl Applier {
         key: &[u8],
         operation: &Operation,
     ) -> Result<(), Refusal> {
-        keys.stage.exact(self.is_intent);
+        keys.stage.exact(self.receipt.is_some());
         let applied = self.perform(keys, key, operation);
         keys.stage.exact(false);
         applied
@@ -113,7 +106,9 @@ impl Applier {
                 from,
                 to,
                 ..
-            } => self.add(keys, key, (from, to)),
+            } => keys
+                .increment_general(key, self.receipt, |now| sum(now, (from, to)))
+                .map(drop),
             Operation::Increment {
                 kind,
                 name,
@@ -169,26 +164,6 @@ impl Applier {
         Ok(())
     }
 
-    fn add(
-        &self,
-        keys: &mut Locked<'_>,
-        key: &[u8],
-        change: (&[u8], &[u8]),
-    ) -> Result<(), Refusal> {
-        if self.late.is_some() && self.is_folded(keys.versions(key)?.0.siblings()) {
-            return Ok(());
-        }
-        if !self.folds {
-            return keys.increment(key, |now| sum(now, change)).map(drop);
-        }
-        let total = sum(keys.peek(key)?.map_or(b"0", |shown| shown.value), change)?;
-        keys.set(
-            key,
-            itoa::Buffer::new().format(total).as_bytes(),
-            Deadline::Keep,
-        )
-    }
-
     fn add_to_element(
         &self,
         keys: &mut Locked<'_>,
@@ -198,10 +173,6 @@ impl Applier {
     ) -> Result<(), Refusal> {
         let mut change = keys.change(key, kind)?;
         let element = change.collection().element(kind, name);
-        if self.late.is_some() && element.is_some_and(|element| self.is_folded(&element.versions()))
-        {
-            return Ok(());
-        }
         let now = element.map(Element::value);
         let total = if kind == Kind::SortedSet {
             let [from, to] = [from, to].map(|bytes| Value::from_bytes(kind, bytes).score());
@@ -214,11 +185,7 @@ impl Applier {
             let total = sum(now.map_or(b"0", Value::bytes), (from, to))?;
             Value::Bytes(itoa::Buffer::new().format(total).as_bytes().into())
         };
-        if self.folds {
-            change.put(name, total);
-        } else {
-            change.increment(name, &total);
-        }
+        change.increment(name, &total, self.receipt);
         Ok(())
     }
 
@@ -226,16 +193,6 @@ impl Applier {
     fn is_newer(&self, element: Option<&Element>) -> bool {
         let both = self.late.as_ref().zip(element);
         both.is_some_and(|(late, element)| element.dots().any(|dot| dot.hlc > late.hlc))
-    }
-
-    /// Has the seat that prepared the increment stored a value since? That value includes it, or supersedes it.
-    fn is_folded(&self, versions: &[Version]) -> bool {
-        let late = self.late.as_ref();
-        late.is_some_and(|late| {
-            versions
-                .iter()
-                .any(|one| Some(one.dot.actor) == late.folder && late.precedes(one))
-        })
     }
 }
 

@@ -120,13 +120,6 @@ impl Locks {
         self.release((partition, id));
     }
 
-    /// Has an intent of another transaction been opened in this partition?
-    pub(crate) fn has_opened_other(&self, (partition, id): (PartitionId, TransactionId)) -> bool {
-        self.with(partition, |state| {
-            state.opened.iter().any(|other| *other != id)
-        })
-    }
-
     /// Forgets opened intents that are gone, and locks whose lease ended before `cutoff`.
     pub(crate) fn sweep(&self, partition: PartitionId, intents: &[TransactionId], cutoff: MonoMs) {
         self.with(partition, |state| {

@@ -7,12 +7,14 @@
 //! | `snapshot` | copies a key from its seat to the executor |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
 //! | `apply` | applies effects at the seat |
+//! | `unconfirmed` | the applied intents that a later seat could apply again |
 
 mod apply;
 mod draft;
 mod ledger;
 mod locks;
 mod snapshot;
+mod unconfirmed;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -24,6 +26,7 @@ pub(in crate::node) use self::ledger::LedgerKeys;
 pub(crate) use self::ledger::{Ledger, LedgerView};
 pub(crate) use self::locks::{Locks, Ticket};
 pub(crate) use self::snapshot::{history_of, snapshot};
+pub(crate) use self::unconfirmed::Unconfirmed;
 use super::{Keyspace, Locked, Node};
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;

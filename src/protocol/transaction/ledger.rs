@@ -75,8 +75,9 @@ pub(crate) struct Intent {
     /// The seat that prepared it, and that seat's hybrid time.
     pub(crate) actor: Actor,
     pub(crate) hlc: Hlc,
-    /// Increments are stored as values. Then it does no harm if a seat that fails and its successor both apply them.
-    pub(crate) folds: bool,
+    /// It has increments, and a seated node has prepared it. An unseated node must not apply it: that node could have
+    /// missed an earlier apply, whose receipts are gone.
+    pub(crate) needs_seat: bool,
     pub(crate) effects: Vec<Prepared>,
 }
 
@@ -86,7 +87,7 @@ wire_struct!(Intent {
     now,
     actor,
     hlc,
-    folds,
+    needs_seat,
     effects
 });
 

@@ -496,7 +496,7 @@ fn the_encoding_is_frozen() {
         now: WallMs(200),
         actor: Actor(6),
         hlc: Hlc(77),
-        folds: true,
+        needs_seat: true,
         effects: vec![Prepared {
             effect: every_operation(),
             fingerprint: 99,

@@ -355,7 +355,7 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
     Ok((version, counts))
 }
 
-/// At least one, by dot.
+/// At least one, in [order](Seen::order).
 fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
     let mut all: Vec<Seen> = Vec::new();
     for _ in 0..reader.varint()? {
@@ -365,7 +365,7 @@ fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
             began: Hlc(reader.varint()?),
             amount: reader.fixed_u64()?,
         };
-        if all.last().is_some_and(|last| last.dot >= seen.dot) {
+        if all.last().is_some_and(|last| last.order() >= seen.order()) {
             return Err(CodecError::NotCanonical);
         }
         all.push(seen);

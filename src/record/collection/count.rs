@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Collection, Value, order};
-use crate::record::counter::{Increment, noted};
+use crate::record::counter::{Increment, Receipts, noted};
 use crate::record::{Kind, Version};
 use crate::version::{ActorTable, Dot, Floor, Mint};
 
@@ -31,10 +31,23 @@ impl Collection {
     /// it has seen are given to `known`, those that stay too: a delta names all of them.
     pub fn increment(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        element: (Kind, &[u8]),
         to: &Value,
         mint: Mint,
         settled: &Floor,
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
+        self.increment_with(element, to, mint, (settled, Receipts::NONE), actors, known);
+    }
+
+    /// The same on a node that runs transactions.
+    pub(crate) fn increment_with(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        to: &Value,
+        mint: Mint,
+        (settled, receipts): (&Floor, Receipts<'_>),
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
@@ -48,6 +61,7 @@ impl Collection {
             clock: &self.clock,
             begins: false,
             settled,
+            receipts,
         };
         increment.add_to(&mut versions, actors);
         // Where the increment has replaced all versions by one, that one keeps the field's place: it becomes a value.

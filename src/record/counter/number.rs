@@ -47,6 +47,13 @@ impl Number {
         }
     }
 
+    pub(super) fn is_finite(self) -> bool {
+        match self {
+            Self::Whole(_) => true,
+            Self::Double(number) => number.is_finite(),
+        }
+    }
+
     pub(super) fn plus(self, other: Self) -> Self {
         match (self, other) {
             (Self::Whole(a), Self::Whole(b)) => Self::Whole(a.wrapping_add(b)),

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::number::Number;
-use super::{Counts, Increment, Seen, Versions, added_up, noted, winner};
+use super::{Counts, Increment, Receipts, Seen, Versions, added_up, noted, winner};
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
-use crate::version::{ActorTable, Dot, Floor, History, Mint};
+use crate::version::{ActorTable, Floor, History, Mint};
 
 impl Cell {
     /// Does it say anything that only counters say?
@@ -60,6 +60,18 @@ impl Record {
         settled: &Floor,
         actors: &ActorTable,
     ) {
+        self.increment_with(mint, to, begins, (settled, Receipts::NONE), actors);
+    }
+
+    /// The same on a node that runs transactions.
+    pub(crate) fn increment_with(
+        &mut self,
+        mint: Mint,
+        to: i64,
+        begins: bool,
+        (settled, receipts): (&Floor, Receipts<'_>),
+        actors: &ActorTable,
+    ) {
         self.cover(mint);
         let cells = std::mem::take(&mut self.cells);
         let string = cells.into_iter().find(|cell| cell.kind == Kind::String);
@@ -71,6 +83,7 @@ impl Record {
             clock: &self.history,
             begins,
             settled,
+            receipts,
         };
         increment.add_to(&mut versions, actors);
         self.cells.push(Cell {
@@ -139,20 +152,23 @@ impl Record {
             let here = |seen: &Seen| {
                 let is = |v: &Version| {
                     let run = v.counts.run.map(|run| run.began);
-                    v.dot.actor == seen.dot.actor && run == Some(seen.began)
+                    match seen.receipt() {
+                        Some(_) => run.is_some(),
+                        None => v.dot.actor == seen.dot.actor && run == Some(seen.began),
+                    }
                 };
                 cell.versions.iter().any(is)
             };
             let over = |seen: &&Seen| floor.covers(seen.dot) && !here(seen);
-            let over: Vec<Dot> = cell
+            let over: Vec<Seen> = cell
                 .versions
                 .iter()
                 .flat_map(|version| version.counts.seen.iter().filter(over))
-                .map(|seen| seen.dot)
+                .copied()
                 .collect();
             for version in &mut cell.versions {
                 let kept = version.counts.seen.iter();
-                let kept = kept.filter(|seen| !over.contains(&seen.dot)).copied();
+                let kept = kept.filter(|seen| !over.contains(seen)).copied();
                 version.counts.seen = kept.collect();
             }
         }

@@ -7,6 +7,7 @@ use super::{cell, dot, history, string, version};
 use crate::record::codec::*;
 use crate::record::counter::{Run, Seen};
 use crate::record::{Counts, Kind, Record, Version};
+use crate::types::planted::{Wrong, plant};
 use crate::types::{Hlc, WallMs};
 
 fn encoded(record: &Record) -> Vec<u8> {
@@ -169,6 +170,29 @@ fn fixture_a_value_beside_a_run_that_it_has_seen_in_part_opens() {
     );
     let shown = record.into_read();
     assert_eq!(shown.siblings()[0].value.as_deref(), Some(&b"8"[..]));
+}
+
+#[test]
+fn fixture_two_runs_with_receipts_of_one_intent_open() {
+    let versions = [(1, HLC - 2, 0b10), (2, HLC, 0b11)].map(|(actor, hlc, flags)| {
+        let mut run = run(dot(actor, hlc), hlc, 0, "5");
+        run.counts.seen = Box::new([Seen {
+            dot: run.dot,
+            began: Hlc(flags << 62 | 0x4d),
+            amount: 5,
+        }]);
+        run
+    });
+    let record = string(history(&[(1, 0, HLC - 2), (2, 0, HLC)]), &versions);
+    assert_frozen(
+        include_str!("../../../tests/fixtures/record_v3_receipts.hex"),
+        &record,
+    );
+    let shown = |record: Record| record.into_read().siblings()[0].value.clone();
+    assert_eq!(shown(record.clone()).as_deref(), Some(&b"5"[..]));
+    plant(Some(Wrong::ReceiptsAreIgnored));
+    assert_eq!(shown(record).as_deref(), Some(&b"10"[..]));
+    plant(None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{ColdKeys, Participant, Pending, SEAT_MOVING, is_seated};
+use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::View;
 use crate::node::status::stats::WorkerStats;
@@ -21,6 +21,7 @@ use crate::protocol::transaction::message::{
     Answer, CONTENDED, Content, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
+use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Hook;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, PartitionId};
@@ -46,7 +47,7 @@ impl<'a> Seat<'a> {
     ) -> Tried {
         let partition = one.partition;
         let is_seated = is_seated(self.view, partition);
-        let tenure = Some((self.view.seats.promised(partition), is_seated));
+        let tenure = Some(Tenure::of(self.view, partition));
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
                 return self.lock(&mut keys, (partition, &mut one.ticket), wanted);
@@ -206,17 +207,6 @@ impl<'a> Seat<'a> {
             || is_planted(Wrong::PrepareIsUnchecked)
     }
 
-    /// May increments be stored as values? Only one side of a network partition may do so, or the later value would
-    /// hide the other. An opened intent may hold an increment that the value would lack.
-    fn may_fold(&self, partition: PartitionId) -> bool {
-        is_seated(self.view, partition)
-            && !self
-                .node
-                .transactions
-                .locks
-                .has_opened_other((partition, self.id()))
-    }
-
     fn prepare(
         &self,
         keys: &mut Locked<'_>,
@@ -250,7 +240,7 @@ impl<'a> Seat<'a> {
             now: writes.now,
             actor: own_actor(keyspace),
             hlc: keyspace.tick(keys.now),
-            folds: increments && self.terms.w >= self.view.w && self.may_fold(partition),
+            needs_seat: increments && is_seated(self.view, partition),
             effects,
         };
         Ledger::new(keys, partition).put(Field::Intent { id: self.id() }, &intent)
@@ -290,7 +280,7 @@ impl<'a> Seat<'a> {
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
         let intent = match intent {
-            Some(intent) if is_seated || !intent.folds => intent,
+            Some(intent) if is_seated || !intent.needs_seat => intent,
             Some(_) => return Ok(Answer::retry(SEAT_MOVING)),
             None => {
                 // It has been applied, unless this node may have missed the intent or still waits for the replicas.
@@ -317,14 +307,14 @@ impl<'a> Seat<'a> {
             &mut keys,
             effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
         )?;
+        let receipt = self.receipt(one, &intent);
         self.pin(partition, std::iter::empty());
         one.releases = true;
-        let folds = intent.folds && self.may_fold(partition);
         let effects = effects().map(|(prepared, is_late)| {
             let applier = if is_late {
-                Applier::late(self.node, &intent, &prepared.history, folds)
+                Applier::late(self.node, &intent, &prepared.history, receipt)
             } else {
-                Applier::on_time(folds)
+                Applier::on_time(receipt)
             };
             (&prepared.effect, applier)
         });
@@ -341,6 +331,22 @@ impl<'a> Seat<'a> {
             },
         );
         Ok(Answer::Done { replies })
+    }
+
+    /// The receipt for an intent's increments. Another node can have applied the intent if this one did not prepare it,
+    /// or if the seat has been claimed since. No other node will apply it once this write is confirmed.
+    fn receipt(&self, one: &mut Participant, intent: &Intent) -> Receipt {
+        let tenure = Tenure::of(self.view, one.partition);
+        let receipt = Receipt {
+            intent: IntentId::new(intent.actor, intent.hlc),
+            is_permanent: intent.actor != own_actor(&self.node.keyspace)
+                || tenure.epoch.hlc > intent.hlc,
+        };
+        if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
+            self.node.keyspace.unconfirmed.insert(receipt.intent);
+            one.unconfirmed = Some((receipt.intent, tenure));
+        }
+        receipt
     }
 
     fn drop_intent(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<(), Refusal> {

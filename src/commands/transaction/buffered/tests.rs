@@ -7,6 +7,7 @@ use crate::commands::testing::{Bench, render};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::transaction::{Applier, history_of, own_actor, snapshot};
 use crate::protocol::transaction::ledger::{Intent, Participants};
+use crate::record::counter::{IntentId, Receipt};
 use crate::types::PartitionId;
 
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
@@ -82,10 +83,21 @@ fn apply(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> Appli
     );
 }
 
-fn transact(bench: &mut Bench, commands: &[Vec<&str>], folds: bool) -> Vec<String> {
+/// The receipt of an intent that this node prepares now.
+fn receipt(bench: &Bench, is_permanent: bool) -> Receipt {
+    let keyspace = &bench.node.keyspace;
+    let intent = IntentId::new(own_actor(keyspace), keyspace.tick(bench.node.clock.wall()));
+    Receipt {
+        intent,
+        is_permanent,
+    }
+}
+
+fn transact(bench: &mut Bench, commands: &[Vec<&str>], is_permanent: bool) -> Vec<String> {
+    let receipt = receipt(bench, is_permanent);
     let jobs = [job(bench, commands)];
     let (mut complete, _) = draft(bench, &jobs);
-    apply(bench, &complete.effects, |_| Applier::on_time(folds));
+    apply(bench, &complete.effects, |_| Applier::on_time(receipt));
     let executed = complete.results.pop().unwrap().unwrap();
     executed.iter().map(|one| render(&one.reply).0).collect()
 }
@@ -179,13 +191,13 @@ proptest! {
     #[test]
     fn effects_do_what_the_commands_do_in_place(
         transactions in prop::collection::vec(prop::collection::vec(line(), 1..8), 1..10),
-        folds: bool,
+        is_permanent: bool,
     ) {
         let (mut buffered, mut in_place) = (Bench::new(), Bench::new());
         for lines in &transactions {
             let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
             let expected: Vec<String> = commands.iter().map(|words| in_place.run_words(words)).collect();
-            prop_assert_eq!(transact(&mut buffered, &commands, folds), expected);
+            prop_assert_eq!(transact(&mut buffered, &commands, is_permanent), expected);
             for key in ["a", "b", "c"] {
                 prop_assert_eq!(dump(&mut buffered, key), dump(&mut in_place, key), "{}", key);
             }
@@ -205,7 +217,7 @@ fn a_key_that_a_script_builds_needs_a_second_run_only_if_it_exists() {
     assert_eq!((complete.effects.len(), runs), (3, 1));
     bench.run("SET job:2 old");
     let (complete, runs) = draft(bench, &jobs);
-    apply(bench, &complete.effects, |_| Applier::on_time(false));
+    apply(bench, &complete.effects, |_| Applier::DIRECT);
     assert_eq!(
         (bench.run("MGET id job:1 job:2").as_str(), runs),
         ("[2, x, oldx]", 2)
@@ -292,20 +304,39 @@ fn pair() -> [Bench; 2] {
 }
 
 #[test]
-fn increments_on_both_sides_of_a_partition_add_up_if_at_most_one_side_folds() {
-    for folds in [[false, false], [true, false], [false, true]] {
-        let mut pair = pair();
-        for (bench, folds) in pair.iter_mut().zip(folds) {
-            transact(bench, &split(&INCREMENTS), folds);
-            transact(bench, &split(&INCREMENTS), folds);
-        }
-        Bench::meet(&mut pair);
-        assert_eq!(pair.each_mut().map(counters), [["25"; 3]; 2], "{folds:?}");
+fn increments_on_both_sides_of_a_partition_add_up() {
+    let mut pair = pair();
+    for bench in &mut pair {
+        transact(bench, &split(&INCREMENTS), false);
+        transact(bench, &split(&INCREMENTS), false);
     }
+    Bench::meet(&mut pair);
+    assert_eq!(pair.each_mut().map(counters), [["25"; 3]; 2]);
 }
 
-/// Prepares commands at this node. Returns what applies them late, at any node.
-fn prepare(bench: &mut Bench, lines: &[&str]) -> (Vec<Effect>, impl Fn(&mut Bench) + use<>) {
+#[test]
+fn confirmed_transactions_do_not_make_a_counter_grow() {
+    let [mut bench, _] = pair();
+    let receipts = |bench: &mut Bench| {
+        let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
+        let record = lock(keyspace, now, &mut bench.stage).record(b"n").unwrap();
+        let versions = record.siblings().iter();
+        versions.map(|one| one.counts.seen.len()).sum::<usize>()
+    };
+    for _ in 0..10 {
+        transact(&mut bench, &split(&INCREMENTS), false);
+    }
+    assert_eq!(receipts(&mut bench), 1);
+    bench.run("INCR n");
+    assert_eq!(receipts(&mut bench), 0);
+}
+
+/// Prepares commands at this node. Returns what applies them there without reaching a replica, and what applies them
+/// late, at any node.
+fn prepare(
+    bench: &mut Bench,
+    lines: &[&str],
+) -> (impl Fn(&mut Bench) + use<>, impl Fn(&mut Bench) + use<>) {
     let jobs = [job(bench, &split(lines))];
     let effects = draft(bench, &jobs).0.effects;
     let (keyspace, now) = (&bench.node.keyspace, bench.node.clock.wall());
@@ -324,32 +355,75 @@ fn prepare(bench: &mut Bench, lines: &[&str]) -> (Vec<Effect>, impl Fn(&mut Benc
         now,
         actor: own_actor(keyspace),
         hlc: keyspace.tick(now),
-        folds: true,
+        needs_seat: true,
         effects: Vec::new(),
     };
-    (effects.clone(), move |bench: &mut Bench| {
+    let (id, same) = (IntentId::new(intent.actor, intent.hlc), effects.clone());
+    let receipt = move |is_permanent| Receipt {
+        intent: id,
+        is_permanent,
+    };
+    let apply_first = move |bench: &mut Bench| {
+        bench.node.keyspace.unconfirmed.insert(id);
+        apply(bench, &same, |_| Applier::on_time(receipt(false)));
+    };
+    (apply_first, move |bench: &mut Bench| {
         let node = Arc::clone(&bench.node);
         apply(bench, &effects, |at| {
-            Applier::late(&node, &intent, &histories[at], true)
+            Applier::late(&node, &intent, &histories[at], receipt(true))
         });
     })
 }
 
 #[test]
 fn an_intent_that_two_seats_apply_counts_once() {
+    let sets = ["SET n 100", "HSET h f 100", "ZADD z 100 m"];
+    let expires = ["EXPIRE n 99", "EXPIRE h 99", "EXPIRE z 99"];
+    // What the two seats run afterwards, and the result.
+    let cases: [(&[&str], &[&str], &str); 6] = [
+        (&[], &[], "10"),
+        (&INCREMENTS, &[], "15"),
+        (&INCREMENTS, &INCREMENTS, "20"),
+        (&[], &sets, "100"),
+        (&INCREMENTS, &sets, "105"),
+        (&expires, &expires, "10"),
+    ];
     for has_heard in [false, true] {
-        let mut pair = pair();
-        let (effects, apply_late) =
-            prepare(&mut pair[0], &[&INCREMENTS[..], &["RPUSH l x"]].concat());
-        apply(&mut pair[0], &effects, |_| Applier::on_time(true));
-        if has_heard {
+        for (first, second, expected) in cases {
+            let mut pair = pair();
+            let (apply_first, apply_late) =
+                prepare(&mut pair[0], &[&INCREMENTS[..], &["RPUSH l x"]].concat());
+            apply_first(&mut pair[0]);
+            if has_heard {
+                Bench::meet(&mut pair);
+            }
+            pair[1].pass(1);
+            apply_late(&mut pair[1]);
+            for (bench, lines) in pair.iter_mut().zip([first, second]) {
+                for line in lines {
+                    bench.run(line);
+                }
+            }
             Bench::meet(&mut pair);
+            let case = (has_heard, first, second);
+            assert_eq!(
+                pair.each_mut().map(counters),
+                [[expected; 3]; 2],
+                "{case:?}"
+            );
+            assert_eq!(pair[0].run("LRANGE l 0 -1"), "[x]");
+            // Later increments drop no receipt that is needed.
+            for bench in &mut pair {
+                transact(bench, &split(&INCREMENTS), false);
+            }
+            Bench::meet(&mut pair);
+            let expected = (expected.parse::<u32>().unwrap() + 10).to_string();
+            assert_eq!(
+                pair.each_mut().map(counters),
+                [[&*expected; 3]; 2],
+                "{case:?}"
+            );
         }
-        pair[1].pass(1);
-        apply_late(&mut pair[1]);
-        Bench::meet(&mut pair);
-        assert_eq!(pair.each_mut().map(counters), [["10"; 3]; 2], "{has_heard}");
-        assert_eq!(pair[0].run("LRANGE l 0 -1"), "[x]");
     }
 }
 

@@ -20,6 +20,7 @@ use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::batch::Shape;
 use crate::record::collection::{Brief, Element, Stood, Value};
+use crate::record::counter::{Receipt, Receipts};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
@@ -165,7 +166,12 @@ impl Change<'_, '_> {
     }
 
     /// An increment, with which an element has come to `to`: it adds up with those that were not seen here.
-    pub(in crate::node) fn increment(&mut self, element: &[u8], to: &Value) {
+    pub(in crate::node) fn increment(
+        &mut self,
+        element: &[u8],
+        to: &Value,
+        receipt: Option<Receipt>,
+    ) {
         if let Some(draft) = &mut self.locked.stage.draft {
             let collection = self.collection.as_deref().expect(IN_HAND);
             let before = collection.element(self.kind, element).map(Element::value);
@@ -183,7 +189,18 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.lock();
-        collection.increment((kind, element), to, mint, settled, &actors, known);
+        let receipts = Receipts {
+            new: receipt,
+            is_unconfirmed: &|intent| keyspace.unconfirmed.contains(intent),
+        };
+        collection.increment_with(
+            (kind, element),
+            to,
+            mint,
+            (settled, receipts),
+            &actors,
+            known,
+        );
         drop(actors);
         if self.locked.stage.draft.is_none() {
             self.note(element);

@@ -11,6 +11,7 @@ use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::collection::Value;
+use crate::record::counter::{Receipt, Receipts};
 use crate::record::{self, Below, Counted, Kind, Payload, Peek, Record, Simple};
 use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
@@ -39,7 +40,7 @@ impl Locked<'_> {
         }
         let place = self.place(key);
         let (actor, total, expiry, counted) = match self.find_number(place, key)? {
-            Found::Other => return self.increment_general(place, key, sum),
+            Found::Other => return self.increment_general(key, None, sum),
             Found::Nothing => (self.keyspace.actor(), sum(b"0")?, None, None),
             Found::Ours(simple) => {
                 let value = simple.value.unwrap_or_default();
@@ -149,13 +150,15 @@ impl Locked<'_> {
         })
     }
 
+    /// [`Self::increment`] on the decoded record, which has room for a receipt.
     #[cold]
-    fn increment_general<E: From<Refusal>>(
+    pub(in crate::node) fn increment_general<E: From<Refusal>>(
         &mut self,
-        place: Place,
         key: &[u8],
+        receipt: Option<Receipt>,
         sum: impl FnOnce(&[u8]) -> Result<i64, E>,
     ) -> Result<i64, E> {
+        let place = self.place(key);
         let shown = self
             .get(key)?
             .map(|shown| (shown.value.to_vec(), shown.expiry));
@@ -188,7 +191,11 @@ impl Locked<'_> {
         }
         let mint = self.mint_for(place, key, record.history());
         let actors = self.keyspace.actors.lock();
-        record.increment(mint, total, begins, settled, &actors);
+        let receipts = Receipts {
+            new: receipt,
+            is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
+        };
+        record.increment_with(mint, total, begins, (settled, receipts), &actors);
         drop(actors);
         self.note_siblings(key, siblings, record.sibling_count());
         self.trim(place, &mut record, &seen);

@@ -40,7 +40,7 @@ impl Change<'_, '_> {
     pub fn increment_field(&mut self, field: &[u8], sum: i64) {
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(sum).as_bytes();
-        self.increment(field, &Value::Bytes(digits.into()));
+        self.increment(field, &Value::Bytes(digits.into()), None);
     }
 
     /// SADD: puts a member. One that is there already is written anew, so that the add wins over a
@@ -56,7 +56,7 @@ impl Change<'_, '_> {
 
     /// ZINCRBY: a member has come to a score, which is a number. Unseen increments add up.
     pub fn increment_score(&mut self, member: &[u8], score: f64) {
-        self.increment(member, &Value::Score(score));
+        self.increment(member, &Value::Score(score), None);
     }
 
     /// RPUSH: puts an element behind the last.

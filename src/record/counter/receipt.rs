@@ -1,0 +1,145 @@
+//! Receipts let an increment count once although two nodes have made it.
+//!
+//! A transaction's seat can apply an intent and lose its seat before a replica has that write. Its successor then
+//! applies the intent too. Each adds the amount to its own run, and attaches a receipt that names the intent. A reader
+//! that finds two receipts of one intent subtracts the amount.
+//!
+//! A receipt is stored as a [`Seen`] with the increment's dot and amount, and these bits in the place of `began`:
+//!
+//! ```text
+//!   63: always 1, which no hybrid time has | 62: permanent | 61 to 0: the intent's ID
+//! ```
+
+use std::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
+
+use super::number::Number;
+use super::{Seen, Standing};
+use crate::record::{Kind, Version};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, Hlc};
+use crate::version::Dot;
+
+const RECEIPT: u64 = 1 << 63;
+const PERMANENT: u64 = 1 << 62;
+
+/// Names an intent on every node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IntentId(u64);
+
+impl IntentId {
+    /// The ID of the intent that `actor` has prepared at `hlc`.
+    pub(crate) fn new(actor: Actor, hlc: Hlc) -> Self {
+        let mut hasher = SipHasher13::new();
+        hasher.write(&actor.0.to_le_bytes());
+        hasher.write(&hlc.0.to_le_bytes());
+        Self(hasher.finish() & (PERMANENT - 1))
+    }
+}
+
+/// Says which intent an increment comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Receipt {
+    pub(crate) intent: IntentId,
+    /// Another node may have applied the intent already, so later writes keep the receipt. Otherwise the next write of
+    /// the same node drops it.
+    pub(crate) is_permanent: bool,
+}
+
+impl Seen {
+    /// The receipt that this entry is, if it is not a note on a run.
+    pub(crate) fn receipt(&self) -> Option<Receipt> {
+        let bits = self.began.0;
+        (bits & RECEIPT != 0).then_some(Receipt {
+            intent: IntentId(bits & (PERMANENT - 1)),
+            is_permanent: bits & PERMANENT != 0,
+        })
+    }
+
+    /// Is this a receipt for the same intent as `other`, but for another increment?
+    fn repeats(&self, other: &Self) -> bool {
+        let both = self.receipt().zip(other.receipt());
+        self.dot != other.dot && both.is_some_and(|(one, other)| one.intent == other.intent)
+    }
+
+    /// Is this a receipt for an increment of that run?
+    fn is_of(&self, run: &Version) -> bool {
+        let began = run.counts.run.map(|run| run.began);
+        self.receipt().is_some()
+            && self.dot.actor == run.dot.actor
+            && began.is_some_and(|began| self.dot.hlc >= began)
+    }
+}
+
+/// The receipts that an increment adds and keeps.
+#[derive(Clone, Copy)]
+pub(crate) struct Receipts<'a> {
+    /// The increment's own.
+    pub(crate) new: Option<Receipt>,
+    /// Could a later seat still apply this intent, which this node has applied?
+    pub(crate) is_unconfirmed: &'a dyn Fn(IntentId) -> bool,
+}
+
+impl Receipts<'_> {
+    /// For an increment outside transactions, on a node that has run none.
+    pub(crate) const NONE: Receipts<'static> = Receipts {
+        new: None,
+        is_unconfirmed: &|_| false,
+    };
+
+    /// The entries that a run keeps when its actor continues it. `others` are the cell's other versions.
+    pub(super) fn kept(&self, run: &Version, others: &[Version]) -> Vec<Seen> {
+        let is_needed = |seen: &Seen, receipt: Receipt| {
+            receipt.is_permanent
+                || !seen.is_of(run)
+                || (self.is_unconfirmed)(receipt.intent)
+                || entries(others).any(|other| other.repeats(seen))
+        };
+        let all = run.counts.seen.iter().copied();
+        all.filter(|seen| seen.receipt().is_none_or(|it| is_needed(seen, it)))
+            .collect()
+    }
+
+    /// Adds the receipt of the increment with this dot, if it has one.
+    pub(super) fn add_to(&self, seen: &mut Vec<Seen>, dot: Dot, amount: Number) {
+        let Some(receipt) = self.new.filter(|_| amount.is_finite()) else {
+            return;
+        };
+        let permanent = if receipt.is_permanent { PERMANENT } else { 0 };
+        seen.push(Seen {
+            dot,
+            began: Hlc(RECEIPT | permanent | receipt.intent.0),
+            amount: amount.bits(),
+        });
+        seen.sort_by_key(Seen::order);
+    }
+}
+
+fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
+    versions.iter().flat_map(|one| one.counts.seen.iter())
+}
+
+/// The amounts that `runs` count once too often. Of the increments of one intent, the one that a value has absorbed
+/// stays, or else the first.
+pub(super) fn duplicates(
+    kind: Kind,
+    runs: &[Standing<'_>],
+    versions: &[Version],
+) -> SmallVec<[Number; 1]> {
+    let counted = runs.iter().flat_map(|run| {
+        let is_unseen = |receipt: &Seen| run.seen.is_none_or(|seen| seen.dot < receipt.dot);
+        let all = run.version.counts.seen.iter();
+        all.filter(move |one| one.is_of(run.version) && is_unseen(one))
+    });
+    let counted: SmallVec<[&Seen; 2]> = counted.collect();
+    let is_duplicate = |place: usize, receipt: &Seen| {
+        let mut repeats = entries(versions).filter(|other| other.repeats(receipt));
+        repeats.any(|other| !counted.iter().skip(place).any(|one| one.dot == other.dot))
+    };
+    let all = counted.iter().enumerate();
+    all.filter(|(place, one)| is_duplicate(*place, one) && !is_planted(Wrong::ReceiptsAreIgnored))
+        .map(|(_, one)| Number::from_bits(kind, one.amount))
+        .collect()
+}
