@@ -74,8 +74,13 @@ impl<'a> Reader<'a> {
     }
 
     fn long_varint(&mut self) -> Result<u64, WireError> {
-        let mut value = 0;
-        for place in 0..VARINT_BYTES {
+        // A hybrid time has nine bytes. The first eight are read at once.
+        let word = self.rest.first_chunk().copied().map(u64::from_le_bytes);
+        let (mut value, first) = match word {
+            Some(word) if word & CONTINUED == CONTINUED => (gather(word), 8),
+            _ => (0, 0),
+        };
+        for place in first..VARINT_BYTES {
             let byte = *self.rest.get(place).ok_or(WireError::Truncated)?;
             value |= u64::from(byte & 0x7f) << (7 * place);
             if byte < 0x80 {
@@ -141,16 +146,33 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, value: u64) {
     }
 }
 
-/// All ten bytes are written, whatever it needs: that takes no decision for each.
+/// Writes 16 bytes and cuts the excess, which needs no branch for each byte.
 fn put_long_varint(out: &mut Vec<u8>, value: u64) {
-    let bytes: [u8; VARINT_BYTES] =
-        std::array::from_fn(|place| (value >> (7 * place)) as u8 | 0x80);
-    let end = out.len() + value.ilog2() as usize / 7 + 1;
-    out.extend_from_slice(&bytes);
+    let length = value.ilog2() as usize / 7 + 1;
+    let groups = u128::from(spread(value)) | u128::from(spread(value >> 56)) << 64;
+    let continued = (u128::from(CONTINUED) << 64 | u128::from(CONTINUED)) >> (8 * (17 - length));
+    let end = out.len() + length;
+    out.extend_from_slice(&(groups | continued).to_le_bytes());
     out.truncate(end);
-    if let Some(last) = out.last_mut() {
-        *last &= 0x7f;
-    }
+}
+
+/// The bit of each byte of a word that says that another byte follows.
+const CONTINUED: u64 = 0x8080_8080_8080_8080;
+
+/// Puts the low 56 bits into eight bytes, seven in each.
+#[inline]
+fn spread(value: u64) -> u64 {
+    let halves = value & 0x0fff_ffff | (value & 0x00ff_ffff_f000_0000) << 4;
+    let quarters = halves & 0x0000_3fff_0000_3fff | (halves & 0x0fff_c000_0fff_c000) << 2;
+    quarters & 0x007f_007f_007f_007f | (quarters & 0x3f80_3f80_3f80_3f80) << 1
+}
+
+/// The inverse of [`spread`]. It ignores the high bit of each byte.
+#[inline]
+fn gather(word: u64) -> u64 {
+    let quarters = word & 0x007f_007f_007f_007f | (word & 0x7f00_7f00_7f00_7f00) >> 1;
+    let halves = quarters & 0x0000_3fff_0000_3fff | (quarters & 0x3fff_0000_3fff_0000) >> 2;
+    halves & 0x0fff_ffff | (halves & 0x0fff_ffff_0000_0000) >> 4
 }
 
 /// The intervals of one actor, sorted, disjoint and not touching: twice their count, plus one if
@@ -182,6 +204,8 @@ mod tests {
         fn a_number_comes_back(value in any::<u64>(), shift in 0..64_u32) {
             let (value, mut bytes) = (value >> shift, vec![0xff]);
             put_varint(&mut bytes, value);
+            let groups = bytes[1..].iter().rev().map(|byte| u64::from(byte & 0x7f));
+            prop_assert_eq!(groups.fold(0, |high, group| high << 7 | group), value);
             let mut reader = Reader::new(&bytes[1..]);
             prop_assert_eq!((bytes[0], reader.varint(), reader.is_empty()), (0xff, Ok(value), true));
         }

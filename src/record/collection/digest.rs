@@ -41,8 +41,8 @@ impl Digest {
         }
     }
 
-    /// The first dot of an actor comes.
-    #[cold]
+    /// Adds the first dot of an actor.
+    #[inline]
     fn begin(&mut self, dot: Dot) {
         self.sums.push(Sum {
             actor: dot.actor,

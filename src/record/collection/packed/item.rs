@@ -95,15 +95,23 @@ impl<'a> Item<'a> {
         self.start..self.end
     }
 
+    /// Reads the beginning of the trailer: the flags and the dot. A digest needs no more.
+    #[inline]
+    fn decode_dot(&self, reader: &mut Reader<'_>) -> Result<(u8, Dot), CodecError> {
+        let flags = if self.has_flags { reader.byte()? } else { 0 };
+        let hlc = add(self.base.hlc, reader.varint()?);
+        let actor = match flags & ACTOR {
+            0 => self.base.actor,
+            _ => general::decode_actor(reader)?,
+        };
+        Ok((flags, Dot::new(actor, hlc)))
+    }
+
     #[inline]
     fn decode_trailer(&self) -> Result<Trailer<'a>, CodecError> {
         let (base, mut reader) = (self.base, Reader::new(self.trailer));
-        let flags = if self.has_flags { reader.byte()? } else { 0 };
-        let hlc = add(base.hlc, reader.varint()?);
-        let (mut actor, mut created, mut origin) = (base.actor, hlc, base.origin);
-        if flags & ACTOR != 0 {
-            actor = general::decode_actor(&mut reader)?;
-        }
+        let (flags, dot) = self.decode_dot(&mut reader)?;
+        let (mut created, mut origin) = (dot.hlc, base.origin);
         if flags & CREATED != 0 {
             created = add(base.hlc, reader.varint()?);
         }
@@ -113,7 +121,6 @@ impl<'a> Item<'a> {
         if flags >= 2 * VERSIONS || (flags & VERSIONS == 0) != reader.is_empty() {
             return Err(CodecError::Unknown);
         }
-        let dot = Dot::new(actor, hlc);
         Ok(Trailer {
             stamps: Stamps { dot, created },
             origin,
@@ -152,11 +159,13 @@ impl<'a> Item<'a> {
     /// Calls `visit` with each live dot.
     #[inline]
     pub(in crate::record::collection) fn for_each_dot(&self, mut visit: impl FnMut(Dot)) {
-        let trailer = self.trailer();
-        if trailer.versions.is_empty() {
-            return visit(trailer.stamps.dot);
+        let (flags, dot) = self
+            .decode_dot(&mut Reader::new(self.trailer))
+            .expect(CHECKED);
+        if flags & VERSIONS == 0 {
+            return visit(dot);
         }
-        let versions = decode_versions(trailer.versions).expect(CHECKED);
+        let versions = decode_versions(self.trailer().versions).expect(CHECKED);
         versions.iter().for_each(|version| visit(version.dot));
     }
 
