@@ -266,7 +266,10 @@ fn crashes(nodes: u8, victim: u8, returns: bool, times_ms: Vec<u64>) -> Result<[
                 return Err(context(format!("{:?}", workload.history.borrow())));
             }
             workload.verdict(survivor).await.map_err(context)?;
-            if !returns {
+            if returns {
+                // INFO counts intents once a second, and may have seen that of the last transaction.
+                cluster.wait_ms(1_100).await;
+            } else {
                 cluster.start(victim);
                 cluster.wait_ms(SETTLE_MS).await;
                 workload.verdict(victim).await.map_err(context)?;
