@@ -116,6 +116,13 @@ def logged(lab: Lab) -> Iterator[Result]:
     yield Result("SET, default engine", "Valkey, AOF", RATE, versus(lab, systems, ["SET", KEY, VALUE]))
 
 
+def tls(lab: Lab) -> Iterator[Result]:
+    systems = lab.over_tls()
+    bytes_per_key(lab, systems, ["SET", VALUE])
+    for command in (["GET", KEY], ["SET", KEY, VALUE]):
+        yield Result(f"{command[0]} over TLS", "Valkey, TLS", RATE, versus(lab, systems, command), 1.0, tolerance=0)
+
+
 def collections(lab: Lab) -> Iterator[Result]:
     for name, command in COLLECTIONS.items():
         with Lab(lab.options) as fresh:
@@ -189,6 +196,7 @@ def rebuild(lab: Lab) -> Iterator[Result]:
 ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "strings": strings,
     "logged": logged,
+    "tls": tls,
     "collections": collections,
     "replicated": replicated,
     "scripts": scripts,

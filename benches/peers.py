@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from cluster import Cluster, fields
 from load import coprime_step
-from servers import Client, Fleet, Server, field
+from servers import Client, Fleet, Server, field, free_port
 
 CONNECTIONS = 48
 RANDOM = "__rand_int__"  # redis-benchmark replaces each occurrence with twelve random digits.
@@ -30,6 +30,7 @@ class System:
     def __init__(self, servers: list[Server]) -> None:
         self.servers = servers
         self.port: int = servers[0].port
+        self.benchmark_flags = ["-p", str(self.port)]
 
     def call(self, *words: object) -> object:
         with contextlib.closing(Client(self.port)) as client:
@@ -114,6 +115,25 @@ class Lab(contextlib.ExitStack):
         wait_until(are_linked, "Valkey's replicas connect")
         return System([primary, *others])
 
+    def over_tls(self) -> list[System]:
+        """dynamo's memory engine and Valkey with one new certificate. `rate` uses their TLS ports."""
+        directory = self.enter_context(tempfile.TemporaryDirectory(dir=self.options.directory))
+        cert, key_file = os.path.join(directory, "node.crt"), os.path.join(directory, "node.key")
+        command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+        command += ["-subj", "/CN=localhost", "-keyout", key_file, "-out", cert]
+        subprocess.run(command, check=True, capture_output=True)
+        settings = {"tls-cert-file": cert, "tls-key-file": key_file, "tls-auth-clients": "no"}
+        starters: list[Callable[[dict[str, str]], System]] = [
+            lambda tls: self.dynamo("memory", *(f"{name}={value}" for name, value in tls.items())),
+            lambda tls: self.valkey(*(word for name, value in tls.items() for word in (f"--{name}", value))),
+        ]
+        systems = []
+        for start in starters:
+            port = str(free_port())
+            systems.append(start({**settings, "tls-port": port}))
+            systems[-1].benchmark_flags = ["-p", port, "--tls", "--cacert", cert]
+        return systems
+
     def kvrocks(self, cache_mb: int) -> System:
         command = [self.options.kvrocks, "--port", "{port}", "--dir", "{dir}"]
         command += ["--rocksdb.block_cache_size", str(cache_mb)]
@@ -143,8 +163,8 @@ class Lab(contextlib.ExitStack):
 
     def rate(self, system: System, command: Sequence[str], keys: int, pipeline: int, requests: int) -> float:
         """Commands per second by redis-benchmark, which fails at the first error reply."""
-        flags = {"-p": system.port, "-c": CONNECTIONS, "-P": pipeline, "-n": requests, "-r": keys}
-        words = [str(word) for flag in flags.items() for word in flag]
+        flags = {"-c": CONNECTIONS, "-P": pipeline, "-n": requests, "-r": keys}
+        words = [*system.benchmark_flags, *(str(word) for flag in flags.items() for word in flag)]
         done = subprocess.run([self.options.benchmark, *words, "--csv", *command], capture_output=True, text=True)
         if done.returncode != 0:
             raise RuntimeError(f"redis-benchmark failed: {done.stderr.strip()}")

@@ -7,6 +7,8 @@
 // Ground: ids, time and chance, settings.
 pub mod types;
 
+mod tls;
+
 pub mod env;
 
 pub mod config;

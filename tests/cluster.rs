@@ -12,6 +12,8 @@
     reason = "a test of processes lives in real time and uses threads; a panic is how it fails"
 )]
 
+#[path = "cluster/certificates.rs"]
+mod certificates;
 #[path = "cluster/changes.rs"]
 mod changes;
 #[path = "cluster/checker.rs"]
@@ -57,7 +59,13 @@ mod repair;
 mod scenarios;
 #[path = "cluster/second_cluster.rs"]
 mod second_cluster;
+#[path = "cluster/secrets.rs"]
+mod secrets;
 #[path = "cluster/shown.rs"]
 mod shown;
+#[path = "cluster/tls_peers.rs"]
+mod tls_peers;
+#[path = "cluster/tls_ports.rs"]
+mod tls_ports;
 #[path = "cluster/waiting.rs"]
 mod waiting;

@@ -13,6 +13,8 @@
 mod common;
 #[path = "compat/manual.rs"]
 mod manual;
+#[path = "compat/tls.rs"]
+mod tls;
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

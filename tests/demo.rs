@@ -41,11 +41,16 @@ fn free_ports(count: u16) -> u16 {
 
 /// What the demo says to a script. Panics unless it ends well.
 fn demo(nodes: u16, script: &str) -> String {
+    demo_with(&[], nodes, script)
+}
+
+fn demo_with(flags: &[&str], nodes: u16, script: &str) -> String {
     // Whoever is added has the next port.
     let ports = free_ports(nodes + 1);
     let done = Command::new(env!("CARGO_BIN_EXE_dynamo"))
         .args(["demo", "--nodes", &nodes.to_string()])
         .args(["--port", &ports.to_string(), "--exec", script])
+        .args(flags)
         .output()
         .unwrap();
     let said = String::from_utf8(done.stdout).unwrap();
@@ -59,6 +64,19 @@ fn after<'s>(said: &'s str, command: &str) -> &'s str {
     let from = said.find(&format!("dynamo> {command}\n")).expect(command) + 8 + command.len();
     let rest = &said[from..];
     rest.find("\ndynamo> ").map_or(rest, |to| &rest[..to])
+}
+
+#[test]
+fn the_demo_makes_its_own_certificates() {
+    let script = "SET k v; \\on 3 GET k; \\workload on; \\sleep 300; \\workload off; \\doctor; CONFIG GET peer.tls";
+    let said = demo_with(&["--tls"], 3, script);
+    assert!(said.starts_with("3 nodes on rediss://"), "{said}");
+    assert!(said.contains("redis-cli --tls --cacert /"), "{said}");
+    assert!(after(&said, "\\on 3 GET k").contains("\"v\""), "{said}");
+    assert!(
+        after(&said, "CONFIG GET peer.tls").contains("yes"),
+        "{said}"
+    );
 }
 
 #[test]

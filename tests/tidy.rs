@@ -14,9 +14,10 @@ use std::path::{Path, PathBuf};
 /// Module → what it may import. A row may name only rows above it, so no circle can exist.
 const LAYERS: &[(&str, &[&str])] = &[
     ("types", &[]),
-    ("env", &["types"]),
+    ("tls", &["types"]),
+    ("env", &["types", "tls"]),
     ("metrics", &["types"]),
-    ("config", &["types", "glob"]),
+    ("config", &["types", "tls", "glob"]),
     // Values: pure data and algebra.
     ("glob", &[]),
     ("resp", &["types"]),
@@ -39,6 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "peer",
         &[
             "types",
+            "tls",
             "env",
             "metrics",
             "config",
@@ -53,6 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "node",
         &[
             "types",
+            "tls",
             "env",
             "metrics",
             "config",
@@ -185,13 +188,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
-            "types", "env", "metrics", "config", "session", "node", "commands",
+            "types", "tls", "env", "metrics", "config", "session", "node", "commands",
         ],
     ),
     (
         "cli",
         &[
             "types",
+            "tls",
             "env",
             "metrics",
             "config",

@@ -5,6 +5,7 @@ mod backup;
 mod copies;
 mod doctor;
 mod restore;
+mod url;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -13,9 +14,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
+use self::url::Url;
 use super::AdminArgs;
-use super::client::{Answer, Client};
+use super::client::{Answer, Client, Connector};
 use super::show;
+use crate::tls::PLAIN_TEXT_ERROR;
 pub(super) use doctor::Diagnosis;
 pub(super) use restore::verify;
 
@@ -47,26 +50,63 @@ const RING: [&str; 15] = [
 /// The code of an answer that tells of trouble.
 const DEGRADED: u8 = 2;
 
-/// How nodes are talked to.
+/// How to connect and authenticate to nodes.
 #[derive(Default)]
 pub(super) struct Access {
+    user: Option<String>,
     password: Option<String>,
+    tls: Option<Connector>,
 }
 
 impl Access {
+    /// For nodes that need no password.
+    pub(super) fn over(tls: Option<Connector>) -> Self {
+        Self {
+            tls,
+            ..Self::default()
+        }
+    }
+
+    /// Flags override the URL, which overrides the environment.
+    fn of(args: &AdminArgs, url: &Url) -> anyhow::Result<Self> {
+        let mut tls = args.tls.clone();
+        tls.tls |= url.is_tls;
+        let password = args.password.clone().or_else(|| url.password.clone());
+        Ok(Self {
+            user: args.user.clone().or_else(|| url.user.clone()),
+            password: password.or_else(|| std::env::var("REDISCLI_AUTH").ok()),
+            tls: tls.connector()?,
+        })
+    }
+
     fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        let mut client = Client::connect(address, GREETING)?;
-        if let Some(password) = &self.password
-            && let Answer::Error(text) = client.call(&["AUTH", password])?
+        let mut client = Client::connect(address, self.tls.as_ref(), GREETING)?;
+        let auth = match (self.user.as_deref(), self.password.as_deref()) {
+            (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
+            (None, Some(password)) => vec!["AUTH", password],
+            (None, None) => Vec::new(),
+        };
+        if !auth.is_empty()
+            && let Answer::Error(text) = client.call(&auth)?
             // A variable that is meant for other nodes, as redis-cli has it.
             && !text.contains("without any password configured")
         {
             bail!("{text}");
         }
         // Maps come as maps; a server that knows no RESP3 answers lists.
-        client.call(&["HELLO", "3"])?;
+        if matches!(client.call(&["HELLO", "3"])?, Answer::Error(text) if text == PLAIN_TEXT_ERROR)
+        {
+            bail!(PLAIN_TEXT_ERROR);
+        }
         client.set_patience(PATIENCE)?;
         Ok(client)
+    }
+
+    /// The address of a node of RING STATUS. With TLS it is that of the TLS port, if the node has announced one.
+    fn address_of(&self, node: &Answer) -> String {
+        let field = |name| node.field(name).map(Answer::plain);
+        let tls = field("tls_address").filter(|it| self.tls.is_some() && !it.is_empty());
+        tls.or_else(|| field("address")).unwrap_or_default()
     }
 
     /// Connects to the node that the command line names.
@@ -120,14 +160,15 @@ pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
-    let password = args.password.clone();
-    let access = Access {
-        password: password.or_else(|| std::env::var("REDISCLI_AUTH").ok()),
-    };
-    if let Some(code) = of_all(args, &access)? {
+    let url = Url::parse(&args.addr)?;
+    let access = Access::of(args, &url)?;
+    if let Some(code) = of_all(args, &url.address, &access)? {
         return Ok(code);
     }
-    let mut client = access.connect_first(&args.addr)?;
+    let mut client = access.connect_first(&url.address)?;
+    if let Some(database) = url.database {
+        client.ask(&["SELECT", &database.to_string()])?;
+    }
     let words = on_the_wire(&args.verb);
     let answer = match client.call(&words) {
         // A node that stops has nothing more to say.
@@ -156,7 +197,7 @@ fn is(words: &[String], name: &str) -> bool {
 }
 
 /// Verbs that are more than one command to one node.
-fn of_all(args: &AdminArgs, access: &Access) -> anyhow::Result<Option<ExitCode>> {
+fn of_all(args: &AdminArgs, address: &str, access: &Access) -> anyhow::Result<Option<ExitCode>> {
     let verb = args.verb.iter().map(|word| word.to_ascii_lowercase());
     let verb: Vec<String> = verb.collect();
     let verb: Vec<&str> = verb.iter().map(String::as_str).collect();
@@ -170,7 +211,7 @@ fn of_all(args: &AdminArgs, access: &Access) -> anyhow::Result<Option<ExitCode>>
     };
     Ok(Some(match *verb {
         ["doctor"] => {
-            let mut client = access.connect_first(&args.addr)?;
+            let mut client = access.connect_first(address)?;
             let diagnosis = Diagnosis::ask(&mut client, access)?;
             say(&if args.json {
                 show::json(&diagnosis.answer())
@@ -180,12 +221,12 @@ fn of_all(args: &AdminArgs, access: &Access) -> anyhow::Result<Option<ExitCode>>
             degraded(diagnosis.is_degraded())
         }
         ["backup", _] | ["backup", _, "node"] => {
-            let copied = backup::backup(access, &args.addr, directory, verb.len() == 3)?;
+            let copied = backup::backup(access, address, directory, verb.len() == 3)?;
             shown(copied.answer(directory))?;
             degraded(copied.is_incomplete())
         }
         ["restore", _] | ["restore", _, "anew"] => {
-            let mut client = access.connect_first(&args.addr)?;
+            let mut client = access.connect_first(address)?;
             let outcome = restore::restore(&mut client, directory, verb.len() == 3)?;
             shown(outcome.answer())?;
             degraded(outcome.is_incomplete())

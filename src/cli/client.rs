@@ -1,12 +1,17 @@
 //! What `admin` and `demo` talk to a node with: one blocking connection, and answers of RESP2 and RESP3
 //! with their maps in order. The peer is a node of ours; an answer is bounded all the same.
 
+mod tls;
+
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use rustls::ClientConnection;
 
+pub(super) use self::tls::{Connector, TlsArgs};
+use crate::tls::Failure;
 use crate::types::{MAX_BULK_BYTES, Printable};
 
 /// The longest answer that is read: a page of a backup with the longest value that there may be.
@@ -177,21 +182,32 @@ fn connect_to_any(
 /// A connection to a node.
 pub(super) struct Client {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     arrived: Vec<u8>,
 }
 
 impl Client {
     /// Connects; whatever takes longer than `patience`, then or later, has failed.
-    pub(super) fn connect(address: &str, patience: Duration) -> anyhow::Result<Self> {
+    pub(super) fn connect(
+        address: &str,
+        tls: Option<&Connector>,
+        patience: Duration,
+    ) -> anyhow::Result<Self> {
         let failed = || format!("cannot reach {address}");
         let found = address.to_socket_addrs().with_context(failed)?;
         let stream = connect_to_any(found, patience).with_context(failed)?;
         stream.set_nodelay(true)?;
-        let client = Self {
+        let mut client = Self {
             stream,
+            tls: None,
             arrived: Vec::new(),
         };
         client.set_patience(patience)?;
+        if let Some(tls) = tls {
+            let connection = tls.handshake(&client.stream, address);
+            let failed = || format!("the TLS handshake with {address} failed");
+            client.tls = Some(Box::new(connection.with_context(failed)?));
+        }
         Ok(client)
     }
 
@@ -217,9 +233,24 @@ impl Client {
 
     /// Sends requests, whose answers are to be received one by one.
     pub(super) fn send(&mut self, requests: &[u8]) -> anyhow::Result<()> {
-        self.stream
-            .write_all(requests)
-            .context("the connection to the node was lost")
+        let sent = match &mut self.tls {
+            Some(tls) => {
+                let mut stream = rustls::Stream::new(&mut **tls, &mut self.stream);
+                stream.write_all(requests).and_then(|()| stream.flush())
+            }
+            None => self.stream.write_all(requests),
+        };
+        sent.context("the connection to the node was lost")
+    }
+
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.stream.read(into);
+        };
+        match rustls::Stream::new(&mut **tls, &mut self.stream).read(into) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
+            read => read.map_err(|error| Failure::within(&error).map_or(error, Into::into)),
+        }
     }
 
     /// Waits for one answer.
@@ -233,7 +264,7 @@ impl Client {
             if self.arrived.len() > ANSWER_BYTES_MAX {
                 bail!("the reply is longer than {ANSWER_BYTES_MAX} bytes");
             }
-            let count = match self.stream.read(&mut chunk) {
+            let count = match self.read(&mut chunk) {
                 // What the system says of a time that is up, depending on the system.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
@@ -287,7 +318,8 @@ mod tests {
     fn a_node_that_says_nothing_is_told_of_in_words() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = silent.local_addr().expect("an address").to_string();
-        let mut client = Client::connect(&address, Duration::from_millis(20)).expect("connects");
+        let mut client =
+            Client::connect(&address, None, Duration::from_millis(20)).expect("connects");
         let error = client.ask(&["PING"]).expect_err("nobody answers");
         assert!(
             error.to_string().contains("no answer within 20ms"),

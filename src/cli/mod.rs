@@ -93,6 +93,9 @@ pub struct DemoArgs {
     /// Use the memory engine. A killed node restarts empty.
     #[arg(long)]
     memory: bool,
+    /// Use TLS for clients and between the nodes, with certificates made for this run.
+    #[arg(long)]
+    tls: bool,
     /// Commands to run instead of a prompt: a file with one per line, or text separated by `;`.
     #[arg(long, value_name = "SCRIPT")]
     exec: Option<String>,
@@ -101,12 +104,22 @@ pub struct DemoArgs {
 /// Flags of `dynamo admin`.
 #[derive(Clone, Debug, Args)]
 pub struct AdminArgs {
-    /// The node's client address.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
+    /// The node's client address, or a URL: `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`.
+    #[arg(
+        long,
+        short = 'u',
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:6379"
+    )]
     addr: String,
-    /// The node's password. Defaults to the environment variable `REDISCLI_AUTH`.
+    /// The user to authenticate as. Without it, the default user.
     #[arg(long)]
+    user: Option<String>,
+    /// The password. Defaults to that of the URL, and then to the environment variable `REDISCLI_AUTH`.
+    #[arg(long, short = 'a', visible_alias = "pass")]
     password: Option<String>,
+    #[command(flatten)]
+    tls: client::TlsArgs,
     /// Print JSON. Put this before the verb, like all other options.
     #[arg(long)]
     json: bool,

@@ -11,7 +11,7 @@ use super::ServerArgs;
 use super::signals::{self, Signals};
 use crate::config::{Config, Engine, Loaded, load, settings};
 use crate::env::clock::sleep;
-use crate::env::{Clock, descriptors, log};
+use crate::env::{Clock, descriptors, log, task};
 use crate::http::Opening;
 use crate::node::control::admin_queue::Request;
 use crate::node::replication::routing_table::{NodeIndex, View};
@@ -92,7 +92,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    signals::ignore_output_signals(&runtime)?;
+    let hangups = signals::ignore_output_signals(&runtime)?;
     log::start(&config.log.level);
     super::test_build::check()?;
     for warning in warnings {
@@ -113,7 +113,9 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let address = http.as_ref().and_then(|http| http.local_addr().ok());
     let opening = Opening::default();
     if let Some(listener) = http {
-        crate::http::serve(Arc::clone(&opening), listener).context("the http port")?;
+        let credentials = config.tls.credentials.clone().filter(|_| config.http.tls);
+        crate::http::serve_with(Arc::clone(&opening), listener, credentials)
+            .context("the http port")?;
     }
     let alone = !args.found && config.peer.seeds.is_empty() && config.peer.port == 0;
     let peers = config.peer_port();
@@ -142,6 +144,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         if allow_faults {
             node.faults.allow();
         }
+        task::local("reload", signals::reload_on(hangups, Arc::clone(&node)));
         let mut server = Server::start(Arc::clone(&node), bound)?;
         take_part(&node, &server, entered, peers)
             .await
@@ -169,7 +172,6 @@ fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
 
 /// What a start says: where, with what, and how the cluster stands as far as this node knows by now.
 fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
-    let port = config.client.port;
     let first = config.client.bind.first();
     let host = match first.map_or("127.0.0.1", String::as_str) {
         v6 if v6.contains(':') => format!("[{v6}]"),
@@ -177,8 +179,17 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
         "*" => "0.0.0.0".to_owned(),
         host => host.to_owned(),
     };
+    let ports = [
+        ("redis", config.client.port, ""),
+        ("rediss", config.client.tls_port, " --tls"),
+    ];
+    let open = ports.iter().filter(|(_, port, _)| *port != 0);
+    let urls: Vec<String> = open
+        .map(|(scheme, port, flag)| format!("{scheme}://{host}:{port} (redis-cli{flag} -p {port})"))
+        .collect();
     let http = http.map_or("off".to_owned(), |address| {
-        format!("http://{address}/metrics")
+        let scheme = if config.http.tls { "https" } else { "http" };
+        format!("{scheme}://{address}/metrics")
     });
     let durability = settings::find("storage.durability").map_or(String::new(), |s| s.get(config));
     let data = match config.storage.engine {
@@ -190,12 +201,13 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
         None => "off: see peer.port".to_owned(),
     };
     format!(
-        "dynamo {} serves redis://{host}:{port} (redis-cli -p {port})\n\
+        "dynamo {} serves {}\n\
          peers    {peers}\n\
          metrics  {http}\n\
          data     {data}\n\
          ring     {}\n",
         env!("CARGO_PKG_VERSION"),
+        urls.join(" and "),
         ring(config, view),
     )
 }

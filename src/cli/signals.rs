@@ -1,15 +1,26 @@
 //! Signal handlers. Once a handler is installed, its signal no longer kills the process.
 
+use std::sync::Arc;
+
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::node::Node;
+
 /// Keeps the process alive when its terminal closes (SIGHUP) or its log file reaches `ulimit -f` (SIGXFSZ).
-/// The write fails instead.
-pub(super) fn ignore_output_signals(runtime: &Runtime) -> std::io::Result<()> {
+/// The write fails instead. Returns the stream of SIGHUPs, for [`reload_on`].
+pub(super) fn ignore_output_signals(runtime: &Runtime) -> std::io::Result<Signal> {
     let _context = runtime.enter();
     let file_too_large = SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw());
-    drop((signal(SignalKind::hangup())?, signal(file_too_large)?));
-    Ok(())
+    drop(signal(file_too_large)?);
+    signal(SignalKind::hangup())
+}
+
+/// Reloads the node's files after each SIGHUP, including one that came while the node was starting.
+pub(super) async fn reload_on(mut hangups: Signal, node: Arc<Node>) {
+    while hangups.recv().await.is_some() {
+        node.reload_files();
+    }
 }
 
 /// SIGTERM and SIGINT.

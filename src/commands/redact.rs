@@ -1,7 +1,7 @@
 //! Secrets in arguments: MONITOR and SLOWLOG show a command without them, as Redis does.
 
 use super::registry::Command;
-use crate::config::settings;
+use crate::config::{Idle, settings};
 use crate::resp::{Argv, OwnedArgv};
 
 /// What stands in a secret's place.
@@ -9,6 +9,14 @@ const REDACTED: &[u8] = b"(redacted)";
 
 /// Settings whose values nobody may see who happens to watch.
 const SECRET_SETTINGS: [&str; 3] = ["client.password", "peer.secret", "peer.other_secret"];
+
+/// An unknown name counts as secret. It may be a misspelt `requirepass`, or Redis's `masterauth`.
+fn is_secret_setting(name: &str) -> bool {
+    match settings::find(name) {
+        Some(setting) => SECRET_SETTINGS.contains(&setting.name),
+        None => Idle::find(name).is_none(),
+    }
+}
 
 /// May a call of this command carry a secret?
 pub(super) fn may_hold_secrets(full_name: &str) -> bool {
@@ -30,10 +38,7 @@ pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
         _ => {
             index >= 3
                 && index % 2 == 1
-                && std::str::from_utf8(before(index, 1))
-                    .ok()
-                    .and_then(settings::find)
-                    .is_some_and(|setting| SECRET_SETTINGS.contains(&setting.name))
+                && is_secret_setting(&String::from_utf8_lossy(before(index, 1)))
         }
     };
     let shown = argv.iter().enumerate();

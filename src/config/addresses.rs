@@ -30,7 +30,34 @@ fn of_bind(bind: &str) -> &str {
     }
 }
 
+/// A port that is given, or follows the client port so that several nodes start side by side.
+/// `None`: there is no such port.
+fn port_or(given: u16, client: u16, above: u16) -> Option<u16> {
+    match given {
+        0 => client.checked_add(above),
+        port => Some(port),
+    }
+}
+
 impl Config {
+    /// The plain client port, or the TLS port if the plain one is closed.
+    pub(crate) fn client_port(&self) -> u16 {
+        match self.client.port {
+            0 => self.client.tls_port,
+            port => port,
+        }
+    }
+
+    /// The port of peers.
+    pub fn peer_port(&self) -> Option<u16> {
+        port_or(self.peer.port, self.client_port(), 10_000)
+    }
+
+    /// The port of metrics and health.
+    pub fn http_port(&self) -> Option<u16> {
+        port_or(self.http.port, self.client_port(), 2_000)
+    }
+
     /// Where other nodes reach this one.
     pub fn peer_address(&self) -> String {
         let host = match self.peer.advertise.as_str() {
@@ -43,7 +70,7 @@ impl Config {
     /// Where clients reach it: as it was told, else at the one address that it listens on; where it listens on
     /// several, or on all that the machine has, at the host that its peers know.
     pub fn client_address(&self) -> String {
-        let port = self.client.port;
+        let port = self.client_port();
         if !self.client.advertise.is_empty() {
             return with_port(&self.client.advertise, port);
         }
@@ -54,6 +81,16 @@ impl Config {
                 with_port(of_bind(one), port)
             }
             _ => format!("{peer_host}:{port}"),
+        }
+    }
+
+    /// Where clients reach it with TLS; empty: nowhere. A port in `client.advertise` stands for the plain port while
+    /// that is open.
+    pub(crate) fn tls_address(&self) -> String {
+        match (self.client.port, self.client.tls_port) {
+            (_, 0) => String::new(),
+            (0, _) => self.client_address(),
+            (_, port) => format!("{}:{port}", host_of(&self.client_address())),
         }
     }
 

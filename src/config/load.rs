@@ -24,7 +24,7 @@ pub struct Loaded {
 }
 
 /// Reads the configuration. `file`: a TOML file; `environment`: variables, of which those named
-/// `DYNAMO_SECTION_KEY` count; `flags`: `section.key=value`, last.
+/// `DYNAMO_SECTION_KEY` count; `flags`: `section.key=value`, last. Also reads the files that the settings name.
 pub fn load(
     file: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
@@ -44,17 +44,28 @@ pub fn load(
         }
     }
     for flag in flags {
-        match flag.split_once('=') {
-            Some((name, text)) => {
-                if let Err(reason) = set(&mut config, name.trim(), text) {
+        // An error quotes only the name: what follows a wrong separator may be a secret.
+        let flag = flag.trim_start();
+        let is_in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
+        let rest = flag.trim_start_matches(is_in_name);
+        let name = flag.strip_suffix(rest).unwrap_or_default();
+        match rest.trim_start().strip_prefix('=') {
+            Some(text) => {
+                if let Err(reason) = set(&mut config, name, text) {
                     problems.push(format!("--set {reason}"));
                 }
             }
-            None => problems.push(format!("--set {flag}: write section.key=value")),
+            None => problems.push(format!("--set {name}: write section.key=value")),
         }
     }
     if problems.is_empty() {
+        problems = config.load_secrets();
+    }
+    if problems.is_empty() {
         problems = rules::problems(&config);
+    }
+    if problems.is_empty() {
+        problems.extend(config.load_certificates().err());
     }
     if !problems.is_empty() {
         return Err(LoadError(problems));
@@ -278,7 +289,7 @@ mod tests {
             lines,
             [
                 "d.toml:1: port must be written as `port` under the [client] section",
-                "d.toml:3: client.port = x: must be a port from 1 to 65535",
+                "d.toml:3: client.port = x: must be a port from 1 to 65535, or 0 with client.tls_port",
                 "d.toml:6: unknown setting storage.durabilty; did you mean storage.durability?",
                 "d.toml:7: policy.\"a:\".conflict = maybe: must be lww or siblings",
                 "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw, ttl and reads",

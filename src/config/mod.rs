@@ -3,6 +3,7 @@
 mod addresses;
 pub mod document;
 mod environment;
+mod files;
 mod idle;
 pub(crate) mod load;
 mod memory;
@@ -10,6 +11,7 @@ mod rewrite;
 mod rules;
 pub mod settings;
 mod table;
+mod tls;
 mod value;
 mod window;
 
@@ -18,7 +20,10 @@ pub use load::{LoadError, Loaded, load};
 pub(crate) use memory::machine_memory;
 pub use rewrite::{RewriteError, rewrite};
 pub use rules::{problems, quorum_problems, warnings};
+pub use tls::TlsConfig;
 pub use window::Window;
+
+pub use crate::tls::{ClientAuth, PeerTls};
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,6 +39,8 @@ pub struct Config {
     pub peer: PeerConfig,
     /// `[http]`
     pub http: HttpConfig,
+    /// `[tls]`
+    pub tls: TlsConfig,
     /// `[storage]`
     pub storage: StorageConfig,
     /// `[cluster]`
@@ -72,8 +79,10 @@ pub struct NodeConfig {
 pub struct ClientConfig {
     /// Addresses to listen on.
     pub bind: Vec<String>,
-    /// The RESP port.
+    /// The RESP port without TLS; 0: closed.
     pub port: u16,
+    /// The RESP port with TLS; 0: closed.
+    pub tls_port: u16,
     /// Address that clients reach this node at; empty: see [`Config::client_address`].
     pub advertise: String,
     /// Databases that SELECT knows.
@@ -84,6 +93,8 @@ pub struct ClientConfig {
     pub busy_reply_threshold_ms: u64,
     /// For AUTH; empty: none needed.
     pub password: String,
+    /// The file that `password` is read from; empty: none.
+    pub password_file: String,
     /// Without a password, refuse clients that are not on loopback.
     pub protected_mode: bool,
     /// Close idle connections after so many seconds; 0: never.
@@ -105,8 +116,16 @@ pub struct PeerConfig {
     pub advertise: String,
     /// What nodes prove to each other that they know.
     pub secret: String,
+    /// The file that `secret` is read from; empty: none.
+    pub secret_file: String,
     /// Taken from others as well: the next secret, or the last one, while it is changed.
     pub other_secret: String,
+    /// The file that `other_secret` is read from; empty: none.
+    pub other_secret_file: String,
+    /// Whether connections between nodes use TLS.
+    pub tls: PeerTls,
+    /// The name in every node's certificate; empty: the host of the node's address.
+    pub tls_name: String,
     /// `HOST:PORT`s to join a cluster through.
     pub seeds: Vec<String>,
     /// Whether to reach a member through another one while the direct link is broken, and to relay for others.
@@ -122,6 +141,8 @@ pub struct HttpConfig {
     pub bind: String,
     /// Port; 0: client port + 2000.
     pub port: u16,
+    /// Serve HTTPS instead of HTTP.
+    pub tls: bool,
 }
 
 /// When an acknowledged write is on the disk.
@@ -240,27 +261,6 @@ pub struct PolicyConfig {
     pub(crate) available_reads: Option<bool>,
 }
 
-impl Config {
-    /// The port of peers.
-    pub fn peer_port(&self) -> Option<u16> {
-        port_or(self.peer.port, self.client.port, 10_000)
-    }
-
-    /// The port of metrics and health.
-    pub fn http_port(&self) -> Option<u16> {
-        port_or(self.http.port, self.client.port, 2_000)
-    }
-}
-
-/// A port that is given, or follows the client port so that several nodes start side by side.
-/// `None`: there is no such port.
-fn port_or(given: u16, client: u16, above: u16) -> Option<u16> {
-    match given {
-        0 => client.checked_add(above),
-        port => Some(port),
-    }
-}
-
 impl Default for NodeConfig {
     fn default() -> Self {
         Self {
@@ -278,11 +278,13 @@ impl Default for ClientConfig {
         Self {
             bind: vec!["localhost".to_owned()],
             port: 6379,
+            tls_port: 0,
             advertise: String::new(),
             databases: 16,
             max_clients: 10_000,
             busy_reply_threshold_ms: 1_000,
             password: String::new(),
+            password_file: String::new(),
             protected_mode: true,
             timeout_seconds: 0,
             max_bulk_bytes: 512 * 1024 * 1024,
@@ -298,7 +300,11 @@ impl Default for PeerConfig {
             port: 0,
             advertise: String::new(),
             secret: String::new(),
+            secret_file: String::new(),
             other_secret: String::new(),
+            other_secret_file: String::new(),
+            tls: PeerTls::No,
+            tls_name: String::new(),
             seeds: Vec::new(),
             relay: true,
         }
@@ -311,6 +317,7 @@ impl Default for HttpConfig {
             enabled: true,
             bind: "127.0.0.1".to_owned(),
             port: 0,
+            tls: false,
         }
     }
 }

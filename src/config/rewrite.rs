@@ -1,7 +1,7 @@
 //! CONFIG REWRITE: brings the settings in force into the operator's file.
 //!
-//! Only settings that CONFIG SET may change are written: never a path, an address or a port, so that
-//! a client cannot move what a later start reads, writes or listens on. Everything else of the file
+//! Only settings that CONFIG SET may change are written: never a directory, an address or a port, so
+//! that a client cannot move where a later start writes or listens. Everything else of the file
 //! stays as it is, comments and order too. What would not be read back is not written.
 //!
 //! The edits replace spans that the `toml` parser reports. `toml_edit` would change more of the file: it turns CRLF

@@ -1,12 +1,12 @@
 //! What no single setting can know: settings that contradict each other, and settings that this
 //! build cannot honour yet. Nothing that was asked for is ignored in silence.
 
-use super::Config;
 use super::value::{is_any, is_loopback};
+use super::{ClientAuth, Config, PeerTls};
 
 /// Contradictions: the node does not start.
 pub fn problems(config: &Config) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = tls_problems(config);
     if config.peer.secret.is_empty() && !is_loopback(&config.peer.bind) {
         found.push(format!(
             "peer.secret: must be set when peer.bind = {} is not a loopback address: without a secret, anyone \
@@ -24,7 +24,7 @@ pub fn problems(config: &Config) -> Vec<String> {
     if config.peer_port().is_none() && !config.peer.seeds.is_empty() {
         found.push(format!(
             "peer.port = 0: client.port = {} + 10000 is not a valid port; set peer.port",
-            config.client.port
+            config.client_port()
         ));
     }
     if config.http.enabled {
@@ -32,14 +32,48 @@ pub fn problems(config: &Config) -> Vec<String> {
             None => found.push(format!(
                 "http.port = 0: client.port = {} + 2000 is not a valid port; set http.port, or set http.enabled \
                  = false",
-                config.client.port
+                config.client_port()
             )),
-            Some(port) if port == config.client.port => {
+            Some(port) if [config.client.port, config.client.tls_port].contains(&port) => {
                 found.push(format!(
                     "http.port = {port}: already used as the client port"
                 ));
             }
             Some(_) => {}
+        }
+    }
+    found
+}
+
+fn tls_problems(config: &Config) -> Vec<String> {
+    let mut found = Vec::new();
+    let (client, tls) = (&config.client, &config.tls);
+    match client.tls_port {
+        0 if client.port == 0 => {
+            found.push("client.port = 0: must be a port from 1 to 65535, unless client.tls_port is set".to_owned());
+        }
+        0 => {}
+        port if port == client.port => found.push(format!(
+            "client.tls_port = {port}: already used as client.port; set client.port = 0 to serve only TLS"
+        )),
+        port if Some(port) == config.peer_port() => {
+            found.push(format!("client.tls_port = {port}: already used as the peer port"));
+        }
+        _ => {}
+    }
+    let verifies = config.peer.tls != PeerTls::No || tls.auth_clients != ClientAuth::No;
+    for (name, file, is_needed, by) in [
+        ("cert_file", &tls.cert_file, true, "TLS"),
+        ("key_file", &tls.key_file, true, "TLS"),
+        (
+            "ca_file",
+            &tls.ca_file,
+            verifies,
+            "peer.tls or tls.auth_clients",
+        ),
+    ] {
+        if config.uses_tls() && is_needed && file.is_empty() {
+            found.push(format!("tls.{name}: must be set to use {by}"));
         }
     }
     found
@@ -86,6 +120,24 @@ pub fn warnings(config: &Config) -> Vec<String> {
     if config.http.enabled && !is_loopback(&config.http.bind) {
         found.push(
             "http.bind is not limited to loopback, and the HTTP port has no authentication"
+                .to_owned(),
+        );
+    }
+    if !config.uses_tls() && !config.tls.cert_file.is_empty() {
+        found.push(
+            "tls.cert_file is set, but no port uses TLS: set client.tls_port, peer.tls or http.tls"
+                .to_owned(),
+        );
+    }
+    if config.peer.tls == PeerTls::Optional {
+        found.push(
+            "peer.tls = optional still allows plain connections between nodes: set it to yes once every node has it"
+                .to_owned(),
+        );
+    }
+    if config.tls.auth_clients == ClientAuth::Yes && config.client.port != 0 {
+        found.push(
+            "tls.auth_clients = yes does not apply to client.port, which needs no certificate: set client.port = 0"
                 .to_owned(),
         );
     }
@@ -147,6 +199,29 @@ mod tests {
         ] {
             assert!(found.contains(part), "{part}: {found}");
         }
+    }
+
+    #[test]
+    fn tls_needs_its_files_and_a_port_of_its_own() {
+        let mut config = Config::default();
+        config.client.port = 0;
+        assert!(problems(&config)[0].starts_with("client.port = 0"));
+        (config.client.port, config.client.tls_port) = (7000, 7000);
+        config.peer.tls = PeerTls::Yes;
+        let found = problems(&config);
+        let names: Vec<_> = found
+            .iter()
+            .filter_map(|it| it.split([':', ' ']).next())
+            .collect();
+        assert_eq!(
+            names,
+            [
+                "client.tls_port",
+                "tls.cert_file",
+                "tls.key_file",
+                "tls.ca_file"
+            ]
+        );
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod data;
 mod reach;
 mod telling;
+mod tls;
 
 use super::settings::Setting;
 
@@ -25,11 +26,14 @@ const PLAIN: Setting = Setting {
 
 /// All of them.
 pub const SETTINGS: &[Setting] = &{
-    let mut all = [PLAIN; reach::ROWS.len() + data::ROWS.len() + telling::ROWS.len()];
+    let mut all =
+        [PLAIN; reach::ROWS.len() + tls::ROWS.len() + data::ROWS.len() + telling::ROWS.len()];
     let (first, rest) = all.split_at_mut(reach::ROWS.len());
-    let (second, third) = rest.split_at_mut(data::ROWS.len());
+    let (second, rest) = rest.split_at_mut(tls::ROWS.len());
+    let (third, fourth) = rest.split_at_mut(data::ROWS.len());
     first.copy_from_slice(reach::ROWS);
-    second.copy_from_slice(data::ROWS);
-    third.copy_from_slice(telling::ROWS);
+    second.copy_from_slice(tls::ROWS);
+    third.copy_from_slice(data::ROWS);
+    fourth.copy_from_slice(telling::ROWS);
     all
 };

@@ -32,6 +32,11 @@ pub(super) fn word<T: Copy>(text: &str, words: &[(&str, T)]) -> Option<T> {
     found.map(|(_, value)| *value)
 }
 
+/// One of `no`, `optional` and `yes`, which may also be written as TOML's booleans.
+pub(super) fn no_optional_yes<T: Copy>(text: &str, words: &[(&str, T)]) -> Option<T> {
+    word(&truth(text).map_or_else(|| text.to_owned(), yes_no), words)
+}
+
 /// The first word that stands for a value.
 pub(super) fn word_of<T: PartialEq>(value: &T, words: &[(&str, T)]) -> String {
     let found = words.iter().find(|(_, other)| other == value);

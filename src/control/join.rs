@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::links::secrets;
 use super::rebalance::ring_member;
 use super::seeds::{Seeds, Told};
 use super::state_file::{Memory, MemoryError};
@@ -15,11 +14,11 @@ use crate::config::{Config, Engine, quorum_problems};
 use crate::env::clock::sleep;
 use crate::env::{Clock, rng};
 use crate::membership::{
-    Capabilities, Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry,
-    Members, Phase, Refusal, Saved, Setup, Status, View, default_name,
+    Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry, Members, Phase,
+    Refusal, Saved, Setup, Status, View, default_name,
 };
 use crate::node::{Founded, Identity, IdentityError};
-use crate::peer::{Local, VERSIONS};
+use crate::peer::{Local, Secrets, VERSIONS};
 use crate::ring::Layout;
 use crate::types::{Actor, ClusterId, Hlc, MonoMs, NodeId};
 
@@ -226,7 +225,7 @@ impl Way<'_> {
             cluster: None,
             hlc: self.hlc.max(Hlc::from_wall(self.clock.wall())),
             versions: VERSIONS,
-            secrets: secrets(self.config),
+            secrets: Secrets::of(self.config),
         }
     }
 
@@ -314,7 +313,7 @@ pub(super) fn entry(config: &Config, id: NodeId) -> MemberEntry {
         client_address: config.client_address(),
         http_address: config.http_address(),
         actor: Actor(0),
-        later_fields: Capabilities::all().encode(),
+        later_fields: MemberEntry::extension(&config.tls_address()),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::peer::{
 use crate::types::{MonoMs, NodeId};
 use crate::worker::net::fault_injection::{not_heard, not_sent, until_sent};
 use crate::worker::net::path::{self, Dialled};
-pub(crate) use crate::worker::net::path::{local_of, secrets};
+pub(crate) use crate::worker::net::path::local_of;
 use crate::worker::net::reconnect;
 
 /// Frames on their way to one member; what does not fit is lost, as gossip and probes may be.
@@ -159,7 +159,10 @@ async fn talk(
             }
             Err(error) => {
                 tracing::debug!(%to, address, %error, "failed to open a control connection");
-                let refuses = matches!(error, DialError::Closed | DialError::Refused(_));
+                let refuses = matches!(
+                    error,
+                    DialError::Closed | DialError::Refused(_) | DialError::Tls(_)
+                );
                 node.others.dialled(to, refuses.then(|| error.to_string()));
             }
         }

@@ -12,12 +12,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Control, Event};
+use crate::config::PeerTls;
 use crate::env::net::Stream;
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::replication::routing_table::Known;
 use crate::peer::dial::connect;
-use crate::peer::{Class, HANDSHAKE_TIMEOUT};
+use crate::peer::{Class, HANDSHAKE_TIMEOUT, Secrets};
 use crate::types::NodeId;
 use crate::worker::net::path::{self, Path};
 
@@ -134,7 +135,13 @@ async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
         view.round_trip_ms()
             .max(own.unwrap_or_default().round_trip_ms)
     };
-    let round_trips = if via.is_some() { 6 } else { 3 };
+    let per_hop = match node.config.load().peer.tls {
+        PeerTls::No => 3,
+        PeerTls::Yes => 4,
+        // A peer without TLS is dialled twice.
+        PeerTls::Optional => 5,
+    };
+    let round_trips = if via.is_some() { 2 * per_hop } else { per_hop };
     let limit = limit + Duration::from_millis(round_trips * round_trip_ms);
     let dialled = path::dial(node, (to, via), (Class::Control, 0), limit).await;
     dialled.is_ok_and(|dialled| dialled.established.peer == to)
@@ -151,7 +158,8 @@ pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
         if !may_relay || !is_direct(known) {
             return None;
         }
-        connect(&known.peer_address).await.ok()
+        let secrets = Secrets::of(&node.config.load());
+        connect(&known.peer_address, &secrets).await.ok()
     };
     let Ok(Some(target)) = timeout(HANDSHAKE_TIMEOUT, open).await else {
         return;

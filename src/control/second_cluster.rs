@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::links::{local_of, secrets};
+use super::links::local_of;
 use super::{JoinError, Memory};
 use crate::config::Config;
 use crate::env::Clock;
@@ -17,7 +17,7 @@ use crate::env::net::resolve;
 use crate::node::status::second_cluster::Sighting;
 use crate::node::storage::retire;
 use crate::node::{Identity, Node};
-use crate::peer::{Class, DialError, HANDSHAKE_TIMEOUT, Local, VERSIONS, dial};
+use crate::peer::{Class, DialError, HANDSHAKE_TIMEOUT, Local, Secrets, VERSIONS, dial};
 use crate::types::{Actor, ClusterId, Hlc};
 
 /// How long an empty node looks for another cluster before it goes on with its own.
@@ -63,7 +63,7 @@ pub(crate) async fn leave_if_empty(config: &Config, clock: &Clock) -> Result<(),
         cluster: None,
         hlc: Hlc(0),
         versions: VERSIONS,
-        secrets: secrets(config),
+        secrets: Secrets::of(config),
     };
     let search = tokio::time::timeout(SEARCH, first_cluster(&seeds, &local)).await;
     let Some((seed, cluster)) = search.ok().filter(|(_, it)| *it != identity.cluster) else {
@@ -88,12 +88,15 @@ async fn first_cluster(seeds: &[String], local: &Local) -> (String, ClusterId) {
         probe_all(seeds, &BTreeSet::new(), local, &mut probes).await;
         sleep(SEARCH_RETRY).await;
         while let Some(probed) = probes.try_join_next() {
-            if let Ok((address, Ok(cluster))) = probed {
+            if let Ok((_, address, Ok(cluster))) = probed {
                 return (address, cluster);
             }
         }
     }
 }
+
+/// A seed, one of its addresses, and the cluster that answers there.
+type Probed = (String, String, Result<ClusterId, DialError>);
 
 /// Starts a handshake with each address of the seeds, except those in `skip`. `local` names no cluster, so that a
 /// member of any cluster with the same secret answers with its own. The connection is closed without a request.
@@ -101,15 +104,21 @@ async fn probe_all(
     seeds: &[String],
     skip: &BTreeSet<String>,
     local: &Local,
-    probes: &mut JoinSet<(String, Result<ClusterId, DialError>)>,
+    probes: &mut JoinSet<Probed>,
 ) {
     for seed in seeds {
         let addresses = resolve(seed).await.unwrap_or_default();
         for address in addresses.into_iter().filter(|it| !skip.contains(it)) {
-            let local = local.clone();
+            let mut local = local.clone();
+            local.secrets.expect_host_of(seed);
+            let seed = seed.clone();
             probes.spawn_local(async move {
                 let dialled = dial(&address, &local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
-                (address, dialled.map(|(_, established)| established.cluster))
+                (
+                    seed,
+                    address,
+                    dialled.map(|(_, established)| established.cluster),
+                )
             });
         }
     }
@@ -131,11 +140,13 @@ pub(crate) async fn watch_seeds(node: Arc<Node>) {
         };
         let mut probes = JoinSet::new();
         probe_all(&seeds, &ours, &anonymous, &mut probes).await;
-        while let Some(Ok((address, found))) = probes.join_next().await {
+        while let Some(Ok((seed, address, found))) = probes.join_next().await {
             match found {
                 Ok(cluster) if cluster != node.cluster => {
                     node.saw_second_cluster(Sighting::Seed, cluster, &address);
                     // The seed refuses this handshake, and so learns of the conflict too.
+                    let mut member = member.clone();
+                    member.secrets.expect_host_of(&seed);
                     drop(dial(&address, &member, Class::Control, 0, HANDSHAKE_TIMEOUT).await);
                 }
                 Ok(_) => drop(ours.insert(address)),

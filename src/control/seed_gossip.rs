@@ -47,14 +47,9 @@ async fn dial_any(node: &Node, seed: &str) -> Option<(Stream, NodeId)> {
         addresses.rotate_left(rng::random_u64() as usize % count);
     }
     for address in addresses {
-        let dialled = dial(
-            &address,
-            &local_of(node),
-            Class::Control,
-            0,
-            HANDSHAKE_TIMEOUT,
-        )
-        .await;
+        let mut local = local_of(node);
+        local.secrets.expect_host_of(seed);
+        let dialled = dial(&address, &local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
         if let Ok((stream, established)) = dialled {
             return Some((stream, established.peer));
         }

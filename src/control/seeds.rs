@@ -80,11 +80,12 @@ impl Seeds {
     }
 
     /// Asks whoever is at this address, unless that is being done.
-    pub(super) fn ask(&mut self, address: String, entry: MemberEntry, local: Local) {
+    pub(super) fn ask(&mut self, address: String, entry: MemberEntry, mut local: Local) {
         if !self.under_way.insert(address.clone()) {
             return;
         }
         if needs_lookup(&address) {
+            local.secrets.expect_host_of(&address);
             self.asked.spawn_local(async move {
                 let found = resolve(&address).await;
                 let found = found.map(|all| Progress::Resolved(all, Box::new((entry, local))));
@@ -216,10 +217,9 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::super::join::entry;
-    use super::super::links::secrets;
     use super::*;
     use crate::config::Config;
-    use crate::peer::{VERSIONS, accept};
+    use crate::peer::{Secrets, VERSIONS, accept};
     use crate::types::Actor;
     use crate::version::wire::put_varint;
 
@@ -230,7 +230,7 @@ mod tests {
             cluster,
             hlc: Hlc(0),
             versions: VERSIONS,
-            secrets: secrets(&Config::default()),
+            secrets: Secrets::of(&Config::default()),
         }
     }
 

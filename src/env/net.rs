@@ -1,32 +1,24 @@
-//! Sockets: the system's, or in a simulator ends of a network in memory. Whoever talks to other
-//! machines names these types, so that the same drivers run over both.
+//! Sockets: the system's, with or without TLS, or in a simulator the ends of a network in memory. All drivers use these
+//! types, so the same code runs over each.
 
 #[cfg(feature = "simulation")]
-mod either;
-#[cfg(not(feature = "simulation"))]
-mod real;
-#[cfg(feature = "simulation")]
 pub mod simulated;
+mod stream;
+pub(crate) mod tls;
 
 use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-#[cfg(feature = "simulation")]
-pub use either::{
-    Handed, Listener, Stream, end_when_unheard, end_with_next, forget_unsent, hand_over, has_ended,
-    listen, of_tcp, read_there, set_options, take_over,
+pub use stream::{
+    Handed, Listener, Stream, hand_over, has_ended, listen, of_tcp, read_there, take_over,
 };
-#[cfg(not(feature = "simulation"))]
-pub use real::{
-    Handed, Listener, Stream, end_when_unheard, end_with_next, forget_unsent, hand_over, has_ended,
-    listen, of_tcp, read_there, set_options, take_over,
-};
+pub use tls::{HandedTls, TlsStream};
 
 /// Every address of `host:port`, each as `ip:port`.
 pub(crate) async fn resolve(address: &str) -> io::Result<Vec<String>> {
@@ -46,6 +38,60 @@ pub(crate) fn needs_lookup(address: &str) -> bool {
         return false;
     }
     address.parse::<std::net::SocketAddr>().is_err()
+}
+
+/// Sets an option of the stream's socket. A simulated stream has none.
+fn with_socket(
+    stream: &Stream,
+    set: impl FnOnce(&SockRef<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let socket = stream.socket();
+    socket.map_or(Ok(()), |socket| set(&SockRef::from(socket)))
+}
+
+/// The stream ends after the next write. Both travel together, so a client that checks its connection before the next
+/// request finds it closed.
+pub fn end_with_next(stream: &Stream) -> io::Result<()> {
+    with_socket(stream, cork)
+}
+
+/// The stream ends once the other side's system has acknowledged nothing of what was sent for so long.
+pub fn end_when_unheard(stream: &Stream, time: Duration) -> io::Result<()> {
+    with_socket(stream, |socket| wait_unheard(socket, time))
+}
+
+/// What the other side has not acknowledged when the stream is dropped is not sent again. In the simulated network it
+/// arrives before anything that is sent on a new stream.
+pub fn forget_unsent(stream: &Stream) -> io::Result<()> {
+    with_socket(stream, |socket| socket.set_linger(Some(Duration::ZERO)))
+}
+
+/// Small writes go out at once, and a silent peer is probed.
+pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> {
+    with_socket(stream, |socket| {
+        socket.set_tcp_nodelay(true)?;
+        retransmit_linearly(socket);
+        socket.set_tcp_keepalive(keepalive)
+    })
+}
+
+/// Reads what is there, or would block. A short read has drained the socket, so it clears the readiness, which saves a
+/// system call.
+fn read_available(socket: &TcpStream, into: &mut Vec<u8>) -> io::Result<usize> {
+    let mut read = Err(io::ErrorKind::WouldBlock.into());
+    let looked = socket.try_io(Interest::READABLE, || {
+        read = socket.try_read_buf(into);
+        let is_all = matches!(read, Ok(1..)) && into.len() < into.capacity();
+        if is_all {
+            // This marks the socket as empty, until the system says otherwise.
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(())
+    });
+    match looked {
+        Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+        _ => read,
+    }
 }
 
 /// Holds back what is written until the stream ends.
@@ -118,6 +164,34 @@ mod tests {
             };
             let shows = tokio::time::timeout(Duration::from_secs(10), shows).await;
             assert_eq!(shows, Ok(()));
+        });
+    }
+
+    #[test]
+    fn a_drained_socket_becomes_readable_again_for_more_and_for_the_end() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()
+            .expect("a runtime");
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let address = listener.local_addr().expect("bound above");
+            let here = TcpStream::connect(address).await.expect("listened above");
+            let (there, _) = listener.accept().await.expect("connected above");
+            for said in [b"one".as_slice(), b"more"] {
+                there.writable().await.expect("open");
+                assert_eq!(there.try_write(said).expect("room"), said.len());
+                here.readable().await.expect("open");
+                let mut read = Vec::with_capacity(64);
+                let bytes = read_available(&here, &mut read).expect("said above");
+                assert_eq!((bytes, read.as_slice()), (said.len(), said));
+                let nothing = read_available(&here, &mut read).expect_err("read above");
+                assert_eq!(nothing.kind(), io::ErrorKind::WouldBlock);
+            }
+            drop(there);
+            here.readable().await.expect("closed, not broken");
+            let end = read_available(&here, &mut Vec::with_capacity(64));
+            assert_eq!(end.expect("the end"), 0);
         });
     }
 

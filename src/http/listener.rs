@@ -5,14 +5,17 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
+use super::Https;
 use crate::env::clock::sleep;
+use crate::env::net::Stream;
+use crate::env::net::tls::{self, Port};
 
 /// Connections at one time: a few scrapers, probes and people.
 const CONNECTIONS_MAX: usize = 64;
@@ -24,14 +27,16 @@ const LIFETIME: Duration = Duration::from_secs(30);
 /// Accepts everybody; where there is no place the one who has been here longest goes.
 pub(super) struct Bounded {
     listener: TcpListener,
+    https: Option<Https>,
     /// Who is here, by arrival. A visit ends when its sender is dropped.
     visits: VecDeque<oneshot::Sender<()>>,
 }
 
 impl Bounded {
-    pub(super) fn new(listener: TcpListener) -> Self {
+    pub(super) fn new(listener: TcpListener, https: Option<Https>) -> Self {
         Self {
             listener,
+            https,
             visits: VecDeque::new(),
         }
     }
@@ -62,7 +67,14 @@ impl axum::serve::Listener for Bounded {
             // A lost connection is the visitor's to repeat.
             if let Ok((stream, from)) = self.listener.accept().await {
                 let end = Some(self.take_place());
-                return (Visit { stream, end }, from);
+                let state = match &self.https {
+                    Some(https) => {
+                        let handshake = tls::accept(stream.into(), https.config(), Port::Http);
+                        State::Handshake(Box::pin(handshake))
+                    }
+                    None => State::Open(stream.into()),
+                };
+                return (Visit { state, end }, from);
             }
             sleep(Duration::from_millis(100)).await;
         }
@@ -75,24 +87,36 @@ impl axum::serve::Listener for Bounded {
 
 /// One connection, and its end.
 pub(super) struct Visit {
-    stream: TcpStream,
+    state: State,
     /// `None`: its time is up.
     end: Option<End>,
 }
 
 type End = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+enum State {
+    /// The TLS handshake runs in the connection's own task, within the connection's limits.
+    Handshake(Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>),
+    Open(Stream),
+}
+
 impl Visit {
-    fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        let over = match &mut self.end {
-            Some(end) => end.as_mut().poll(context).is_ready(),
-            None => true,
-        };
-        if over {
+    /// The stream, once the handshake is done. An error if that has failed or the time is up.
+    fn poll_stream(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Stream>>> {
+        let end = self.end.as_mut();
+        if end.is_none_or(|end| end.as_mut().poll(context).is_ready()) {
             self.end = None;
-            return Err(io::ErrorKind::TimedOut.into());
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
-        Ok(())
+        if let State::Handshake(handshake) = &mut self.state {
+            let stream = ready!(handshake.as_mut().poll(context));
+            // After a failure, the finished handshake is not polled again.
+            self.state = State::Open(stream.inspect_err(|_| self.end = None)?);
+        }
+        match &mut self.state {
+            State::Open(stream) => Poll::Ready(Ok(Pin::new(stream))),
+            State::Handshake(_) => Poll::Pending,
+        }
     }
 }
 
@@ -102,8 +126,7 @@ impl AsyncRead for Visit {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        ready!(self.poll_stream(context))?.poll_read(context, buffer)
     }
 }
 
@@ -113,15 +136,15 @@ impl AsyncWrite for Visit {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        ready!(self.poll_stream(context))?.poll_write(context, bytes)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+    /// A [`Stream`] buffers nothing.
+    fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        ready!(self.poll_stream(context))?.poll_shutdown(context)
     }
 }

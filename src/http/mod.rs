@@ -11,21 +11,51 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use rustls::ServerConfig;
 
 use crate::env::task;
 use crate::node::Node;
+use crate::tls::Credentials;
 
 /// The node, once it is open.
 pub type Opening = Arc<OnceLock<Arc<Node>>>;
 
+/// The certificates for HTTPS: the node's, or those of the start until the node is open.
+struct Https {
+    opening: Opening,
+    initial: Arc<Credentials>,
+}
+
+impl Https {
+    fn config(&self) -> Arc<ServerConfig> {
+        let node = self.opening.get();
+        let current = node.and_then(|node| node.config.load().tls.credentials.clone());
+        Arc::clone(&current.as_ref().unwrap_or(&self.initial).http)
+    }
+}
+
 /// Serves until the process ends, on a thread of its own.
 pub fn serve(opening: Opening, listener: std::net::TcpListener) -> std::io::Result<()> {
+    serve_with(opening, listener, None)
+}
+
+/// Like [`serve`], and serves HTTPS if there are credentials.
+pub(crate) fn serve_with(
+    opening: Opening,
+    listener: std::net::TcpListener,
+    credentials: Option<Arc<Credentials>>,
+) -> std::io::Result<()> {
+    let https = credentials.map(|initial| Https {
+        opening: Arc::clone(&opening),
+        initial,
+    });
     listener.set_nonblocking(true)?;
     task::thread("http", move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let served = runtime.and_then(|runtime| runtime.block_on(serve_on(opening, listener)));
+        let served =
+            runtime.and_then(|runtime| runtime.block_on(serve_on(opening, listener, https)));
         if let Err(error) = served {
             tracing::error!(%error, "the HTTP server failed");
         }
@@ -33,14 +63,18 @@ pub fn serve(opening: Opening, listener: std::net::TcpListener) -> std::io::Resu
     Ok(())
 }
 
-async fn serve_on(opening: Opening, listener: std::net::TcpListener) -> std::io::Result<()> {
+async fn serve_on(
+    opening: Opening,
+    listener: std::net::TcpListener,
+    https: Option<Https>,
+) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let router = Router::new()
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .with_state(opening);
-    axum::serve(listener::Bounded::new(listener), router).await
+    axum::serve(listener::Bounded::new(listener, https), router).await
 }
 
 /// What both answer while the log is replayed.

@@ -15,6 +15,7 @@ pub(super) fn page(node: &Node) -> String {
     let mut page = Page::default();
     process(node, &mut page);
     traffic(node, &mut page);
+    tls(node, &mut page);
     commands(node, &mut page);
     keyspace(node, &mut page);
     cluster(node, &mut page);
@@ -210,6 +211,20 @@ fn traffic(node: &Node, page: &mut Page) {
     for (word, count) in stats.errors() {
         page.sample(catalog::ERRORS, &[&word], count);
     }
+}
+
+fn tls(node: &Node, page: &mut Page) {
+    let (expiries, now) = (node.certificate_expiries(), node.clock.wall().0 / 1_000);
+    page.put(
+        catalog::TLS_FAILURES,
+        crate::env::net::tls::failed_handshakes(),
+    );
+    page.head(catalog::TLS_EXPIRY);
+    for expiry in &expiries {
+        page.sample(catalog::TLS_EXPIRY, &[expiry.setting], expiry.at);
+    }
+    let is_expiring = expiries.iter().any(|expiry| expiry.is_near(now));
+    page.put(catalog::TLS_EXPIRING, u8::from(is_expiring));
 }
 
 /// By command; those never called are left out.

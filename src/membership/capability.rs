@@ -3,12 +3,15 @@
 //! A node announces its capabilities in the extension bytes of its member entry (`later_fields`), as one varint with a
 //! bit per capability. A release without capabilities relays those bytes unchanged and leaves its own empty. Each start
 //! replaces the whole entry, so a downgraded node withdraws its announcement.
+//!
+//! The address of the node's TLS port follows the varint, as a length and text. A node without one may leave it out.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-use super::member::MemberEntry;
+use super::codec::{put_bytes, read_bytes};
+use super::member::{MAX_TEXT_BYTES, MemberEntry};
 use crate::version::wire::{Reader, put_varint};
 
 /// A feature that needs a wire message or a record kind that older releases do not know.
@@ -90,6 +93,25 @@ impl Capabilities {
             .iter()
             .filter(move |one| self.contains(**one));
         members.map(|one| one.name())
+    }
+}
+
+impl MemberEntry {
+    /// The extension bytes that a node of this release announces.
+    pub(crate) fn extension(tls_address: &str) -> Bytes {
+        let mut bytes = Capabilities::all().encode().to_vec();
+        if (1..=MAX_TEXT_BYTES).contains(&tls_address.len()) {
+            put_bytes(&mut bytes, tls_address.as_bytes());
+        }
+        bytes.into()
+    }
+
+    /// Where Redis clients reach the node with TLS; empty: nowhere.
+    pub(crate) fn tls_address(&self) -> String {
+        let mut reader = Reader::new(&self.later_fields);
+        let _capabilities = reader.varint();
+        let text = read_bytes(&mut reader, MAX_TEXT_BYTES).unwrap_or_default();
+        String::from_utf8_lossy(text).into_owned()
     }
 }
 

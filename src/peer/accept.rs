@@ -2,7 +2,7 @@
 //! it. What is always true: a stranger is dropped at its first wrong byte or after the time limit, has
 //! been told nothing, has cost one small task, and at most [`BYTES_FROM_STRANGER_MAX`] bytes of it
 //! were read. A stream that is given out has proved its peer, and not a byte behind the handshake has
-//! been read from it.
+//! been read from it. With `peer.tls`, all this applies to what follows the TLS handshake.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -69,18 +69,20 @@ pub async fn accept(
     limit: Duration,
 ) -> Result<(Stream, Established), AcceptError> {
     let mut stream = stream.into();
-    let shake = async {
+    let shake = async move {
         prepare(&stream)?;
+        if let Some(tls) = &local.secrets.tls {
+            stream = tls.accept(stream).await?;
+        }
         let hello = read_hello(&mut stream).await?;
         let acceptor = Acceptor::greeted(local, &hello, random_nonce())?;
         stream.write_all(acceptor.welcome()).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
-        Ok(acceptor.proved(&proof)?)
+        Ok((stream, acceptor.proved(&proof)?))
     };
     let within = tokio::time::timeout(limit, shake).await;
-    let established = within.unwrap_or(Err(AcceptError::TimedOut(limit)))?;
-    Ok((stream, established))
+    within.unwrap_or(Err(AcceptError::TimedOut(limit)))
 }
 
 /// Reads a hello as it comes, and no further than the first byte that is in none.

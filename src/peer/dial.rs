@@ -11,7 +11,10 @@ use super::handshake::{Dialer, Established, Local, Refusal};
 use super::hello::WELCOME_BYTES;
 use super::kind::Class;
 use super::link::{is_closing, prepare, random_nonce};
+use super::secret::Secrets;
+use crate::env::net::tls::report_dial;
 use crate::env::net::{Stream, end_when_unheard};
+use crate::tls::Failure;
 use crate::types::NodeId;
 
 /// As the worker number of a control connection, this asks for a relay.
@@ -33,13 +36,16 @@ pub enum DialError {
     TimedOut(Duration),
     /// The peer closed without a word, as it does when it refuses; its log says why.
     #[error(
-        "the peer closed the connection: it has a different secret, cluster or version, or is not a dynamo \
-        node (see its log)"
+        "the peer closed the connection: it has a different secret, cluster, version or peer.tls, or is not a \
+        dynamo node (see its log)"
     )]
     Closed,
     /// The socket failed.
     #[error("connection lost: {0}")]
     Lost(io::Error),
+    /// The TLS handshake failed, for this cause.
+    #[error("TLS failed: {0}")]
+    Tls(String),
     /// We refuse the peer.
     #[error("{0}")]
     Refused(#[from] Refusal),
@@ -49,6 +55,8 @@ impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
         if is_closing(&error) {
             Self::Closed
+        } else if let Some(failure) = Failure::within(&error) {
+            Self::Tls(failure.to_string())
         } else {
             Self::Lost(error)
         }
@@ -65,16 +73,15 @@ pub async fn dial(
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
     let shake = async {
-        let mut stream = open(address, class).await?;
+        let mut stream = open(address, &local.secrets, class).await?;
         let established = handshake(&mut stream, local, class, worker).await?;
         Ok((stream, established))
     };
-    let within = tokio::time::timeout(limit, shake).await;
-    within.unwrap_or(Err(DialError::TimedOut(limit)))
+    within(limit, address, shake).await
 }
 
 /// Like [`dial`], through the relay at `address`. The caller proves itself to the relay and names the target. The relay
-/// then copies the handshake with the target, and all that follows.
+/// then copies the handshake with the target, and all that follows. TLS covers each hop, so the relay sees the frames.
 pub(crate) async fn dial_via(
     address: &str,
     target: NodeId,
@@ -83,32 +90,53 @@ pub(crate) async fn dial_via(
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
     let shake = async {
-        let mut stream = open(address, class).await?;
+        let mut stream = open(address, &local.secrets, class).await?;
         handshake(&mut stream, local, Class::Control, RELAY).await?;
         stream.write_all(&target.0.to_le_bytes()).await?;
         let established = handshake(&mut stream, local, class, worker).await?;
         Ok((stream, established))
     };
-    match tokio::time::timeout(limit, shake).await {
+    match within(limit, address, shake).await {
         // The relay closes the connection if it does not reach the target.
-        Ok(Err(DialError::Closed)) => Err(DialError::Unreachable(
+        Err(DialError::Closed) => Err(DialError::Unreachable(
             io::ErrorKind::HostUnreachable.into(),
         )),
-        Ok(dialled) => dialled,
-        Err(_) => Err(DialError::TimedOut(limit)),
+        dialled => dialled,
     }
 }
 
-/// A socket to a peer port, before any handshake.
-pub(crate) async fn connect(address: &str) -> Result<Stream, DialError> {
+/// Bounds the time of a handshake, and logs a failure of TLS.
+async fn within<T>(
+    limit: Duration,
+    address: &str,
+    shake: impl Future<Output = Result<T, DialError>>,
+) -> Result<T, DialError> {
+    let within = tokio::time::timeout(limit, shake).await;
+    if let Ok(Err(DialError::Tls(cause))) = &within {
+        report_dial(address, cause);
+    }
+    within.unwrap_or(Err(DialError::TimedOut(limit)))
+}
+
+/// A connection to a peer port, with TLS as `peer.tls` requires, and before the handshake with the secret.
+pub(crate) async fn connect(address: &str, secrets: &Secrets) -> Result<Stream, DialError> {
+    if let Some(tls) = &secrets.tls
+        && let Some(stream) = tls.connect(connect_plain(address).await?, address).await?
+    {
+        return Ok(stream);
+    }
+    connect_plain(address).await
+}
+
+async fn connect_plain(address: &str) -> Result<Stream, DialError> {
     let stream = Stream::connect(address).await;
     let stream = stream.map_err(DialError::Unreachable)?;
     prepare(&stream)?;
     Ok(stream)
 }
 
-async fn open(address: &str, class: Class) -> Result<Stream, DialError> {
-    let stream = connect(address).await?;
+async fn open(address: &str, secrets: &Secrets, class: Class) -> Result<Stream, DialError> {
+    let stream = connect(address, secrets).await?;
     if class == Class::Control {
         end_when_unheard(&stream, CONTROL_UNHEARD)?;
     }

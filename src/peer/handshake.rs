@@ -20,7 +20,7 @@
 //! and no more; the [`Refusal`] is for our log.
 //!
 //! The three messages prove who is at the other end when they are sent. They do not protect the
-//! frames after them from whoever owns the wire: on a network that others can write to, use TLS.
+//! frames after them from whoever owns the wire: on a network that others can write to, set `peer.tls`.
 
 use thiserror::Error;
 

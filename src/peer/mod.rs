@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `frame`, `chunk`, `reader`, `handshake` and `backoff` are pure: bytes, time and chance are arguments.
-//! `dial` and `accept` put sockets and a time limit around the handshake. What is numbered, kept and
+//! `dial` and `accept` put sockets and a time limit around the handshake, and `tls` encrypts them. What is numbered, kept and
 //! acknowledged on a link is `replication::link`'s. `docs/internals/wire-format.md` has every byte.
 
 pub(crate) mod accept;
@@ -21,6 +21,7 @@ mod kind;
 mod link;
 mod reader;
 mod secret;
+mod tls;
 
 pub use accept::{AcceptError, BYTES_FROM_STRANGER_MAX, Door, UNPROVEN_MAX, accept};
 pub use backoff::Backoff;

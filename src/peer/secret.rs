@@ -8,6 +8,9 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use subtle::{Choice, ConstantTimeEq};
 
+use super::tls::LinkTls;
+use crate::config::Config;
+
 /// Bytes of a tag.
 pub(super) const TAG_BYTES: usize = 32;
 
@@ -44,6 +47,8 @@ impl Role {
 pub struct Secrets {
     current: Hmac<Sha256>,
     other: Option<Hmac<Sha256>>,
+    /// The node's certificate and CA. `None`: `peer.tls = no`.
+    pub(super) tls: Option<LinkTls>,
 }
 
 impl Secrets {
@@ -55,6 +60,23 @@ impl Secrets {
         Self {
             current: key(current),
             other: other.map(key),
+            tls: None,
+        }
+    }
+
+    /// The secrets and certificates of a configuration.
+    pub(crate) fn of(config: &Config) -> Self {
+        let other = Some(config.peer.other_secret.as_bytes()).filter(|other| !other.is_empty());
+        Self {
+            tls: LinkTls::of(config),
+            ..Self::new(config.peer.secret.as_bytes(), other)
+        }
+    }
+
+    /// For dialling the IP addresses that `address` has resolved to: certificates are checked against its host.
+    pub(crate) fn expect_host_of(&mut self, address: &str) {
+        if let Some(tls) = &mut self.tls {
+            tls.expect_host_of(address);
         }
     }
 

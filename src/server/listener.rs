@@ -1,9 +1,10 @@
 //! Accepts clients, starts the workers and dispatches their messages.
 
 mod bind;
+mod tls;
 
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,7 @@ use super::peers;
 use super::{goodbye, welcome};
 use crate::commands::begin_worker;
 use crate::env::clock::sleep;
-use crate::env::net::{self, Handed};
+use crate::env::net::{self, Stream};
 use crate::env::task;
 use crate::node::Node;
 use crate::repair::Repair;
@@ -52,6 +53,7 @@ const LINKED_WITHIN: Duration = Duration::from_secs(1);
 pub struct Server {
     bound: Vec<(SocketAddr, Socket)>,
     listeners: Vec<std::net::TcpListener>,
+    tls_listeners: Vec<std::net::TcpListener>,
     /// Workers live as long as this: longer than anybody is accepted.
     shared: Rc<Shared>,
 }
@@ -84,6 +86,7 @@ impl Server {
         Ok(Self {
             bound: bound.0,
             listeners: Vec::new(),
+            tls_listeners: Vec::new(),
             shared: Rc::new(Shared {
                 node,
                 workers: Workers {
@@ -110,8 +113,10 @@ impl Server {
         while !are_linked() && begun.elapsed() < LINKED_WITHIN {
             sleep(Duration::from_millis(2)).await;
         }
+        let tls_port = node.config.load().client.tls_port;
         for (address, socket) in self.bound.drain(..) {
             match socket.listen(BACKLOG) {
+                Ok(()) if address.port() == tls_port => self.tls_listeners.push(socket.into()),
                 Ok(()) => self.listeners.push(socket.into()),
                 Err(source) => return Err(ListenError::Bind { address, source }),
             }
@@ -133,6 +138,11 @@ impl Server {
             let run = async move { accept_on(&listener, &shared).await };
             accepting.0.push(task::local("accept", run));
         }
+        let Shared { node, spread, .. } = &*self.shared;
+        let listeners = std::mem::take(&mut self.tls_listeners);
+        let _tls = (!listeners.is_empty())
+            .then(|| tls::start(listeners, Arc::clone(node), Arc::clone(spread)))
+            .transpose()?;
         std::future::pending().await
     }
 }
@@ -153,49 +163,56 @@ struct Shared {
 }
 
 async fn accept_on(listener: &TcpListener, shared: &Shared) {
-    let node = &shared.node;
     loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of descriptors, most likely: waiting is all that helps.
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_millis(100)).await;
-                continue;
+        match listener.accept().await {
+            Ok((socket, peer)) => {
+                if let Ok(stream) = prepare(socket) {
+                    admit(&shared.node, &shared.spread, stream, peer).await;
+                }
             }
-        };
-        node.stats.connections.fetch_add(1, Ordering::Relaxed);
-        if let Some(refusal) = refusal(node, peer) {
-            node.stats
-                .rejected_connections
-                .fetch_add(1, Ordering::Relaxed);
-            // The reply fits the socket's empty buffer; a client that is gone is no loss.
-            let _ = stream.try_write(refusal.as_bytes());
-            continue;
+            Err(error) => accept_failed(&error).await,
         }
-        let Ok(local) = stream.local_addr() else {
-            continue;
-        };
-        let now = node.clock.wall().0;
-        let id = node.clients.next_id();
-        let handle = Arc::new(ClientHandle::new(id, peer, local, stream.as_raw_fd(), now));
-        node.clients.add(Arc::clone(&handle));
-        let spread = &shared.spread;
-        let worker =
-            spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));
-        let arrived = match (worker, prepare(stream)) {
-            (Some(worker), Ok(stream)) => {
-                let luggage = Box::new(welcome(node, handle).into());
-                worker
-                    .send(WorkerMessage::Client(stream, luggage))
-                    .await
-                    .is_ok()
-            }
-            _ => false,
-        };
-        if !arrived {
-            node.clients.remove(id);
+    }
+}
+
+/// The process is most likely out of file descriptors, and only waiting helps.
+async fn accept_failed(error: &std::io::Error) {
+    tracing::warn!(%error, "cannot accept a connection");
+    sleep(Duration::from_millis(100)).await;
+}
+
+/// Registers a new client and hands it to a worker, or refuses it.
+async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
+    node.stats.connections.fetch_add(1, Ordering::Relaxed);
+    if let Some(refusal) = refusal(node, peer) {
+        node.stats
+            .rejected_connections
+            .fetch_add(1, Ordering::Relaxed);
+        // The reply fits the socket's empty buffer; a client that is gone is no loss.
+        let _ = stream.try_write(refusal.as_bytes());
+        return;
+    }
+    let Ok(local) = stream.local_addr() else {
+        return;
+    };
+    let now = node.clock.wall().0;
+    let id = node.clients.next_id();
+    let descriptor = stream.socket().map_or(-1, AsRawFd::as_raw_fd);
+    let handle = Arc::new(ClientHandle::new(id, peer, local, descriptor, now));
+    node.clients.add(Arc::clone(&handle));
+    let worker = spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));
+    let arrived = match (worker, net::hand_over(stream)) {
+        (Some(worker), Ok(stream)) => {
+            let luggage = Box::new(welcome(node, handle).into());
+            worker
+                .send(WorkerMessage::Client(stream, luggage))
+                .await
+                .is_ok()
         }
+        _ => false,
+    };
+    if !arrived {
+        node.clients.remove(id);
     }
 }
 
@@ -341,9 +358,9 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
     }
 }
 
-fn prepare(stream: tokio::net::TcpStream) -> std::io::Result<Handed> {
+fn prepare(stream: tokio::net::TcpStream) -> std::io::Result<Stream> {
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
     let stream = net::of_tcp(stream);
     net::set_options(&stream, &keepalive)?;
-    net::hand_over(stream)
+    Ok(stream)
 }

@@ -3,7 +3,10 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
+
+use rustls::{ClientConfig, ClientConnection};
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +39,7 @@ impl Reply {
 /// One connection.
 pub(crate) struct Wire {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     buffer: Vec<u8>,
     at: usize,
 }
@@ -63,11 +67,29 @@ impl Wire {
         stream.set_nodelay(true)?;
         let wire = Self {
             stream,
+            tls: None,
             buffer: Vec::new(),
             at: 0,
         };
         wire.timeout(Duration::from_secs(30))?;
         Ok(wire)
+    }
+
+    /// Connects with TLS. The handshake runs with the first command.
+    pub(crate) fn connect_tls(port: u16, config: &Arc<ClientConfig>) -> io::Result<Self> {
+        let name = "127.0.0.1".try_into().map_err(io::Error::other)?;
+        let tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        Ok(Self {
+            tls: Some(Box::new(tls)),
+            ..Self::connect(port)?
+        })
+    }
+
+    fn receive(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.stream).read(into),
+            None => self.stream.read(into),
+        }
     }
 
     pub(crate) fn timeout(&self, limit: Duration) -> io::Result<()> {
@@ -90,7 +112,11 @@ impl Wire {
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        let Some(tls) = &mut self.tls else {
+            return self.stream.write_all(bytes);
+        };
+        let mut stream = rustls::Stream::new(&mut **tls, &mut self.stream);
+        stream.write_all(bytes).and_then(|()| stream.flush())
     }
 
     /// One command, one reply.
@@ -141,7 +167,7 @@ impl Wire {
         let mut found = self.buffer.split_off(self.at);
         let mut chunk = [0; 8192];
         loop {
-            match self.stream.read(&mut chunk) {
+            match self.receive(&mut chunk) {
                 Ok(0) => return Ok(found),
                 Ok(count) => found.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(found),
@@ -156,7 +182,7 @@ impl Wire {
 
     fn fill(&mut self) -> io::Result<()> {
         let mut chunk = [0; 8192];
-        let count = self.stream.read(&mut chunk)?;
+        let count = self.receive(&mut chunk)?;
         if count == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }

@@ -93,7 +93,7 @@ pub(super) fn backup(
         address: if place == 0 {
             address.to_owned()
         } else {
-            word(node, "address")
+            access.address_of(node)
         },
         client: None,
         is_away: false,

@@ -40,7 +40,7 @@ impl Diagnosis {
             let found = if place == 0 {
                 client.ask(&["RING", "DOCTOR"])
             } else {
-                let other = access.connect_to(node, &word(node, "address"));
+                let other = access.connect_to(node, &access.address_of(node));
                 other.and_then(|mut other| other.ask(&["RING", "DOCTOR"]))
             };
             match found {

@@ -52,7 +52,7 @@ a Redis command      runs on node 1; `$ctx` stands for the last context returned
 pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     let engine = if args.memory { "memory" } else { "fjall" };
     let script = args.exec.as_deref().map(script_of).transpose()?;
-    let nodes = Nodes::start(args.nodes, args.port, engine)?;
+    let nodes = Nodes::start(args.nodes, args.port, engine, args.tls)?;
     end_on_interrupt(&nodes)?;
     let mut demo = Demo {
         nodes,
@@ -63,10 +63,17 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
         workload: None,
         failed: false,
     };
+    let scheme = if args.tls { "rediss" } else { "redis" };
     say(&format!(
-        "{} nodes on redis://127.0.0.1:{} and the following ports; type \\help for commands",
+        "{} nodes on {scheme}://127.0.0.1:{} and the following ports; type \\help for commands",
         args.nodes, args.port
     ))?;
+    if let Some((files, _)) = &demo.nodes.tls {
+        let (ca, port) = (files.ca_file.display(), args.port);
+        say(&format!(
+            "connect with: redis-cli --tls --cacert {ca} -p {port}"
+        ))?;
+    }
     match script {
         Some(commands) => {
             for command in commands {
@@ -312,7 +319,8 @@ impl Demo {
             "on" => {
                 self.runs += 1;
                 let ports = (1..=self.nodes.len()).filter_map(|number| self.nodes.port(number));
-                self.workload = Some(Workload::start(ports.collect(), self.runs)?);
+                let tls = self.nodes.connector();
+                self.workload = Some(Workload::start(ports.collect(), tls, self.runs)?);
             }
             "off" => {
                 let mut workload = self.workload.take().context("no workload is running")?;

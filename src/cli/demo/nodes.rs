@@ -15,7 +15,8 @@ use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::{Answer, Client, Connector, TlsArgs};
+use crate::tls::Generated;
 
 /// A command that is not answered for so long is given up.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -69,6 +70,8 @@ pub(super) struct Nodes {
     all: Vec<OneNode>,
     first_port: u16,
     engine: &'static str,
+    /// The certificates and a client that trusts them, if the nodes use TLS.
+    pub(super) tls: Option<(Generated, Connector)>,
     pub(super) remains: Arc<Remains>,
     /// From whom to whom nothing is sent.
     cuts: BTreeSet<(usize, usize)>,
@@ -85,7 +88,12 @@ impl Drop for Nodes {
 
 impl Nodes {
     /// Starts so many nodes as one cluster, and waits until each knows all.
-    pub(super) fn start(count: u16, port: u16, engine: &'static str) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        count: u16,
+        port: u16,
+        engine: &'static str,
+        tls: bool,
+    ) -> anyhow::Result<Self> {
         let name = format!("dynamo-demo-{}", std::process::id());
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory).context("cannot create the nodes' directory")?;
@@ -93,12 +101,16 @@ impl Nodes {
             all: Vec::new(),
             first_port: port,
             engine,
+            tls: None,
             remains: Arc::new(Remains {
                 directory,
                 running: Mutex::default(),
             }),
             cuts: BTreeSet::new(),
         };
+        if tls {
+            nodes.make_certificates()?;
+        }
         (0..count).for_each(|_| nodes.make());
         nodes.spawn(1, true)?;
         nodes.until_up(1)?;
@@ -111,6 +123,36 @@ impl Nodes {
         nodes.until_members(usize::from(count))?;
         nodes.settle()?;
         Ok(nodes)
+    }
+
+    fn make_certificates(&mut self) -> anyhow::Result<()> {
+        let files = Generated::in_directory(&self.remains.directory);
+        let files = files.context("cannot make the certificates")?;
+        let flags = TlsArgs {
+            cacert: Some(files.ca_file.clone()),
+            ..TlsArgs::default()
+        };
+        self.tls = flags.connector()?.map(|connector| (files, connector));
+        Ok(())
+    }
+
+    pub(super) fn connector(&self) -> Option<Connector> {
+        self.tls.as_ref().map(|(_, connector)| connector.clone())
+    }
+
+    /// The settings that make a node serve only TLS, on `port`.
+    fn tls_settings(&self, port: u16) -> Vec<String> {
+        let Some((files, _)) = &self.tls else {
+            return Vec::new();
+        };
+        vec![
+            "client.port=0".to_owned(),
+            format!("client.tls_port={port}"),
+            "peer.tls=yes".to_owned(),
+            format!("tls.cert_file={}", files.cert_file.display()),
+            format!("tls.key_file={}", files.key_file.display()),
+            format!("tls.ca_file={}", files.ca_file.display()),
+        ]
     }
 
     fn make(&mut self) {
@@ -173,6 +215,7 @@ impl Nodes {
         let other = runs.or_else(|| others.clone().next()).unwrap_or(1);
         let seed = self.port(other).unwrap_or_default() + 10_000;
         let engine = self.engine;
+        let tls = self.tls_settings(self.port(number).unwrap_or_default());
         let node = self.node(number)?;
         ensure!(node.child.is_none(), "node {number} is already running");
         ensure!(!node.left, "node {number} has left the cluster permanently");
@@ -185,7 +228,8 @@ impl Nodes {
             .arg(&node.data)
             .args(["--set", &format!("node.name=node{number}")])
             .args(["--set", &format!("storage.engine={engine}")])
-            .args(["--set", "http.enabled=false", "--set", "node.workers=1"]);
+            .args(["--set", "http.enabled=false", "--set", "node.workers=1"])
+            .args(tls.iter().flat_map(|setting| ["--set", setting]));
         if founds {
             command.arg("--found");
         } else {
@@ -239,14 +283,14 @@ impl Nodes {
 
     /// The connection to a node that runs.
     pub(super) fn client(&mut self, number: usize) -> anyhow::Result<&mut Client> {
-        let state = self.state(number);
+        let (state, tls) = (self.state(number), self.connector());
         let node = self.node(number)?;
         ensure!(state == "runs", "node {number} is {state}");
         Ok(match &mut node.client {
             Some(client) => client,
             none => {
                 let address = format!("127.0.0.1:{}", node.port);
-                let mut client = Client::connect(&address, PATIENCE)?;
+                let mut client = Client::connect(&address, tls.as_ref(), PATIENCE)?;
                 client.call(&["HELLO", "3"])?;
                 none.insert(client)
             }

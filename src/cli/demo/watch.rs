@@ -92,8 +92,9 @@ impl Demo {
     pub(super) fn doctor(&mut self) -> anyhow::Result<()> {
         let mut all = 1..=self.nodes.len();
         let runs = all.find(|number| self.nodes.state(*number) == "runs");
+        let access = Access::over(self.nodes.connector());
         let client = self.nodes.client(runs.context("no node is running")?)?;
-        let diagnosis = Diagnosis::ask(client, &Access::default())?;
+        let diagnosis = Diagnosis::ask(client, &access)?;
         Ok(say(&diagnosis.text())?)
     }
 }

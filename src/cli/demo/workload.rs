@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::{Answer, Client, Connector};
 use crate::env::task;
 
 /// Between two commands.
@@ -42,11 +42,17 @@ pub(super) struct Workload {
 
 impl Workload {
     /// `number` counts the runs.
-    pub(super) fn start(ports: Vec<u16>, number: u64) -> std::io::Result<Self> {
+    pub(super) fn start(
+        ports: Vec<u16>,
+        tls: Option<Connector>,
+        number: u64,
+    ) -> std::io::Result<Self> {
         let (stop, outcomes) = (Arc::default(), Arc::default());
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&outcomes));
         let first = number * TURNS;
-        let thread = task::thread("workload", move || run(&ports, first, &stopped, &counted))?;
+        let thread = task::thread("workload", move || {
+            run(&ports, tls.as_ref(), first, &stopped, &counted)
+        })?;
         Ok(Self {
             stop,
             outcomes,
@@ -106,14 +112,20 @@ fn key(number: u64) -> String {
     format!("load:{number}")
 }
 
-fn run(ports: &[u16], mut turn: u64, stop: &AtomicBool, outcomes: &Mutex<Outcomes>) {
+fn run(
+    ports: &[u16],
+    tls: Option<&Connector>,
+    mut turn: u64,
+    stop: &AtomicBool,
+    outcomes: &Mutex<Outcomes>,
+) {
     let mut clients: BTreeMap<u16, Client> = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
         for port in ports {
             turn += 1;
             let number = (turn / 2) % KEYS;
             let write = turn.is_multiple_of(2);
-            let said = one(&mut clients, *port, number, write.then_some(turn));
+            let said = one(&mut clients, (*port, tls), number, write.then_some(turn));
             let outcomes = &mut *outcomes.lock();
             if write {
                 let (acknowledged, tried) = outcomes.written.entry(number).or_default();
@@ -128,7 +140,12 @@ fn run(ports: &[u16], mut turn: u64, stop: &AtomicBool, outcomes: &Mutex<Outcome
     }
 }
 
-fn one(clients: &mut BTreeMap<u16, Client>, port: u16, number: u64, write: Option<u64>) -> String {
+fn one(
+    clients: &mut BTreeMap<u16, Client>,
+    (port, tls): (u16, Option<&Connector>),
+    number: u64,
+    write: Option<u64>,
+) -> String {
     let key = key(number);
     let value = write.map(|value| value.to_string());
     let words: &[&str] = match &value {
@@ -137,7 +154,7 @@ fn one(clients: &mut BTreeMap<u16, Client>, port: u16, number: u64, write: Optio
     };
     let client = match clients.remove(&port) {
         Some(client) => Ok(client),
-        None => Client::connect(&format!("127.0.0.1:{port}"), PATIENCE),
+        None => Client::connect(&format!("127.0.0.1:{port}"), tls, PATIENCE),
     };
     let answer = client.and_then(|mut client| {
         let answer = client.call(words)?;
@@ -160,7 +177,7 @@ mod tests {
     fn each_run_writes_greater_numbers_than_the_one_before() {
         let numbers = |run| {
             // Nobody listens there.
-            let mut workload = Workload::start(vec![1], run).expect("a thread");
+            let mut workload = Workload::start(vec![1], None, run).expect("a thread");
             while workload.outcomes.lock().written.is_empty() {
                 sleep(PACE);
             }

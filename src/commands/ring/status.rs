@@ -90,10 +90,11 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     );
     reply.bulk(b"nodes");
     reply.array(view.nodes.len());
+    let has_tls = view.nodes.iter().any(|known| !known.tls_address.is_empty());
     for (index, known) in view.nodes.iter().enumerate() {
         let share = shares.get(index).copied().unwrap_or_default();
         let kept = kept.get(&known.id).copied().unwrap_or_default();
-        one(reply, (index, known), lacking > 0, share, kept);
+        one(reply, (index, known), (lacking > 0, has_tls), share, kept);
     }
     text(reply, "capabilities", &view.capabilities.to_string());
     Ok(Flow::Done)
@@ -130,15 +131,18 @@ fn change(view: &View, report: Option<Report>) -> String {
 fn one(
     reply: &mut Reply<'_>,
     (index, known): (usize, &Known),
-    repairing: bool,
+    (repairing, has_tls): (bool, bool),
     (owned, seated): (u64, u64),
     kept: Kept,
 ) {
-    reply.map(10);
+    reply.map(10 + usize::from(has_tls));
     text(reply, "name", &name(known));
     text(reply, "id", &known.id.to_string());
     text(reply, "zone", &known.zone);
     text(reply, "address", &known.client_address);
+    if has_tls {
+        text(reply, "tls_address", &known.tls_address);
+    }
     text(reply, "peer_address", &known.peer_address);
     let drained = match known {
         _ if known.gone => "",

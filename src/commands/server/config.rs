@@ -129,6 +129,11 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             }
             return Err(failed("can't set immutable config"));
         }
+        if setting.name == "client.password" && !config.client.password_file.is_empty() {
+            return Err(failed(
+                "the password comes from client.password_file: change the file and send SIGHUP",
+            ));
+        }
         setting
             .set(&mut config, value)
             .map_err(|_| failed(&reason(setting, &name, value)))?;
@@ -140,6 +145,10 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let quorums = config::quorum_problems(&config);
     if let Some(problem) = config::problems(&config).iter().chain(&quorums).next() {
         return Err(format!("ERR CONFIG SET failed - {problem}").into());
+    }
+    if seen.iter().any(|name| name.starts_with("tls.")) {
+        let loaded = config.load_certificates();
+        loaded.map_err(|problem| format!("ERR CONFIG SET failed - {problem}"))?;
     }
     let before = context.node.config.load_full();
     let clients = config.client.max_clients;
@@ -166,7 +175,7 @@ pub(super) fn config_resetstat(context: &mut Context<'_>, _argv: Argv<'_>) -> Ou
     Ok(Flow::Done)
 }
 
-/// The live settings go to the file that the node was started with: never a path or an address.
+/// The live settings go to the file that the node was started with: never a directory or an address.
 pub(super) fn config_rewrite(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let _one_at_a_time = context.node.changing.lock();
     config::rewrite(&context.node.config.load()).map_err(|error| format!("ERR {error}"))?;

@@ -105,7 +105,7 @@ fn server(context: &mut Context<'_>, out: &mut String) {
         "process_id" => std::process::id(),
         "process_supervised" => "no",
         "run_id" => context.node.run_id,
-        "tcp_port" => config.client.port,
+        "tcp_port" => config.client_port(),
         "server_time_usec" => context.node.clock.wall_micros(),
         "uptime_in_seconds" => up,
         "uptime_in_days" => up / 86_400,

@@ -1,13 +1,27 @@
 //! Who a node is, and how it is reached: by clients, by peers, over HTTP.
 
 use super::{PLAIN, YES_NO};
+use crate::config::PeerTls;
 use crate::config::settings::Setting;
-use crate::config::value::{address, advertised, bytes, hosts, number, truth, yes_no};
+use crate::config::value::{
+    address, advertised, bytes, hosts, no_optional_yes, number, truth, word_of, yes_no,
+};
 use crate::types::Printable;
 
 const PORT: &str = "a port from 0 to 65535";
 const ADDRESS: &str = "an IP address, localhost or *";
 const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
+
+const PEER_TLS: [(&str, PeerTls); 3] = [
+    ("no", PeerTls::No),
+    ("optional", PeerTls::Optional),
+    ("yes", PeerTls::Yes),
+];
+
+/// A secret from a file is not the value of its setting: CONFIG GET does not show it, and CONFIG REWRITE does not save it.
+fn unless_from_file(secret: &str, file: &str) -> String {
+    if file.is_empty() { secret } else { "" }.to_owned()
+}
 
 pub(super) const ROWS: &[Setting] = &[
     Setting {
@@ -84,10 +98,21 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.port",
         aliases: &["port"],
         default: "6379",
-        allowed: "a port from 1 to 65535",
-        doc: "Port for Redis clients.",
+        allowed: "a port from 1 to 65535, or 0 with client.tls_port",
+        doc: "Port for Redis clients without TLS. 0 closes it, and the default peer and HTTP ports then follow \
+              client.tls_port.",
         get: |c| c.client.port.to_string(),
-        put: |c, text| number(text, 1..=u16::MAX).map(|n| c.client.port = n),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.tls_port",
+        aliases: &["tls-port"],
+        default: "0",
+        allowed: PORT,
+        doc: "Port for Redis clients with TLS. 0 closes it.",
+        get: |c| c.client.tls_port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.tls_port = n),
         ..PLAIN
     },
     Setting {
@@ -145,9 +170,20 @@ pub(super) const ROWS: &[Setting] = &[
         default: "\"\"",
         doc: "Password for AUTH. If empty, none is required.",
         mutable: true,
-        get: |c| c.client.password.clone(),
+        get: |c| unless_from_file(&c.client.password, &c.client.password_file),
         put: |c, text| {
             text.clone_into(&mut c.client.password);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.password_file",
+        default: "\"\"",
+        doc: "File that holds the password, instead of client.password. SIGHUP reads it again.",
+        get: |c| c.client.password_file.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.client.password_file);
             Some(())
         },
         ..PLAIN
@@ -233,9 +269,20 @@ pub(super) const ROWS: &[Setting] = &[
         name: "peer.secret",
         default: "\"\"",
         doc: "Shared secret with which nodes authenticate each other. Required unless peer.bind is loopback.",
-        get: |c| c.peer.secret.clone(),
+        get: |c| unless_from_file(&c.peer.secret, &c.peer.secret_file),
         put: |c, text| {
             text.clone_into(&mut c.peer.secret);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.secret_file",
+        default: "\"\"",
+        doc: "File that holds the secret, instead of peer.secret. SIGHUP reads it again.",
+        get: |c| c.peer.secret_file.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.peer.secret_file);
             Some(())
         },
         ..PLAIN
@@ -244,7 +291,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "peer.other_secret",
         default: "\"\"",
         doc: "A second secret to accept while peer.secret is being rotated.",
-        get: |c| c.peer.other_secret.clone(),
+        get: |c| unless_from_file(&c.peer.other_secret, &c.peer.other_secret_file),
         put: |c, text| {
             text.clone_into(&mut c.peer.other_secret);
             Some(())
@@ -258,6 +305,39 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "Reach a node through a third one while the direct link is broken, and relay for others.",
         get: |c| yes_no(c.peer.relay),
         put: |c, text| truth(text).map(|on| c.peer.relay = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.other_secret_file",
+        default: "\"\"",
+        doc: "File that holds the second secret, instead of peer.other_secret. It may be empty. SIGHUP reads it again.",
+        get: |c| c.peer.other_secret_file.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.peer.other_secret_file);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.tls",
+        aliases: &["tls-cluster", "tls-replication"],
+        default: "\"no\"",
+        allowed: "no, optional or yes",
+        doc: "Use TLS between nodes. optional also talks to nodes without TLS, for switching a running cluster.",
+        get: |c| word_of(&c.peer.tls, &PEER_TLS),
+        put: |c, text| no_optional_yes(text, &PEER_TLS).map(|tls| c.peer.tls = tls),
+        ..PLAIN
+    },
+    Setting {
+        name: "peer.tls_name",
+        default: "\"\"",
+        doc: "A name that every node's certificate has. If empty, a certificate must have the host of its node's peer \
+              address, and of any seed address that leads to the node.",
+        get: |c| c.peer.tls_name.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.peer.tls_name);
+            Some(())
+        },
         ..PLAIN
     },
     Setting {
@@ -294,6 +374,15 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "Port for HTTP. 0 means the client port + 2000.",
         get: |c| c.http.port.to_string(),
         put: |c, text| number(text, 0..=u16::MAX).map(|n| c.http.port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.tls",
+        default: "false",
+        allowed: YES_NO,
+        doc: "Serve HTTPS instead of HTTP.",
+        get: |c| yes_no(c.http.tls),
+        put: |c, text| truth(text).map(|on| c.http.tls = on),
         ..PLAIN
     },
 ];

@@ -1,6 +1,7 @@
 //! The state that the control task shares with workers and commands.
 //!
 //! - `admin_queue`: operator requests.
+//! - `credentials`: the reload of certificates and secrets.
 //! - `fault_injection`: `RING CUT`.
 //! - `heartbeats`: the last contact with each peer.
 //! - `rebalance`: the progress of a layout change.
@@ -8,6 +9,7 @@
 //! - `settings`: cluster-wide settings.
 
 pub mod admin_queue;
+mod credentials;
 pub mod fault_injection;
 pub mod heartbeats;
 pub mod rebalance;

@@ -34,6 +34,8 @@ pub struct Known {
     pub peer_address: String,
     /// Where clients reach it.
     pub client_address: String,
+    /// Where clients reach it with TLS; empty: nowhere.
+    pub(crate) tls_address: String,
     /// Belongs to the layout that is read.
     pub member: bool,
     /// Belongs to a layout that is written: connections to it are kept.
@@ -198,6 +200,7 @@ impl View {
                 zone: String::new(),
                 peer_address: String::new(),
                 client_address: String::new(),
+                tls_address: String::new(),
                 member: true,
                 linked: true,
                 gone: false,

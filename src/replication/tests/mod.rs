@@ -349,6 +349,7 @@ impl World {
             zone: String::new(),
             peer_address: String::new(),
             client_address: String::new(),
+            tls_address: String::new(),
             member: true,
             linked: true,
             drained: false,

@@ -1,4 +1,4 @@
-//! Binds the addresses of the client port.
+//! Binds the addresses of the plain client port and of the TLS port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -39,9 +39,12 @@ impl Bound {
     /// Takes all configured addresses.
     pub fn take(config: &ClientConfig) -> Result<Self, ListenError> {
         let mut bound = Vec::new();
-        for name in &config.bind {
+        let ports = [config.port, config.tls_port].into_iter();
+        let ports = ports.filter(|port| *port != 0);
+        for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))
+        {
             for (ip, required) in meant(name)? {
-                match bind(SocketAddr::new(ip, config.port)) {
+                match bind(SocketAddr::new(ip, port)) {
                     Ok(one) => bound.push(one),
                     Err(ListenError::Bind { source, .. })
                         if !required && source.kind() != std::io::ErrorKind::AddrInUse => {}

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
 use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::node::Node;
@@ -34,12 +33,6 @@ pub(crate) struct Dialled {
     pub(crate) path: Path,
 }
 
-/// The secret that this node proves, and those that it accepts.
-pub(crate) fn secrets(config: &Config) -> Secrets {
-    let other = Some(config.peer.other_secret.as_bytes()).filter(|other| !other.is_empty());
-    Secrets::new(config.peer.secret.as_bytes(), other)
-}
-
 /// This node's side of a handshake.
 pub(crate) fn local_of(node: &Node) -> Local {
     let actor = node.keyspace.actors.lock().actor(node.keyspace.actor());
@@ -50,7 +43,7 @@ pub(crate) fn local_of(node: &Node) -> Local {
         cluster: Some(node.cluster),
         hlc: node.keyspace.clock.last(),
         versions: VERSIONS,
-        secrets: secrets(&config),
+        secrets: Secrets::of(&config),
     }
 }
 

@@ -39,14 +39,18 @@ catalog! {
     NO_OWNER: Critical "no-owner", "Start the unreachable nodes. Data that only they hold is unavailable until then.";
     BELOW_QUORUM: Critical "below-quorum", "Start the unreachable nodes. Until then, READONLY or QUORUM R 1 \
         reads from the remaining owners.";
+    CERTIFICATE_EXPIRED: Critical "certificate-expired", "Replace the file on {} and send SIGHUP. New TLS \
+        connections fail until then.";
 
+    CERTIFICATE_EXPIRING: Warning "certificate-expiring", "Replace the file on {} and send SIGHUP. No connection \
+        is dropped.";
     MEMORY_FULL: Warning "memory-full", "Raise storage.max_memory, set storage.eviction, or delete keys. Writes \
         are refused at the limit.";
     DISK_NEARLY_FULL: Warning "disk-nearly-full", "Free disk space on {} soon. Rewriting the LSM tree needs as \
         much free space as the tree takes.";
     SILENT: Warning "node-silent", "Restart {}. If it will never return, run RING STAGE REPLACE {} NEWNODE, or \
         RING LOST {}.";
-    REFUSES: Warning "node-refuses", "Check peer.secret, the version and the address of {} against this node's. \
+    REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
         Its server log says why it refused.";
     SECOND_CLUSTER: Warning "second-cluster", "To make them one cluster, back up the node that should join (dynamo \
         admin backup), stop it, empty its data directory, start it with --seed, and restore the backup. A single \

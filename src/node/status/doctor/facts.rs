@@ -14,6 +14,7 @@ use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
+use crate::tls::Expiry;
 use crate::types::{Hlc, MonoMs, NodeId, WallMs};
 
 /// All of it.
@@ -57,6 +58,10 @@ pub struct Facts {
     pub storage: Option<Storage>,
     /// Limits of the machine, and of the settings.
     pub machine: Machine,
+    /// The wall clock, in Unix seconds.
+    pub now_seconds: u64,
+    /// When the loaded certificates expire.
+    pub(crate) certificates: Vec<Expiry>,
 }
 
 /// How often keys are to be held, and among how many.
@@ -207,6 +212,8 @@ impl Facts {
             joins: me.is_some_and(|me| me.linked) || node.config.load().cluster.auto_join,
             storage: storage(node, now),
             machine: machine(node),
+            now_seconds: now.0 / 1_000,
+            certificates: node.certificate_expiries(),
         }
     }
 }

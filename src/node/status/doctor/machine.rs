@@ -1,7 +1,8 @@
-//! The doctor's checks of this machine: commit log, disk, memory and system limits.
+//! The doctor's checks of this machine: commit log, disk, memory, system limits and certificates.
 
 use super::words::{size, span};
 use super::{Facts, Findings, catalog};
+use crate::tls::date;
 
 /// So much that the tree lacks is more than a burst: eight ingestions' worth.
 const BEHIND_BYTES: u64 = 512 << 20;
@@ -93,5 +94,20 @@ pub(super) fn limits(facts: &Facts, found: &mut Findings) {
     if is_near(clients, most) {
         let what = format!("{clients} of {most} connections are in use.");
         found.add(catalog::CLIENTS, &facts.node, what);
+    }
+}
+
+pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
+    let now = facts.now_seconds;
+    for expiry in facts.certificates.iter().filter(|it| it.is_near(now)) {
+        let (setting, end) = (expiry.setting, date(expiry.at));
+        if let Some(left) = expiry.at.checked_sub(now) {
+            let left = span(left * 1_000);
+            let what = format!("A certificate in {setting} expires in {left}, on {end}.");
+            found.add(catalog::CERTIFICATE_EXPIRING, &facts.node, what);
+        } else {
+            let what = format!("A certificate in {setting} expired on {end}.");
+            found.add(catalog::CERTIFICATE_EXPIRED, &facts.node, what);
+        }
     }
 }

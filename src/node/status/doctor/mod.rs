@@ -81,6 +81,7 @@ const CHECKS: &[Check] = &[
     machine::reads,
     machine::memory,
     machine::limits,
+    machine::certificates,
     cluster::coverage,
     cluster::others,
     cluster::degraded,

@@ -137,6 +137,21 @@ fn limits_are_told_when_they_are_near() {
 }
 
 #[test]
+fn a_certificate_is_reported_from_30_days_before_it_expires() {
+    const DAY: u64 = 24 * 3_600;
+    let on_day = |day: u64| {
+        after(|facts| {
+            let (setting, at) = ("tls.cert_file", 100 * DAY);
+            facts.certificates = vec![crate::tls::Expiry { setting, at }];
+            facts.now_seconds = day * DAY + 1;
+        })
+    };
+    assert_eq!(on_day(69), []);
+    assert_eq!(on_day(70), about("certificate-expiring", "a"));
+    assert_eq!(on_day(100), about("certificate-expired", "a"));
+}
+
+#[test]
 fn owners_that_are_away_are_critical_once_too_few_are_left() {
     let silent = after(|facts| facts.others[0].reachable = false);
     assert_eq!(silent, about("node-silent", "b"));

@@ -1,25 +1,28 @@
-//! Either the system's sockets or a simulated network's: builds with the simulator have both, since
-//! other tests of such a build use real ones.
+//! Connections and listeners. A connection is a TCP socket, TLS on such a socket, or an end in the simulated network.
+//! Builds with the simulator have all three, because their other tests use real sockets.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Context, Poll};
 
 use bytes::BufMut;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
+#[cfg(feature = "simulation")]
 use super::simulated::{self, End, Port};
+use super::tls::{HandedTls, TlsStream};
 
 /// One side of a connection.
 #[derive(Debug)]
 pub enum Stream {
     /// A socket.
     Tcp(TcpStream),
+    /// A socket after a TLS handshake.
+    Tls(TlsStream),
     /// An end in the simulated network.
+    #[cfg(feature = "simulation")]
     Simulated(End),
 }
 
@@ -29,6 +32,7 @@ pub enum Listener {
     /// A socket.
     Tcp(TcpListener),
     /// A port in the simulated network.
+    #[cfg(feature = "simulation")]
     Simulated(Port),
 }
 
@@ -37,7 +41,10 @@ pub enum Listener {
 pub enum Handed {
     /// A socket.
     Tcp(std::net::TcpStream),
+    /// A socket with its TLS state.
+    Tls(HandedTls),
     /// An end, which stays where it is.
+    #[cfg(feature = "simulation")]
     Simulated(End),
 }
 
@@ -45,6 +52,8 @@ pub enum Handed {
 pub fn hand_over(stream: Stream) -> io::Result<Handed> {
     Ok(match stream {
         Stream::Tcp(stream) => Handed::Tcp(stream.into_std()?),
+        Stream::Tls(stream) => Handed::Tls(stream.hand_over()?),
+        #[cfg(feature = "simulation")]
         Stream::Simulated(end) => Handed::Simulated(end),
     })
 }
@@ -53,6 +62,8 @@ pub fn hand_over(stream: Stream) -> io::Result<Handed> {
 pub fn take_over(handed: Handed) -> io::Result<Stream> {
     Ok(match handed {
         Handed::Tcp(stream) => Stream::Tcp(TcpStream::from_std(stream)?),
+        Handed::Tls(stream) => Stream::Tls(stream.take_over()?),
+        #[cfg(feature = "simulation")]
         Handed::Simulated(end) => Stream::Simulated(end),
     })
 }
@@ -68,52 +79,24 @@ pub fn listen(listener: std::net::TcpListener) -> io::Result<Listener> {
     Ok(Listener::Tcp(TcpListener::from_std(listener)?))
 }
 
-/// The stream ends after what is written next: both travel together.
-pub fn end_with_next(stream: &Stream) -> io::Result<()> {
-    match stream {
-        Stream::Tcp(stream) => super::cork(&SockRef::from(stream)),
-        Stream::Simulated(_) => Ok(()),
-    }
-}
-
-/// Has the other side closed, or shut its half? That shows behind bytes which nobody has read yet, too.
+/// Whether the other side has closed or shut its half. This shows even while there are unread bytes.
 pub fn has_ended(stream: &Stream) -> bool {
     match stream {
         Stream::Tcp(stream) => super::is_shut(stream),
+        Stream::Tls(stream) => stream.has_ended(),
+        #[cfg(feature = "simulation")]
         Stream::Simulated(end) => end.has_ended(),
     }
 }
 
-/// The stream ends once the other side's system has acknowledged nothing of what was sent for so long.
-pub fn end_when_unheard(stream: &Stream, time: Duration) -> io::Result<()> {
-    match stream {
-        Stream::Tcp(stream) => super::wait_unheard(&SockRef::from(stream), time),
-        Stream::Simulated(_) => Ok(()),
-    }
-}
-
-/// What the other side has not acknowledged when the stream is dropped is not sent again.
-pub fn forget_unsent(stream: &Stream) -> io::Result<()> {
-    match stream {
-        Stream::Tcp(stream) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
-        // It arrives as soon as it can, before anything that is sent on a new one.
-        Stream::Simulated(_) => Ok(()),
-    }
-}
-
-/// Reads what is there, or would block.
+/// Reads what is there, or would block. After a short read, the next call would block without a system call.
 pub fn read_there(stream: &Stream, into: &mut Vec<u8>) -> io::Result<usize> {
-    stream.try_read_buf(into)
-}
-
-/// Small writes go out at once, and a silent peer is probed.
-pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> {
-    let Stream::Tcp(stream) = stream else {
-        return Ok(());
-    };
-    stream.set_nodelay(true)?;
-    super::retransmit_linearly(&SockRef::from(stream));
-    SockRef::from(stream).set_tcp_keepalive(keepalive)
+    match stream {
+        Stream::Tcp(stream) => super::read_available(stream, into),
+        Stream::Tls(stream) => stream.try_read_buf(into),
+        #[cfg(feature = "simulation")]
+        Stream::Simulated(_) => stream.try_read_buf(into),
+    }
 }
 
 impl From<TcpStream> for Stream {
@@ -136,6 +119,7 @@ impl Listener {
                 let (stream, from) = listener.accept().await?;
                 Ok((Stream::Tcp(stream), from))
             }
+            #[cfg(feature = "simulation")]
             Self::Simulated(port) => {
                 let end = port.accept().await;
                 Ok((Stream::Simulated(end), simulated::NOWHERE))
@@ -145,26 +129,36 @@ impl Listener {
 }
 
 impl Stream {
-    /// Do small writes go out at once?
-    pub fn nodelay(&self) -> io::Result<bool> {
-        match self {
-            Self::Tcp(stream) => stream.nodelay(),
-            Self::Simulated(_) => Ok(true),
-        }
-    }
-
     /// Connects: over the simulated network where this thread has one.
     pub async fn connect(address: &str) -> io::Result<Self> {
+        #[cfg(feature = "simulation")]
         if simulated::is_installed() {
             return simulated::connect(address).await.map(Self::Simulated);
         }
         TcpStream::connect(address).await.map(Self::Tcp)
     }
 
+    /// The socket, for its options. A simulated stream has none.
+    pub(crate) fn socket(&self) -> Option<&TcpStream> {
+        match self {
+            Self::Tcp(stream) => Some(stream),
+            Self::Tls(stream) => Some(stream.socket()),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(_) => None,
+        }
+    }
+
+    /// Do small writes go out at once?
+    pub fn nodelay(&self) -> io::Result<bool> {
+        self.socket().map_or(Ok(true), TcpStream::nodelay)
+    }
+
     /// Reads what is there, or would block.
     pub fn try_read_buf(&self, into: &mut impl BufMut) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_read_buf(into),
+            Self::Tls(stream) => stream.try_read_buf(into),
+            #[cfg(feature = "simulation")]
             Self::Simulated(end) => {
                 let bytes = end.try_read(into.remaining_mut())?;
                 into.put_slice(&bytes);
@@ -173,38 +167,40 @@ impl Stream {
         }
     }
 
-    /// Writes what fits, or would block.
+    /// Writes what fits, or would block. The next write must begin with all bytes that this one did not take: TLS may
+    /// have encrypted some of them already. The same holds for [`AsyncWrite`].
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_write(bytes),
+            Self::Tls(stream) => stream.try_write(bytes),
+            #[cfg(feature = "simulation")]
             Self::Simulated(end) => end.try_write(bytes),
         }
     }
 
     /// Waits until there may be something to read.
     pub async fn readable(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => stream.readable().await,
-            Self::Simulated(end) => {
-                std::future::poll_fn(|context| end.poll_readable(context)).await;
-                Ok(())
-            }
+        if let Self::Tcp(stream) = self {
+            return stream.readable().await;
         }
+        std::future::poll_fn(|context| self.poll_read_ready(context)).await
     }
 
     /// The same as a poll.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(stream) => stream.poll_read_ready(context),
+            Self::Tls(stream) => stream.poll_read_ready(context),
+            #[cfg(feature = "simulation")]
             Self::Simulated(end) => end.poll_readable(context).map(Ok),
         }
     }
 
     /// Waits until something may be written.
     pub async fn writable(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => stream.writable().await,
-            Self::Simulated(_) => Ok(()),
+        match self.socket() {
+            Some(socket) => socket.writable().await,
+            None => Ok(()),
         }
     }
 
@@ -212,6 +208,8 @@ impl Stream {
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.peer_addr(),
+            Self::Tls(stream) => stream.socket().peer_addr(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(simulated::NOWHERE),
         }
     }
@@ -220,6 +218,8 @@ impl Stream {
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.local_addr(),
+            Self::Tls(stream) => stream.socket().local_addr(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(simulated::NOWHERE),
         }
     }
@@ -233,8 +233,10 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_read(context, into),
+            Self::Tls(stream) => stream.poll_read(context, into),
+            #[cfg(feature = "simulation")]
             Self::Simulated(end) => {
-                ready!(end.poll_readable(context));
+                std::task::ready!(end.poll_readable(context));
                 let bytes = end.try_read(into.remaining())?;
                 into.put_slice(&bytes);
                 Poll::Ready(Ok(()))
@@ -251,20 +253,22 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
+            Self::Tls(stream) => stream.poll_write(context, bytes),
+            #[cfg(feature = "simulation")]
             Self::Simulated(end) => Poll::Ready(end.try_write(bytes)),
         }
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut *self {
-            Self::Tcp(stream) => Pin::new(stream).poll_flush(context),
-            Self::Simulated(_) => Poll::Ready(Ok(())),
-        }
+    /// Bytes count as written only once the socket has them, so there is nothing to flush.
+    fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
+            Self::Tls(stream) => stream.poll_shutdown(context),
+            #[cfg(feature = "simulation")]
             Self::Simulated(_) => Poll::Ready(Ok(())),
         }
     }

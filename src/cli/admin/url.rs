@@ -1,0 +1,113 @@
+//! The value of `--addr`: `HOST:PORT`, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]` as redis-cli reads it.
+//! No error quotes the value, which may hold a password.
+
+use anyhow::{Context as _, bail, ensure};
+
+const DEFAULT_PORT: u16 = 6379;
+
+const USAGE: &str = "invalid address: write HOST:PORT or redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], with \
+                     special characters percent-encoded";
+
+/// The parts of an address.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Url {
+    /// `host:port`.
+    pub(super) address: String,
+    pub(super) is_tls: bool,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
+    pub(super) database: Option<u8>,
+}
+
+impl Url {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let (is_tls, rest) = match text.split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("redis") => (false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("rediss") => (true, rest),
+            None if !text.contains('@') => {
+                return Ok(Self {
+                    address: text.to_owned(),
+                    ..Self::default()
+                });
+            }
+            _ => bail!(USAGE),
+        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or(("", login));
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => (host, port.parse().context(USAGE)?),
+            _ => (authority, DEFAULT_PORT),
+        };
+        ensure!(!host.is_empty(), USAGE);
+        let database = (!database.is_empty()).then(|| database.parse());
+        Ok(Self {
+            address: format!("{host}:{port}"),
+            is_tls,
+            user: decode(user)?,
+            password: decode(password)?,
+            database: database.transpose().context(USAGE)?,
+        })
+    }
+}
+
+/// Replaces each `%XX` with its byte. `None`: the text is empty.
+fn decode(text: &str) -> anyhow::Result<Option<String>> {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2).context(USAGE)?;
+        bytes.push(u8::from_str_radix(digits, 16).context(USAGE)?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    let text = String::from_utf8(bytes).ok().context(USAGE)?;
+    Ok(Some(text).filter(|text| !text.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_part_of_a_url_is_optional_except_the_host() {
+        let parts = |text| {
+            let url = Url::parse(text).unwrap();
+            let (user, password) = (
+                url.user.unwrap_or_default(),
+                url.password.unwrap_or_default(),
+            );
+            format!(
+                "{} {} {user}/{password} {:?}",
+                url.address, url.is_tls, url.database
+            )
+        };
+        assert_eq!(parts("n1:7000"), "n1:7000 false / None");
+        assert_eq!(parts("redis://n1"), "n1:6379 false / None");
+        assert_eq!(parts("rediss://[::1]/"), "[::1]:6379 true / None");
+        assert_eq!(parts("rediss://pw@n1:1"), "n1:1 true /pw None");
+        assert_eq!(parts("rediss://:pw@n1:1"), "n1:1 true /pw None");
+        assert_eq!(
+            parts("rediss://ops:a%2Fb:@c@[::1]:2/3"),
+            "[::1]:2 true ops/a/b:@c Some(3)"
+        );
+    }
+
+    #[test]
+    fn an_error_does_not_quote_the_password() {
+        for text in [
+            "http://hunter2@n1",
+            "ops:hunter2@n1:1",
+            "rediss://ops:hunter2",
+            "rediss://hunter2%@n1",
+            "rediss://hunter2%zz@n1",
+            "rediss://hunter2@",
+            "rediss://hunter2@n1/x",
+        ] {
+            let error = format!("{:#}", Url::parse(text).unwrap_err());
+            assert!(
+                error.starts_with(USAGE) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

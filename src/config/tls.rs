@@ -1,0 +1,20 @@
+//! The `[tls]` section.
+
+use std::sync::Arc;
+
+use crate::tls::{ClientAuth, Credentials};
+
+/// `[tls]`
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TlsConfig {
+    /// The node's certificate, followed by its intermediate certificates.
+    pub cert_file: String,
+    /// The certificate's private key.
+    pub key_file: String,
+    /// The CAs that sign the certificates of peers and clients.
+    pub ca_file: String,
+    /// Whether clients need a certificate.
+    pub auth_clients: ClientAuth,
+    /// The contents of the files, as [`load`](super::load()) or a reload has read them. `None`: no port uses TLS.
+    pub(crate) credentials: Option<Arc<Credentials>>,
+}

@@ -1,0 +1,49 @@
+//! Certificates and keys, and the rustls configurations made from them. This module has no sockets: `env::net` runs
+//! the handshakes and encrypts the streams.
+//!
+//! - `credentials`: a node's configuration for each port, checked when it is loaded.
+//! - `files`, `x509`: read PEM files and certificates.
+//! - `failure`: turns an error of rustls into one sentence that names the cause.
+//! - `generate`: makes the certificates of the demo.
+
+mod credentials;
+mod failure;
+mod files;
+mod generate;
+mod x509;
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
+
+pub use credentials::{ClientAuth, PeerTls};
+pub(crate) use credentials::{Credentials, Expiry, Peers, Sources};
+pub(crate) use failure::Failure;
+pub(crate) use files::{Identity, read_roots, read_small_file};
+pub(crate) use generate::Generated;
+pub(crate) use x509::date;
+
+/// The error reply to a Redis client that sends plain text to the TLS port.
+pub(crate) const PLAIN_TEXT_ERROR: &str =
+    "ERR plain text on a TLS port: connect with TLS (rediss:// or --tls)";
+
+/// The algorithms: those of `ring`, for TLS 1.2 and 1.3.
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// The host of `host:port`, without the brackets of an IPv6 address.
+pub(crate) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
+/// A DNS name or IP address as the name that a certificate must have.
+pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, Failure> {
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| Failure::new(format!("{host} is not a valid name for a certificate")))
+}
+
+#[cfg(test)]
+mod tests;
