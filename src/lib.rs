@@ -27,6 +27,8 @@ pub mod record;
 
 pub mod ring;
 
+mod acl;
+
 // Machines: protocols as pure steps.
 pub mod membership;
 

@@ -67,5 +67,7 @@ mod shown;
 mod tls_peers;
 #[path = "cluster/tls_ports.rs"]
 mod tls_ports;
+#[path = "cluster/users.rs"]
+mod users;
 #[path = "cluster/waiting.rs"]
 mod waiting;

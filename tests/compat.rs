@@ -140,6 +140,21 @@ fn those_who_wait_are_served_as_redis_serves_them() {
     }
 }
 
+/// Random ACL rules allow and deny the same calls as in Redis, on one node and on three.
+#[test]
+fn users_may_do_what_redis_lets_them_do() {
+    set_up();
+    for (nodes, users) in [("1", "60"), ("3", "15")] {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join("acl.py"))
+            .arg("--oracle")
+            .arg(root().join("target/compat/bin/redis-server"))
+            .arg("--binary")
+            .arg(common::server::binary())
+            .args(["--nodes", nodes, "--users", users]));
+    }
+}
+
 /// The first of `count` free ports in a row, for `dynamo demo`.
 fn consecutive_ports(count: u16) -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();

@@ -20,6 +20,8 @@ mod data;
 mod interface;
 #[path = "release/upgrade.rs"]
 mod upgrade;
+#[path = "release/users.rs"]
+mod users;
 
 use std::fs;
 use std::path::{Path, PathBuf};

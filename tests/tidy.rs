@@ -26,6 +26,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("version", &["types"]),
     ("record", &["types", "datatypes", "version"]),
     ("ring", &["types"]),
+    ("acl", &["types", "glob", "version"]),
     // Machines: protocols as pure steps.
     ("membership", &["types", "version", "ring"]),
     (
@@ -35,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     // Disk: synchronous, no sockets, no Redis.
     ("store", &["types"]),
     // Shell: connections' state; the node with its keys, threads and settings.
-    ("session", &["types", "glob", "resp"]),
+    ("session", &["types", "glob", "resp", "acl"]),
     (
         "peer",
         &[
@@ -68,6 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "protocol",
             "store",
             "session",
+            "acl",
         ],
     ),
     // Surface.
@@ -88,6 +90,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "membership",
             "session",
             "node",
+            "acl",
         ],
     ),
     (
@@ -153,6 +156,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "store",
             "peer",
             "node",
+            "commands",
             "replication",
             "worker",
             "repair",
@@ -188,7 +192,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
-            "types", "tls", "env", "metrics", "config", "session", "node", "commands",
+            "types", "tls", "env", "metrics", "config", "acl", "session", "node", "commands",
         ],
     ),
     (
@@ -222,6 +226,7 @@ const PURE: &[&str] = &[
     "version",
     "record",
     "ring",
+    "acl",
     "membership",
     "protocol",
 ];

@@ -14,8 +14,8 @@ NO_STORE = "STORE and STOREDIST are refused (docs/commands.md), so that these on
 QUORUMS = "READONLY and READWRITE choose quorums here."
 
 ALLOWED = {
-    "eval": (SCRIPTS, "flags", "categories"), "evalsha": (SCRIPTS, "flags", "categories"),
-    "eval_ro": (SCRIPTS, "flags", "categories"), "evalsha_ro": (SCRIPTS, "flags", "categories"),
+    "eval": (SCRIPTS, "flags"), "evalsha": (SCRIPTS, "flags"),
+    "eval_ro": (SCRIPTS, "flags"), "evalsha_ro": (SCRIPTS, "flags"),
     "georadius": (NO_STORE, "flags", "categories", "keys"),
     "georadiusbymember": (NO_STORE, "flags", "categories", "keys"),
     "readonly": (QUORUMS, "categories"), "readwrite": (QUORUMS, "categories"),

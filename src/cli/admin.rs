@@ -6,6 +6,7 @@ mod copies;
 mod doctor;
 mod restore;
 mod url;
+mod users;
 
 use std::io::Write as _;
 use std::path::Path;

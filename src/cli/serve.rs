@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail};
 
 use super::ServerArgs;
 use super::signals::{self, Signals};
+use crate::commands::acl;
 use crate::config::{Config, Engine, Loaded, load, settings};
 use crate::env::clock::sleep;
 use crate::env::{Clock, descriptors, log, task};
@@ -149,6 +150,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         take_part(&node, &server, entered, peers)
             .await
             .context("the peer port")?;
+        acl::load_at_start(&node).map_err(anyhow::Error::msg)?;
         // Set once, here.
         let _ = opening.set(Arc::clone(&node));
         server.listen().await?;

@@ -1,8 +1,10 @@
 //! What a command's code is given, and how it ends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::CommandError;
+use crate::acl::User;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Node};
 use crate::resp::Reply;
@@ -137,6 +139,15 @@ impl Nothing {
 pub enum Walk {
     /// RANDOMKEY.
     RandomKey,
+    /// RANDOMKEY for a user who sees only some keys: the first such key after a random position.
+    VisibleKey {
+        /// Where it continues.
+        cursor: u64,
+        /// It has reached the end, and started again from the beginning.
+        has_wrapped: bool,
+        /// Only its filter is used.
+        found: Found,
+    },
     /// KEYS.
     Keys {
         /// Which.
@@ -167,6 +178,8 @@ pub struct Found {
     count: usize,
     names: Vec<u8>,
     most: usize,
+    /// Only the keys that this user sees are added.
+    filter: Option<Arc<User>>,
 }
 
 impl Found {
@@ -176,11 +189,23 @@ impl Found {
             count: 0,
             names: Vec::new(),
             most,
+            filter: None,
         }
+    }
+
+    pub(crate) fn visible_to(self, filter: Option<Arc<User>>) -> Self {
+        Self { filter, ..self }
+    }
+
+    pub(crate) fn is_visible(&self, key: &[u8]) -> bool {
+        self.filter.as_ref().is_none_or(|user| user.sees(key))
     }
 
     /// One more.
     pub fn add(&mut self, key: &[u8]) {
+        if !self.is_visible(key) {
+            return;
+        }
         let mut digits = itoa::Buffer::new();
         let length = digits.format(key.len()).as_bytes();
         for part in [&b"$"[..], length, b"\r\n", key, b"\r\n"] {

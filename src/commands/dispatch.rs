@@ -4,6 +4,7 @@
 mod cold;
 mod count;
 pub(crate) mod foresee;
+mod guard;
 mod known;
 mod locking;
 mod unknown;
@@ -28,8 +29,8 @@ use super::transaction;
 use super::{scripting, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage, Waiter};
-use crate::resp::{Argv, OwnedArgv, REPLY_TOO_LONG, Reply};
-use crate::session::{KEPT_BYTES_MAX, Queue, Session};
+use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
+use crate::session::Session;
 use crate::types::{Database, WallMs};
 
 /// What a worker lends to each command.
@@ -88,7 +89,21 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 
     /// The same of one whose first argument's place may have been [foreseen](foresee()).
+    #[inline]
     pub fn execute_placed(
+        &mut self,
+        session: &mut Session,
+        placed: (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
+        // A request that has been reported has been checked too: this is a part of it, a retry or a forwarded copy.
+        if self.node.users.are_in_use() && !session.is_reported {
+            return self.execute_guarded(session, placed, out);
+        }
+        self.execute_permitted(session, placed, out)
+    }
+
+    fn execute_permitted(
         &mut self,
         session: &mut Session,
         placed: (Argv<'_>, Option<Place>),
@@ -129,13 +144,11 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             } else {
                 Ok(())
             };
-            return Err(match room.and_then(|()| queue(session, command, argv)) {
-                Ok(()) => {
-                    Reply::new(out, session.protocol).simple("QUEUED");
-                    Ended::Replied
-                }
-                Err(error) => self.refuse(session, Some(command), &error, out),
-            });
+            if let Err(error) = room.and_then(|()| transaction::queue(session, command, argv)) {
+                return Err(self.refuse(session, Some(command), &error, out));
+            }
+            Reply::new(out, session.protocol).simple("QUEUED");
+            return Err(Ended::Replied);
         }
         Ok(command)
     }
@@ -378,21 +391,6 @@ fn leave_lines(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
     for key in command.keys(argv) {
         context.keys.leave_line(key, waiter);
     }
-}
-
-/// Keeps a command for EXEC.
-fn queue(session: &mut Session, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
-    transaction::may_be_queued(command)?;
-    let owned = OwnedArgv::from(argv);
-    let Queue {
-        commands, bytes, ..
-    } = session.queue.get_or_insert_default();
-    *bytes += owned.size();
-    if *bytes > KEPT_BYTES_MAX {
-        return Err(CommandError::text("ERR the transaction is too big"));
-    }
-    commands.push(owned);
-    Ok(())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod registry;
 pub mod scratch;
 pub mod spec;
 
+pub(crate) mod acl;
 mod bitmap;
 mod causal;
 mod connection;
@@ -76,6 +77,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     connection::COMMANDS,
     pubsub::COMMANDS,
     server::ABOUT,
+    acl::COMMANDS,
     server::ADMIN,
     causal::COMMANDS,
     ring::COMMANDS,

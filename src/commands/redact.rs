@@ -1,6 +1,7 @@
 //! Secrets in arguments: MONITOR and SLOWLOG show a command without them, as Redis does.
 
 use super::registry::Command;
+use super::resolve;
 use crate::config::{Idle, settings};
 use crate::resp::{Argv, OwnedArgv};
 
@@ -20,7 +21,10 @@ fn is_secret_setting(name: &str) -> bool {
 
 /// May a call of this command carry a secret?
 pub(super) fn may_hold_secrets(full_name: &str) -> bool {
-    matches!(full_name, "auth" | "hello" | "config|set")
+    matches!(
+        full_name,
+        "auth" | "hello" | "config|set" | "acl|setuser" | "acl|dryrun"
+    )
 }
 
 /// The arguments as others may see them; `None`: as they are.
@@ -34,6 +38,8 @@ pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
     };
     let is_secret = |index: usize| match command.spec.name {
         "auth" => index > 0,
+        "setuser" => index > 1,
+        "dryrun" => index > 3 && resolve(argv.from(3)).is_none_or(|tried| tried.secrets),
         "hello" => (1..=2).any(|by| before(index, by).eq_ignore_ascii_case(b"auth")),
         _ => {
             index >= 3

@@ -103,6 +103,12 @@ pub struct ClientConfig {
     pub max_bulk_bytes: u64,
     /// DEBUG SLEEP is allowed.
     pub enable_debug: bool,
+    /// The file of ACL LOAD and ACL SAVE; empty: none.
+    pub(crate) acl_file: String,
+    /// Entries that ACL LOG keeps.
+    pub(crate) acl_log_max_len: u32,
+    /// A new user may use all channels.
+    pub(crate) acl_all_channels: bool,
 }
 
 /// `[peer]`
@@ -289,6 +295,9 @@ impl Default for ClientConfig {
             timeout_seconds: 0,
             max_bulk_bytes: 512 * 1024 * 1024,
             enable_debug: false,
+            acl_file: String::new(),
+            acl_log_max_len: 128,
+            acl_all_channels: false,
         }
     }
 }

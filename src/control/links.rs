@@ -21,8 +21,8 @@ use crate::peer::{
 };
 use crate::types::{MonoMs, NodeId};
 use crate::worker::net::fault_injection::{not_heard, not_sent, until_sent};
-use crate::worker::net::path::{self, Dialled};
 pub(crate) use crate::worker::net::path::local_of;
+use crate::worker::net::path::{self, Dialled};
 use crate::worker::net::reconnect;
 
 /// Frames on their way to one member; what does not fit is lost, as gossip and probes may be.

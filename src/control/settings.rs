@@ -1,4 +1,4 @@
-//! Spreads and applies cluster-wide settings and policies.
+//! Spreads and applies cluster-wide settings, policies and users.
 //!
 //! What the cluster agrees upon beside members and layouts: settings and policies, said by commands of any
 //! node, kept here, and gossiped.
@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::Control;
+use crate::commands::acl;
 use crate::membership::{Change, Input, Key, LifecycleInput};
 use crate::node::control::settings::Said;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
@@ -51,6 +52,7 @@ impl Control {
         let facts = state.fingerprints().iter();
         let facts = facts.filter(|(key, _)| matches!(key, Key::Fact(name) if is_shared(name)));
         let summary = facts.fold(0, |sum, (_, fingerprint)| sum ^ fingerprint);
+        self.node.edit_users(acl::catalog()).learn(state.facts());
         self.node.learn(state.facts(), summary);
         let auto_join = self.node.config.load().cluster.auto_join;
         if std::mem::replace(&mut self.auto_join, auto_join) != auto_join {
@@ -59,7 +61,7 @@ impl Control {
     }
 }
 
-/// Is it a setting or a policy? Others say how far a node is with a change of layout.
+/// Is it a setting, a policy or a user? Others say how far a node is with a change of layout.
 pub(super) fn is_shared(name: &[u8]) -> bool {
     !name.starts_with(PROGRESS_PREFIX)
 }

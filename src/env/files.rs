@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 /// A file's bytes; `None`: there is none.
@@ -20,6 +21,16 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Puts a file in the place of whatever was there, durably and whole or not at all. Its directory is
 /// made if it is not there.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with_mode(path, bytes, None)
+}
+
+/// [`replace`] with a file that only its owner can read.
+pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    // The parent of a bare file name is empty, and cannot be synced.
+    replace_with_mode(&std::path::absolute(path)?, bytes, Some(0o600))
+}
+
+fn replace_with_mode(path: &Path, bytes: &[u8], mode: Option<u32>) -> io::Result<()> {
     #[cfg(feature = "simulation")]
     if simulated::replace(path, bytes) {
         return Ok(());
@@ -30,6 +41,9 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     name.push(".new");
     let temporary = directory.join(name);
     let mut file = File::create(&temporary)?;
+    if let Some(mode) = mode {
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+    }
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::acl::{DEFAULT, Reason};
 use crate::commands::Registry;
 use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
@@ -17,6 +18,7 @@ pub(super) fn page(node: &Node) -> String {
     traffic(node, &mut page);
     tls(node, &mut page);
     commands(node, &mut page);
+    users(node, &mut page);
     keyspace(node, &mut page);
     cluster(node, &mut page);
     transactions(node, &mut page);
@@ -61,6 +63,31 @@ fn process(node: &Node, page: &mut Page) {
             ),
         ],
     );
+}
+
+fn users(node: &Node, page: &mut Page) {
+    let accounts = node.users.accounts();
+    let named: usize = accounts.iter().map(|it| it.connections() as usize).sum();
+    page.head(catalog::USER_CONNECTIONS);
+    for account in &accounts {
+        let connections = match account.name.as_str() {
+            DEFAULT => node.clients.len().saturating_sub(named),
+            _ => account.connections() as usize,
+        };
+        page.sample(catalog::USER_CONNECTIONS, &[&account.name], connections);
+    }
+    page.head(catalog::USER_COMMANDS);
+    for account in &accounts {
+        let commands = account.commands.load(Relaxed);
+        page.sample(catalog::USER_COMMANDS, &[&account.name], commands);
+    }
+    page.head(catalog::USER_DENIED);
+    for account in &accounts {
+        for reason in Reason::ALL {
+            let labels = [&account.name, reason.name()];
+            page.sample(catalog::USER_DENIED, &labels, account.denials.get(reason));
+        }
+    }
 }
 
 fn transactions(node: &Node, page: &mut Page) {

@@ -25,11 +25,18 @@ pub(crate) enum Capability {
     LinkHealth = 1,
     /// `READS AVAILABLE` in policies and forwarded commands.
     AvailableReads = 2,
+    /// ACL users, and forwarded scripts that carry their user's rules.
+    Users = 3,
 }
 
 impl Capability {
     /// Every capability of this release.
-    pub(crate) const ALL: &[Self] = &[Self::Transactions, Self::LinkHealth, Self::AvailableReads];
+    pub(crate) const ALL: &[Self] = &[
+        Self::Transactions,
+        Self::LinkHealth,
+        Self::AvailableReads,
+        Self::Users,
+    ];
 
     /// The name that operators see.
     pub(crate) const fn name(self) -> &'static str {
@@ -37,6 +44,7 @@ impl Capability {
             Self::Transactions => "transactions",
             Self::LinkHealth => "link-health",
             Self::AvailableReads => "available-reads",
+            Self::Users => "users",
         }
     }
 
@@ -135,6 +143,7 @@ mod tests {
         assert_eq!(Capabilities::decode(&[1]).to_string(), "transactions");
         assert_eq!(Capabilities::decode(&[2]).to_string(), "link-health");
         assert_eq!(Capabilities::decode(&[4]).to_string(), "available-reads");
+        assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);
     }

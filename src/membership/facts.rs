@@ -24,12 +24,16 @@ pub const MAX_POLICIES: usize = 4096;
 /// What is said of one member: its progress, that it is drained, read-only or impaired, and three staged changes.
 const MEMBER_FACTS: usize = 7;
 
+/// User records: one for each user and each node that has changed it, including deleted users.
+pub(crate) const MAX_USER_FACTS: usize = 16_384;
+
 /// Settings, and policies that several nodes say at once.
 const OTHER_FACTS: usize = 1024;
 
 /// Facts of a cluster, deleted ones included: room for all that may be said. A node whose progress others did not take in
 /// would be waited for without end.
-pub const MAX_FACTS: usize = MAX_POLICIES + MEMBER_FACTS * MAX_MEMBERS + OTHER_FACTS;
+pub const MAX_FACTS: usize =
+    MAX_POLICIES + MAX_USER_FACTS + MEMBER_FACTS * MAX_MEMBERS + OTHER_FACTS;
 
 /// Bytes of a fact's name: `policy/` and a prefix that somebody types.
 pub const MAX_NAME_BYTES: usize = 1024;

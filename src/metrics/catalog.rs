@@ -45,6 +45,10 @@ catalog! {
     COMMAND_FAILED: Counter "command_failed_total" ["command"], "commands", "Commands that returned an error, by command.";
     ERRORS: Counter "errors_total" ["error"], "replies", "Error replies, by their first word.";
 
+    USER_CONNECTIONS: Gauge "user_connections" ["user"], "connections", "Open connections, by user. Those that have not logged in count for the default user.";
+    USER_COMMANDS: Counter "user_commands_total" ["user"], "commands", "Commands received, including denied ones, by user. Counted once the cluster has users.";
+    USER_DENIED: Counter "user_denied_total" ["user", "reason"], "times", "Commands and logins denied. The reason is command, key, channel, auth, `connection_limit` or `rate_limit`.";
+
     MEMORY_ALLOCATED: Gauge "memory_allocated_bytes" [], "bytes", "Memory allocated by the process.";
     MEMORY_RESIDENT: Gauge "memory_resident_bytes" [], "bytes", "Resident set size of the process.";
     MAX_MEMORY: Gauge "memory_max_bytes" [], "bytes", "Limit of the memory engine, or 0 for none.";

@@ -156,6 +156,7 @@ impl Node {
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: Wholeness::new(keeps.then(|| directory.to_owned())),
             monitors: Monitors::default(),
+            users: super::clients::users::Users::default(),
             guesses: Guesses::default(),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),

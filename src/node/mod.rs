@@ -144,6 +144,8 @@ pub struct Node {
     pub monitors: Monitors,
     /// Who has been guessing passwords.
     pub guesses: Guesses,
+    /// ACL users.
+    pub(crate) users: clients::users::Users,
     /// SLOWLOG.
     pub slowlog: SlowLog,
     /// LATENCY.

@@ -80,12 +80,33 @@ pub(crate) struct Words<'a> {
     bytes: &'a [u8],
 }
 
+/// This word and a user's rules may stand before the words of a command or an EXEC. They are words and not a flag,
+/// so that a node that does not know them runs nothing.
+const AS_USER: &[u8] = b"AS";
+
+/// Puts a user before the words, if there is one.
+pub(super) fn as_user(user: Option<Vec<u8>>, mut words: Vec<Box<[u8]>>) -> Vec<Box<[u8]>> {
+    if let Some(user) = user {
+        words.splice(..0, [AS_USER.into(), user.into()]);
+    }
+    words
+}
+
 impl Words<'_> {
     /// Of an item that is being written: the words come beside it.
     pub(super) const NONE: Words<'static> = Words {
         count: 0,
         bytes: &[],
     };
+
+    /// Removes the user that [`as_user`] has put first, if there is one.
+    pub(super) fn take_user(&mut self) -> Option<Box<[u8]>> {
+        let rest = self.bytes.strip_prefix(&[AS_USER.len() as u8])?;
+        let mut reader = Reader::new(rest.strip_prefix(AS_USER)?);
+        let user = take_bytes(&mut reader).ok()?;
+        (self.count, self.bytes) = (self.count.saturating_sub(2), reader.rest());
+        Some(user.into())
+    }
 
     /// The words in memory of their own, copied as they stand here; all are there, [`take_command`] has
     /// walked over them.

@@ -19,16 +19,18 @@ use smallvec::SmallVec;
 
 use self::atomicity::needs_transaction;
 use self::locks::LockGate;
+use self::scripts::user_for_scripts;
 use self::session::{changes_replies, is_of_session};
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
-use super::codec::{PASSED_ON, UNIT};
+use super::codec::{PASSED_ON, UNIT, as_user};
 use super::data_plane::Plane;
 use super::pipeline::{Asked, Pass, Span, Waits};
 use super::quorum::read_before_write::Consulted;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
 use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
+use crate::membership::Capability;
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::transaction::message::CONTENDED;
@@ -206,24 +208,29 @@ impl<'a> Hook<'a> {
         if self.plane.is_full(to) {
             return Routed::Refused(self.overloaded());
         }
+        let user = user_for_scripts(session, &send.what);
+        if user.is_some() && !self.plane.view.supports(Capability::Users) {
+            // An older node cannot apply the rules, so the client's node runs the script.
+            return if self.forwarded {
+                self.refuse(places, write)
+            } else {
+                Routed::Split
+            };
+        }
         // At most two hops: who is asked second runs it or refuses.
         let hop = if self.forwarded { PASSED_ON } else { 0 };
         self.tell_scripts(session, to, &send.what);
-        match send.what {
-            What::Command(_, argv) => {
+        let (flags, words) = match send.what {
+            What::Command(_, argv) if user.is_none() => {
                 self.send_words(session, (to, places), hop, write, argv.iter());
+                return Routed::Sent;
             }
-            What::Unit => {
-                let words = unit_words(session);
-                self.send_words(
-                    session,
-                    (to, places),
-                    hop | UNIT,
-                    write,
-                    words.iter().map(|word| &**word),
-                );
-            }
-        }
+            What::Command(_, argv) => (hop, argv.iter().map(Box::from).collect()),
+            What::Unit => (hop | UNIT, unit_words(session)),
+        };
+        let words = as_user(user, words);
+        let words = words.iter().map(|word| &**word);
+        self.send_words(session, (to, places), flags, write, words);
         Routed::Sent
     }
 }

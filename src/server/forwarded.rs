@@ -18,8 +18,8 @@ use std::time::Instant;
 
 use self::batch::{Batch, Ran};
 use self::session::{prepare, protocol_of};
-use crate::commands::Wait;
 use crate::commands::dispatch::{Dispatch, Ended, Foreseen, add_cold_keys, foresee};
+use crate::commands::{Wait, acl};
 use crate::env::task;
 use crate::node::storage::{LoadBatch, Searches};
 use crate::node::{Place, Stage, TOGETHER};
@@ -269,6 +269,7 @@ impl Forwarded {
         let worker = &self.worker;
         let Tools { stage, .. } = tools;
         prepare(tools.session, ask);
+        acl::run_as(&worker.node, tools.session, ask.user.as_deref());
         if ask.inner {
             return self.inner(ask, stage, output);
         }

@@ -221,7 +221,7 @@ fn refusal(node: &Node, peer: SocketAddr) -> Option<&'static str> {
     if node.clients.len() >= config.client.max_clients as usize {
         return Some("-ERR max number of clients reached\r\n");
     }
-    let open = config.client.password.is_empty() && config.client.protected_mode;
+    let open = config.client.protected_mode && node.is_open();
     (open && !peer.ip().to_canonical().is_loopback()).then_some(
         "-DENIED dynamo is running in protected mode because protected mode is enabled and no \
          password is set for clients. In this mode connections are only accepted from the \

@@ -33,7 +33,7 @@ use crate::types::WallMs;
 
 /// A client that has just connected.
 fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
-    let open = node.config.load().client.password.is_empty();
+    let open = node.is_open();
     if open {
         handle.stranger_ms.store(0, Ordering::Relaxed);
     }

@@ -1,14 +1,17 @@
 //! A connection as the rest of the node sees it: CLIENT LIST shows it, CLIENT KILL ends it.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 
 use parking_lot::Mutex;
 
+use super::login::Account;
 use super::mailbox::Mailbox;
 use super::turn::{Invitation, Turn};
+use crate::acl::DEFAULT;
 
 /// What CLIENT LIST TYPE and CLIENT KILL TYPE tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +48,8 @@ pub struct ClientHandle {
     pub created_ms: u64,
     /// Texts.
     pub names: Mutex<Names>,
+    /// `None`: the default user.
+    account: Mutex<Option<Arc<Account>>>,
     /// Wall milliseconds of the last command.
     pub active_ms: AtomicU64,
     /// Selected database.
@@ -97,6 +102,7 @@ impl ClientHandle {
             fd,
             created_ms,
             names: Mutex::default(),
+            account: Mutex::default(),
             active_ms: AtomicU64::new(created_ms),
             database: AtomicU8::new(0),
             resp: AtomicU8::new(2),
@@ -117,6 +123,38 @@ impl ClientHandle {
             unblock: AtomicU8::new(0),
             invitation: Mutex::default(),
             mailbox: Mailbox::default(),
+        }
+    }
+
+    /// Its user's account. `None`: the default user.
+    pub(crate) fn account(&self) -> Option<Arc<Account>> {
+        self.account.lock().clone()
+    }
+
+    pub(crate) fn user_name(&self) -> String {
+        let account = self.account.lock();
+        account.as_ref().map_or(DEFAULT, |it| &it.name).to_owned()
+    }
+
+    /// Switches to another user. False: that user is at its connection limit, and nothing has changed.
+    pub(crate) fn log_in(&self, account: Option<&Arc<Account>>) -> bool {
+        let mut own = self.account.lock();
+        if own.as_ref().map(Arc::as_ptr) == account.map(Arc::as_ptr) {
+            return true;
+        }
+        if account.is_some_and(|account| !account.connect()) {
+            return false;
+        }
+        if let Some(former) = std::mem::replace(&mut *own, account.cloned()) {
+            former.disconnect();
+        }
+        true
+    }
+
+    /// The connection has ended, and no longer counts for its user. A command that is still running keeps its rules.
+    pub(crate) fn log_off(&self) {
+        if let Some(account) = self.account() {
+            account.disconnect();
         }
     }
 

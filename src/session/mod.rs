@@ -2,6 +2,7 @@
 //! of it ([`ClientHandle`]), and who listens to which channel ([`PubSub`]).
 
 mod handle;
+mod login;
 mod mailbox;
 mod pubsub;
 mod registry;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use handle::{ClientHandle, ClientKind};
+pub(crate) use login::{Account, Denials, Login};
 pub use mailbox::{Mailbox, PUSH_BYTES_MAX};
 pub use pubsub::{Message, PubSub};
 pub use registry::Clients;
@@ -125,6 +127,8 @@ pub struct Session {
     pub database: Database,
     /// May run commands.
     pub authenticated: bool,
+    /// Its user's rules and limits.
+    pub(crate) login: Login,
     /// MULTI is open.
     pub queue: Option<Queue>,
     /// `WATCHed` keys.
@@ -157,7 +161,8 @@ pub struct Session {
     pub(crate) script_move: ScriptMove,
     /// A blocked command is retried, or a transaction runs on copies: the command neither waits nor counts.
     pub again: bool,
-    /// The client's connection has counted the command and shown it to MONITOR, on this node or another.
+    /// The client's connection has checked the command against its user's rules, counted it and shown it to MONITOR,
+    /// on this node or another.
     pub(crate) is_reported: bool,
     /// The last command, if the connection is to complete its duration.
     pub(crate) timing: Option<Timing>,
@@ -173,6 +178,7 @@ impl Session {
             protocol: Protocol::Resp2,
             database: Database(0),
             authenticated,
+            login: Login::default(),
             queue: None,
             watched: Vec::new(),
             channels: BTreeSet::new(),

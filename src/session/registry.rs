@@ -30,7 +30,9 @@ impl Clients {
 
     /// A connection has ended.
     pub fn remove(&self, id: u64) {
-        self.by_id.remove(&id);
+        if let Some((_, handle)) = self.by_id.remove(&id) {
+            handle.log_off();
+        }
     }
 
     /// Some lines of keys are elsewhere now, or gone: whoever waits is told [soon](Self::follow_lines).

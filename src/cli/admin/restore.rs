@@ -9,6 +9,7 @@ use anyhow::{bail, ensure};
 
 use super::backup::{BEGINS, ENDS, INCOMPLETE};
 use super::copies::{self, Copies};
+use super::users;
 use crate::cli::client::{Answer, Client, request};
 use crate::resp::MAX_REQUEST_BYTES;
 use crate::store::disk::RealDisk;
@@ -35,6 +36,8 @@ pub(in crate::cli) struct Found {
     /// Nodes whose hints may be missing.
     pub(in crate::cli) unread_hints: Vec<String>,
     longest: Longest,
+    /// The entries that start with ACL.
+    users: Vec<Vec<Vec<u8>>>,
 }
 
 /// The longest record that a node takes if it is set so. None is ever cut.
@@ -50,6 +53,7 @@ pub(super) struct Outcome {
     pub(super) taken: u64,
     pub(super) known: u64,
     pub(super) forgotten: u64,
+    pub(super) users: u64,
     /// Partitions, and nodes' hints, of which the backup may lack something.
     pub(super) incomplete: u64,
     /// Keys that are more than any node takes at once, and were passed over.
@@ -87,6 +91,9 @@ pub(in crate::cli) fn verify(directory: &Path) -> anyhow::Result<Found> {
                 saved.incomplete = partitions.split_whitespace().map(str::to_owned).collect();
                 saved.unread_hints = nodes.iter().map(|word| text(word)).collect();
             }
+        }
+        Parsed::About(words) if words.starts_with(&users::BEGINS) => {
+            saved.users.push(words.into_iter().map(Vec::from).collect());
         }
         Parsed::Record(SavedRef { key, record, .. }) => {
             saved.records += 1;
@@ -210,6 +217,8 @@ pub(super) fn restore(
         done?;
         sender.flush()?;
         if !sender.anew.as_mut().is_some_and(Copies::again) {
+            // Last, because a user's rules may end this connection's own permissions.
+            sender.outcome.users = users::restore(sender.client, found.of.first(), &found.users)?;
             return Ok(sender.outcome);
         }
     }
@@ -328,6 +337,7 @@ impl Outcome {
             ("known", self.known),
             ("forgotten", self.forgotten),
             ("incomplete", self.incomplete),
+            ("users", self.users),
         ];
         let fields = fields.into_iter();
         let counts = fields.map(|(name, count)| (name, Answer::Number(count as i64)));

@@ -242,6 +242,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: 4,
         keys: ONE_WRITE,
         cells: Cells::Reach(excerpts::reach_of_restore),
+        acl: &[Acl::Dynamo, Acl::Dangerous],
         summary: "Internal: applies a script's changes to elements of a large collection, and sets its expiry.",
         complexity: "O(N log M), N elements changed of M",
         args: &[

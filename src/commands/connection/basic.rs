@@ -1,5 +1,6 @@
 //! PING ECHO SELECT QUIT RESET.
 
+use crate::commands::acl::log_out;
 use crate::commands::args::integer;
 use crate::commands::pubsub::show_pushed;
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -62,7 +63,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     session.no_touch = false;
     session.quorum = Quorum::default();
     session.quorum_once = None;
-    session.authenticated = context.node.config.load().client.password.is_empty();
+    log_out(context.node, session);
     let id = session.handle.id;
     for channel in std::mem::take(&mut session.channels) {
         context.node.pubsub.unsubscribe(&channel, id);

@@ -2,65 +2,22 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use subtle::ConstantTimeEq as _;
-
 use super::identity::checked_name;
+use crate::commands::acl::authenticate;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::REDIS_VERSION;
 use crate::resp::number::parse_i64;
 use crate::resp::{Argv, Protocol};
 
-const WRONG: CommandError =
-    CommandError::text("WRONGPASS invalid username-password pair or user is disabled.");
-
-/// Judges a password; a guesser gets ten different ones a second and address.
-fn authenticate(
-    context: &mut Context<'_>,
-    user: &[u8],
-    password: &[u8],
-) -> Result<(), CommandError> {
-    let wanted = context.node.config.load().client.password.clone();
-    if user != b"default" {
-        return Err(refused(context, password));
-    }
-    if wanted.is_empty() || bool::from(wanted.as_bytes().ct_eq(password)) {
-        if !context
-            .node
-            .guesses
-            .may_try(context.session.handle.peer.ip(), context.keys.now)
-        {
-            // As for a wrong one: the answer must not tell them apart.
-            context.session.closing = true;
-            return Err(TOO_MANY);
-        }
-        context.session.authenticated = true;
-        // At once: a command that came with it may wait for longer than a stranger is let stay.
-        context.session.handle.stranger_ms.store(0, Relaxed);
-        return Ok(());
-    }
-    Err(refused(context, password))
-}
-
-const TOO_MANY: CommandError = CommandError::text(
-    "ERR too many failed AUTH attempts from this address; try again in a second",
-);
-
-fn refused(context: &mut Context<'_>, password: &[u8]) -> CommandError {
-    let peer = context.session.handle.peer.ip();
-    let now = context.keys.now;
-    if context.node.guesses.failed(peer, password, now) {
-        WRONG
-    } else {
-        context.session.closing = true;
-        TOO_MANY
-    }
-}
-
 pub(super) fn auth(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (user, password) = match (argv.get(1), argv.get(2), argv.len()) {
         (Some(password), None, _) => {
-            if context.node.config.load().client.password.is_empty() {
+            let (default, config) = (
+                context.node.users.default.user(),
+                context.node.config.load(),
+            );
+            if default.passwords.is_open(&config.client.password) {
                 return Err(CommandError::text(
                     "ERR AUTH <password> called without any password configured for the default \
                      user. Are you sure your configuration is correct?",

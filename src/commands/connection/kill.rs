@@ -7,6 +7,7 @@ use crate::commands::args::{Args, integer};
 use crate::commands::blocking::timeout_ms;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, ClientKind};
 
@@ -20,7 +21,7 @@ struct Filter {
     peer: Option<String>,
     local: Option<String>,
     kind: Option<Kind>,
-    other_user: bool,
+    user: Option<String>,
     include_me: bool,
 }
 
@@ -36,11 +37,14 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|local| *local == handle.local.to_string())
             && self.kind.is_none_or(|kind| kind.0 == Some(handle.kind()))
-            && !self.other_user
+            && self
+                .user
+                .as_ref()
+                .is_none_or(|user| *user == handle.user_name())
     }
 }
 
-fn filter(mut args: Args<'_>) -> Result<Filter, CommandError> {
+fn filter(node: &Node, mut args: Args<'_>) -> Result<Filter, CommandError> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut filter = Filter::default();
     while args.left() >= 2 {
@@ -55,10 +59,11 @@ fn filter(mut args: Args<'_>) -> Result<Filter, CommandError> {
         } else if args.take("LADDR") {
             filter.local = Some(text(args.bytes()?));
         } else if args.take("USER") {
-            let user = text(args.bytes()?);
-            if user != "default" {
-                return Err(format!("ERR No such user '{user}'").into());
+            let name = args.bytes()?;
+            if node.users.account(name).is_none() {
+                return Err(format!("ERR No such user '{}'", text(name)).into());
             }
+            filter.user = Some(text(name));
         } else if args.take("SKIPME") {
             let word = args.bytes()?;
             filter.include_me = if word.eq_ignore_ascii_case(b"no") {
@@ -100,7 +105,7 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         handle.kill();
         return Ok(Flow::Done);
     }
-    let filter = filter(Args::new(argv, 2))?;
+    let filter = filter(context.node, Args::new(argv, 2))?;
     let (mut killed, mut myself) = (0, false);
     for handle in context.node.clients.all() {
         if !filter.fits(&handle) || (handle.id == me && !filter.include_me) {

@@ -28,7 +28,7 @@ fn flags(handle: &ClientHandle) -> String {
     flags
 }
 
-fn line(handle: &ClientHandle, now: WallMs) -> String {
+pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
     let names = handle.names.lock();
     let text = |bytes: &[u8]| Printable::new(bytes).at_most(NAME_BYTES_SHOWN).to_string();
     let seconds = |since: u64| now.0.saturating_sub(since) / 1_000;
@@ -45,7 +45,7 @@ fn line(handle: &ClientHandle, now: WallMs) -> String {
         line,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub=0 \
          multi={} qbuf={query} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=16384 rbp=16384 obl=0 oll=0 \
-         omem={output} tot-mem={} events=r cmd={command} user=default redir=-1 resp={} lib-name={} \
+         omem={output} tot-mem={} events=r cmd={command} user={} redir=-1 resp={} lib-name={} \
          lib-ver={}",
         handle.id,
         handle.peer,
@@ -60,6 +60,7 @@ fn line(handle: &ClientHandle, now: WallMs) -> String {
         handle.patterns.load(Relaxed),
         handle.queued.load(Relaxed),
         query + output + handle.mailbox.bytes() as u64,
+        handle.user_name(),
         handle.resp.load(Relaxed),
         text(&names.lib_name),
         text(&names.lib_ver),

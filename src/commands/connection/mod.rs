@@ -8,6 +8,7 @@ mod list;
 mod table;
 
 pub(super) use basic::database_of;
+pub(super) use list::line as client_line;
 pub(super) use table::COMMANDS;
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! SCAN KEYS RANDOMKEY: walks over the keyspace. When keys may be in the tree only, the walk runs on a
 //! thread where it may block, and the connection waits.
 
+use crate::commands::acl::key_filter;
 use crate::commands::args::{Args, integer};
 use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
-use crate::node::{Locked, Node, Stage, partition_of};
+use crate::node::{Locked, Node, Stage, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
 use crate::types::{Database, WallMs};
@@ -21,16 +22,34 @@ const SCAN_COUNT: usize = 10;
 pub const SCAN_BYTES: usize = 64 << 20;
 
 pub(super) fn randomkey(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    walk(context, Walk::RandomKey)
+    let Some(user) = key_filter(context.node, context.session) else {
+        return walk(context, Walk::RandomKey);
+    };
+    let visible = Walk::VisibleKey {
+        cursor: random_cursor(context.node, context.keys.stage.sampler.bits()),
+        has_wrapped: false,
+        found: Found::upto(0).visible_to(Some(user)),
+    };
+    walk(context, visible)
+}
+
+/// The position of the key whose name is these random bits.
+pub(crate) fn random_cursor(node: &Node, bits: u64) -> u64 {
+    cursor_at(node.keyspace.place(&bits.to_le_bytes()))
+}
+
+fn found_upto(context: &mut Context<'_>, bytes: usize) -> Found {
+    Found::upto(bytes).visible_to(key_filter(context.node, context.session))
 }
 
 pub(super) fn keys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let found = found_upto(context, MAX_REPLY_BYTES);
     walk(
         context,
         Walk::Keys {
             pattern: argv.get(1).unwrap_or_default().to_vec(),
             cursor: 0,
-            found: Found::upto(MAX_REPLY_BYTES),
+            found,
         },
     )
 }
@@ -54,6 +73,7 @@ pub(super) fn scan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             return Err(CommandError::Syntax);
         }
     }
+    let found = found_upto(context, SCAN_BYTES);
     walk(
         context,
         Walk::Scan {
@@ -61,7 +81,7 @@ pub(super) fn scan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             pattern,
             kind,
             count,
-            found: Found::upto(SCAN_BYTES),
+            found,
         },
     )
 }
@@ -107,6 +127,19 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             Some(key) => reply.bulk(&key),
             None => reply.null(),
         },
+        Walk::VisibleKey {
+            cursor,
+            has_wrapped,
+            found,
+        } => {
+            let step = locked.scan(*cursor, STEP_KEYS, durable);
+            *cursor = step.cursor;
+            match step.keys.iter().find(|(key, _)| found.is_visible(key)) {
+                Some((key, _)) => reply.bulk(key),
+                None if *cursor == 0 && std::mem::replace(has_wrapped, true) => reply.null(),
+                None => return false,
+            }
+        }
         Walk::Keys {
             pattern,
             cursor,

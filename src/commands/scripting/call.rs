@@ -11,6 +11,7 @@ use super::header::Flags;
 use super::library::line_of;
 use super::values;
 use super::watchdog::{Stop, Watchdog, stopped};
+use crate::commands::acl::{self, Origin};
 use crate::commands::dispatch::{self, Ended};
 use crate::commands::registry::{Command, Registry};
 use crate::commands::scratch::keys_of;
@@ -57,14 +58,27 @@ const STOPPED: CommandError = CommandError::text("ERR the script was stopped");
 /// No client sees it, and no script can catch it.
 pub(super) const BEGINS_AGAIN: &str = "ERR the script is restarting";
 
-type Call<'a> = dyn Fn(&Lua, &MultiValue, bool) -> mlua::Result<Value> + 'a;
+/// The functions of `redis` that take a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Function {
+    Call,
+    Pcall,
+    AclCheckCmd,
+}
+
+type Call<'a> = dyn Fn(&Lua, &MultiValue, Function) -> mlua::Result<Value> + 'a;
 
 scoped_thread_local!(static CALL: for<'a> &'a Call<'a>);
 
-/// Adds `redis.call` and `redis.pcall` to the functions of the prelude.
+/// Adds them to the functions of the prelude.
 pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
-    for (name, raises) in [("call", true), ("pcall", false)] {
-        let call = move |lua: &Lua, words: MultiValue| CALL.with(|call| call(lua, &words, raises));
+    for (name, function) in [
+        ("call", Function::Call),
+        ("pcall", Function::Pcall),
+        ("acl_check_cmd", Function::AclCheckCmd),
+    ] {
+        let call =
+            move |lua: &Lua, words: MultiValue| CALL.with(|call| call(lua, &words, function));
         table.set(name, lua.create_function(call)?)?;
     }
     Ok(())
@@ -72,7 +86,8 @@ pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
 
 /// Runs a script whose commands go to `calls`.
 pub(super) fn serve<T>(calls: &RefCell<Calls<'_, '_>>, script: impl FnOnce() -> T) -> T {
-    let call = |lua: &Lua, words: &MultiValue, raises| calls.borrow_mut().call(lua, words, raises);
+    let call =
+        |lua: &Lua, words: &MultiValue, function| calls.borrow_mut().call(lua, words, function);
     CALL.set(&call, script)
 }
 
@@ -83,15 +98,19 @@ impl Calls<'_, '_> {
     }
 
     /// `redis.call` raises the error that `redis.pcall` returns.
-    fn call(&mut self, lua: &Lua, words: &MultiValue, raises: bool) -> mlua::Result<Value> {
+    fn call(&mut self, lua: &Lua, words: &MultiValue, function: Function) -> mlua::Result<Value> {
         let now = self.context.node.clock.now();
         if !self.watchdog.allows(now) {
             return Err(stopped(lua));
         }
-        match self.run(lua, words, now)? {
+        let result = match function {
+            Function::Call | Function::Pcall => self.run(lua, words, now)?,
+            Function::AclCheckCmd => self.acl_check(words).map_err(|error| error.to_string()),
+        };
+        match result {
             Ok(value) => Ok(value),
             Err(_) if self.watchdog.verdict().is_some() => Err(stopped(lua)),
-            Err(text) if raises || self.cold.is_some() => {
+            Err(text) if function != Function::Pcall || self.cold.is_some() => {
                 let line = line_of(lua);
                 Err(mlua::Error::external(Failure { text, line }))
             }
@@ -101,6 +120,12 @@ impl Calls<'_, '_> {
                 Ok(Value::Table(table))
             }
         }
+    }
+
+    fn acl_check(&mut self, words: &MultiValue) -> Result<Value, CommandError> {
+        let mut texts = ArgvBuilder::default();
+        collect(words, &mut texts, MAX_REQUEST_BYTES)?;
+        acl::allows(self.context, texts.argv()).map(Value::Boolean)
     }
 
     fn run(
@@ -128,6 +153,9 @@ impl Calls<'_, '_> {
     /// Runs a command; where its reply begins.
     fn command(&mut self, argv: Argv<'_>, mut now: Instant) -> Result<usize, CommandError> {
         let command = looked_up(argv)?;
+        let Context { node, session, .. } = &mut *self.context;
+        acl::refresh(node, session);
+        acl::check((node, session), (command, argv), Origin::Script)?;
         // PUBLISH is told to others, too.
         if (command.write || command.tells) && self.flags.only_reads {
             let text = "ERR Write commands are not allowed from read-only scripts.";

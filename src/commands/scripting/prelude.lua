@@ -60,6 +60,7 @@ local redis = {
     REPL_ALL = 3,
     call = native.call,
     pcall = native.pcall,
+    acl_check_cmd = native.acl_check_cmd,
     sha1hex = native.sha1hex,
     log = native.log,
     setresp = native.setresp,

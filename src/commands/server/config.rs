@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::refusal::reason;
+use crate::commands::acl::set_default_password;
 use crate::commands::{CommandError, Context, Flow, Outcome, help};
 use crate::config;
 use crate::config::settings::{SETTINGS, find};
@@ -161,13 +162,18 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             tracing::warn!("{warning}");
         }
     }
-    let ticket = context.node.say_settings(&before, &config);
+    let mut ticket = None;
+    if seen.contains(&"client.password") {
+        ticket = set_default_password(context.node, &config.client.password)?;
+    }
+    let ticket = context.node.say_settings(&before, &config).or(ticket);
     context.node.apply(config);
     Ok(context.once_kept(ticket, None))
 }
 
 pub(super) fn config_resetstat(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     context.node.stats.reset();
+    context.node.users.reset_stats();
     let sums = &context.node.keyspace.sums;
     sums.expired_keys.store(0, Relaxed);
     sums.evicted_keys.store(0, Relaxed);

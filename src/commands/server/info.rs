@@ -4,6 +4,7 @@
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::acl::Reason;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
 use crate::node::REDIS_VERSION;
@@ -233,6 +234,10 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "latest_fork_usec" => 0,
         "server_log_dropped_lines" => crate::env::log::dropped_lines(),
         "total_error_replies" => stats.errors().iter().map(|(_, count)| count).sum::<u64>(),
+        "acl_access_denied_auth" => context.node.users.denials.get(Reason::Auth),
+        "acl_access_denied_cmd" => context.node.users.denials.get(Reason::Command),
+        "acl_access_denied_key" => context.node.users.denials.get(Reason::Key),
+        "acl_access_denied_channel" => context.node.users.denials.get(Reason::Channel),
     );
 }
 

@@ -4,12 +4,12 @@ use super::keys::key_specs;
 use crate::commands::args::Args;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::{Acl, Arg, ArgKind, Flag, KeySpec};
-use crate::commands::{CommandError, Context, Flow, Outcome, help};
+use crate::commands::{CommandError, Context, Flow, Outcome, help, is_script};
 use crate::glob;
 use crate::resp::{Argv, Reply};
 
 /// Categories as Redis derives them: from the flags, then those of the table.
-pub(super) fn categories(command: &Command) -> Vec<Acl> {
+pub(in crate::commands) fn categories(command: &Command) -> Vec<Acl> {
     let spec = command.spec;
     let mut all = Vec::new();
     let mut add = |wanted: bool, category: Acl| {
@@ -18,8 +18,10 @@ pub(super) fn categories(command: &Command) -> Vec<Acl> {
         }
     };
     add(spec.acl.contains(&Acl::Keyspace), Acl::Keyspace);
-    add(command.write, Acl::Write);
-    add(spec.has(Flag::Readonly), Acl::Read);
+    // `+@write` and `+@read` grant neither scripts nor POLICY SET and RING RESTORE.
+    let is_data = !is_script(command) && !spec.has(Flag::Admin);
+    add(is_data && command.write, Acl::Write);
+    add(is_data && spec.has(Flag::Readonly), Acl::Read);
     for category in spec.acl {
         add(
             !matches!(category, Acl::Keyspace | Acl::Read | Acl::Write),

@@ -198,7 +198,11 @@ pub(super) fn command_getkeysandflags(context: &mut Context<'_>, argv: Argv<'_>)
 }
 
 /// What a call does with one of its keys.
-fn usage_of(spec: &CommandSpec, number: usize, argv: Argv<'_>) -> &'static [&'static str] {
+pub(in crate::commands) fn usage_of(
+    spec: &CommandSpec,
+    number: usize,
+    argv: Argv<'_>,
+) -> &'static [&'static str] {
     const CHANGED: &[&str] = &["RW", "access", "update"];
     match spec.keys {
         KeySpec::Range { .. } if number > 0 && !spec.others.is_empty() => spec.others,

@@ -1,6 +1,5 @@
 //! The server: INFO, CONFIG, COMMAND, and what an administrator does.
 
-mod acl;
 mod config;
 mod info;
 mod introspect;
@@ -13,6 +12,8 @@ mod slow;
 mod table_about;
 mod table_admin;
 
+pub(super) use introspect::categories;
+pub(super) use keys::usage_of;
 pub(super) use node::check_cluster;
 pub(super) use table_about::COMMANDS as ABOUT;
 pub(super) use table_admin::COMMANDS as ADMIN;

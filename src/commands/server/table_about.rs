@@ -1,6 +1,6 @@
 //! The server: what it is and how it is set; the table.
 
-use super::{acl, config, info, introspect, keys, node};
+use super::{config, info, introspect, keys, node};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
@@ -277,79 +277,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Loading, Flag::Stale],
                 summary: "Lists the subcommands.",
                 run: node::module_help,
-                ..CommandSpec::DEFAULT
-            },
-        ],
-        ..CommandSpec::DEFAULT
-    },
-    CommandSpec {
-        name: "acl",
-        group: Group::Server,
-        since: "6.0.0",
-        arity: -2,
-        summary: "Commands about access control.",
-        complexity: "By subcommand",
-        subcommands: &[
-            CommandSpec {
-                name: "whoami",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: 2,
-                flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                summary: "Returns the connection's user name.",
-                run: acl::whoami,
-                ..CommandSpec::DEFAULT
-            },
-            CommandSpec {
-                name: "users",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: 2,
-                flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                summary: "Lists the names of all users.",
-                run: acl::users,
-                ..CommandSpec::DEFAULT
-            },
-            CommandSpec {
-                name: "list",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: 2,
-                flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                summary: "Lists all users in ACL file format.",
-                run: acl::list,
-                ..CommandSpec::DEFAULT
-            },
-            CommandSpec {
-                name: "getuser",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: 3,
-                flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
-                summary: "Shows what a user may do.",
-                run: acl::getuser,
-                args: &[Arg::new("username", ArgKind::String)],
-                ..CommandSpec::DEFAULT
-            },
-            CommandSpec {
-                name: "cat",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: -2,
-                flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
-                summary: "Lists categories of commands, or the commands of one.",
-                run: acl::cat,
-                args: &[Arg::new("category", ArgKind::String).maybe()],
-                ..CommandSpec::DEFAULT
-            },
-            CommandSpec {
-                name: "help",
-                group: Group::Server,
-                since: "6.0.0",
-                arity: 2,
-                flags: &[Flag::Loading, Flag::Stale],
-                summary: "Lists the subcommands.",
-                run: acl::acl_help,
                 ..CommandSpec::DEFAULT
             },
         ],

@@ -152,6 +152,12 @@ impl<'a> Sort<'a> {
         matches!(self.by, By::Weight(_)) || self.gets.iter().any(is_key)
     }
 
+    /// The option that needs permission to read all keys. As in Redis, every GET does.
+    pub(in crate::commands) fn option_with_pattern(&self) -> Option<&'static str> {
+        let by = matches!(self.by, By::Weight(_)).then_some("BY");
+        by.or((!self.gets.is_empty()).then_some("GET"))
+    }
+
     /// Where the weight of an element stands; `None`: nothing but the element is asked.
     pub fn weight<'n>(&'n self, element: &'n [u8]) -> Option<Name<'n>> {
         match self.by {

@@ -10,8 +10,8 @@ use super::context::{Context, Flow, Outcome};
 use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Acl, Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
-use crate::resp::Argv;
-use crate::session::{Queue, Session, Watched};
+use crate::resp::{Argv, OwnedArgv};
+use crate::session::{KEPT_BYTES_MAX, Queue, Session, Watched};
 use crate::types::Database;
 
 pub(super) use exec::exec;
@@ -155,13 +155,26 @@ pub(super) fn runs_inside_multi(command: &Command) -> bool {
         )
 }
 
-/// Refused while queueing.
-pub(super) fn may_be_queued(command: &Command) -> Result<(), CommandError> {
+/// Keeps a command for EXEC.
+pub(super) fn queue(
+    session: &mut Session,
+    command: &Command,
+    argv: Argv<'_>,
+) -> Result<(), CommandError> {
     if command.spec.has(Flag::NoMulti) {
         return Err(CommandError::text(
             "ERR Command not allowed inside a transaction",
         ));
     }
+    let owned = OwnedArgv::from(argv);
+    let Queue {
+        commands, bytes, ..
+    } = session.queue.get_or_insert_default();
+    *bytes += owned.size();
+    if *bytes > KEPT_BYTES_MAX {
+        return Err(CommandError::text("ERR the transaction is too big"));
+    }
+    commands.push(owned);
     Ok(())
 }
 

@@ -4,13 +4,15 @@ use super::{PLAIN, YES_NO};
 use crate::config::PeerTls;
 use crate::config::settings::Setting;
 use crate::config::value::{
-    address, advertised, bytes, hosts, no_optional_yes, number, truth, word_of, yes_no,
+    address, advertised, bytes, hosts, no_optional_yes, number, truth, word, word_of, yes_no,
 };
 use crate::types::Printable;
 
 const PORT: &str = "a port from 0 to 65535";
 const ADDRESS: &str = "an IP address, localhost or *";
 const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
+
+const CHANNELS: &[(&str, bool)] = &[("resetchannels", false), ("allchannels", true)];
 
 const PEER_TLS: [(&str, PeerTls); 3] = [
     ("no", PeerTls::No),
@@ -197,6 +199,41 @@ pub(super) const ROWS: &[Setting] = &[
         mutable: true,
         get: |c| yes_no(c.client.protected_mode),
         put: |c, text| truth(text).map(|on| c.client.protected_mode = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.acl_file",
+        aliases: &["aclfile"],
+        default: "\"\"",
+        doc: "File of users for ACL LOAD and ACL SAVE. A new cluster starts with the users in it.",
+        get: |c| c.client.acl_file.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.client.acl_file);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.acl_log_max_len",
+        aliases: &["acllog-max-len"],
+        default: "128",
+        allowed: "a whole number from 0 to 1000000",
+        unit: "entries",
+        doc: "Entries that ACL LOG keeps.",
+        mutable: true,
+        get: |c| c.client.acl_log_max_len.to_string(),
+        put: |c, text| number(text, 0..=1_000_000).map(|n| c.client.acl_log_max_len = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.acl_pubsub_default",
+        aliases: &["acl-pubsub-default"],
+        default: "\"resetchannels\"",
+        allowed: "resetchannels or allchannels",
+        doc: "The channels of a user or selector that is created on this node.",
+        mutable: true,
+        get: |c| word_of(&c.client.acl_all_channels, CHANNELS),
+        put: |c, text| word(text, CHANNELS).map(|all| c.client.acl_all_channels = all),
         ..PLAIN
     },
     Setting {

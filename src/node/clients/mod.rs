@@ -1,10 +1,13 @@
 //! State that all client connections share.
 //!
 //! - `auth_limiter`: the rate limit on failed AUTH.
+//! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
+pub(crate) mod denial_log;
 pub(super) mod monitor;
 pub mod script_cache;
 pub(crate) mod script_traits;
+pub(crate) mod users;

@@ -79,7 +79,7 @@ impl Facts {
 
     /// Says these; the ticket to wait for. `None`: there was nothing to say, or there is nobody to tell
     /// (tests of a node without its cluster).
-    fn say(&self, facts: Vec<Said>) -> Option<u64> {
+    pub(crate) fn say(&self, facts: Vec<Said>) -> Option<u64> {
         if facts.is_empty() || !self.heard.load(Ordering::Acquire) {
             return None;
         }

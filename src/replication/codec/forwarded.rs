@@ -34,6 +34,8 @@ pub struct Ask {
     pub quorum: Quorum,
     /// When it came, or should have if that was sooner, in microseconds since this node began.
     pub since_us: u64,
+    /// The name and permissions of the user whose scripts these are. `None`: unrestricted.
+    pub(crate) user: Option<Box<[u8]>>,
     /// Name and arguments.
     pub words: OwnedArgv,
 }
@@ -103,7 +105,7 @@ pub(in crate::replication) fn commands(
     let fit = rest.len() as u64 / LEAST_ITEM_BYTES;
     asks.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {
-        let item: CommandItem<'_> = codec::take_command(&mut rest)?;
+        let mut item: CommandItem<'_> = codec::take_command(&mut rest)?;
         asks.push(Ask {
             number,
             local: item.flags & codec::LOCAL != 0,
@@ -125,6 +127,7 @@ pub(in crate::replication) fn commands(
                 },
             },
             since_us,
+            user: item.words.take_user(),
             words: item.words.to_owned(),
         });
     }

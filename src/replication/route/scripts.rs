@@ -4,12 +4,23 @@
 //! what it has sent, and tells whoever is to run it.
 
 use super::{Hook, What};
-use crate::commands::named_script;
+use crate::commands::{is_script, named_script, queued};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::transaction::PLAIN;
 use crate::replication::codec::{CommandItem, LOCAL};
 use crate::resp::Argv;
 use crate::session::Session;
+
+/// The name and permissions of the session's user, if the node that runs this must check a script's calls.
+#[inline]
+pub(super) fn user_for_scripts(session: &Session, what: &What<'_>) -> Option<Vec<u8>> {
+    let user = session.login.restricted.as_ref()?;
+    let has_script = match what {
+        What::Command(command, _) => is_script(command),
+        What::Unit => queued(session).any(|(command, _)| is_script(command)),
+    };
+    has_script.then(|| [user.name.as_bytes(), &user.describe_permissions()].join(&b' '))
+}
 
 impl Hook<'_> {
     /// Another node is about to be sent this.

@@ -6,6 +6,8 @@ use crate::commands::Command;
 pub(super) fn is_of_session(command: &Command) -> bool {
     let name = command.container.unwrap_or(command.spec.name);
     let names = [
+        "acl",
+        "auth",
         "client",
         "hello",
         "psubscribe",
@@ -22,6 +24,13 @@ pub(super) fn is_of_session(command: &Command) -> bool {
 /// Does it change how its client is answered, or what it may ask? Then it waits for those before it, which may have to
 /// be made anew.
 pub(super) fn changes_replies(command: &Command) -> bool {
-    let names = ["hello", "monitor", "psubscribe", "reset", "subscribe"];
+    let names = [
+        "auth",
+        "hello",
+        "monitor",
+        "psubscribe",
+        "reset",
+        "subscribe",
+    ];
     command.container.is_none() && names.contains(&command.spec.name)
 }

@@ -665,6 +665,7 @@ impl Peer {
                 // Rounds are not timed here, however busy the machine is.
                 let ask = ask.map(|ask| Ask {
                     since_us: u64::MAX,
+                    user: ask.user.clone(),
                     words: ask.words.clone(),
                     ..*ask
                 });

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 use super::Connection;
 use super::await_quorum::request_of;
 use super::multi_node::replies::Told;
-use crate::commands::Command;
 use crate::commands::blocking::Awaited;
 use crate::commands::context::Nothing;
+use crate::commands::{Command, acl};
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
@@ -137,8 +137,12 @@ impl Connection {
 
     /// Runs the command as it is; nothing waits.
     async fn attempt(&mut self, words: &[Box<[u8]>]) -> Vec<u8> {
+        let argv = OwnedArgv::from_words(words.iter().map(|word| &**word));
+        if let Err(denied) = acl::recheck(&self.worker.node, &mut self.session, argv.argv()) {
+            return self.reply(|reply| denied.write(reply));
+        }
         self.session.again = true;
-        let request = request_of(words.iter().map(|word| &**word));
+        let request = request_of(argv.argv().iter());
         let reply = self.aside(vec![request]).await;
         self.session.again = false;
         reply

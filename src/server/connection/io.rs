@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 use super::Connection;
+use crate::commands::acl;
 use crate::env::net::end_with_next;
 use crate::worker::backlog::AHEAD_BYTES_MAX;
 
@@ -52,6 +53,10 @@ impl Connection {
     /// Writes some of the frames that others have pushed. Then everybody else of this worker has a turn: as long
     /// as the socket takes them nothing here waits.
     pub(super) async fn deliver(&mut self) -> std::io::Result<()> {
+        // The user may have lost a channel that these frames come from.
+        if acl::refresh(&self.worker.node, &mut self.session) {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
         if !self.session.handle.mailbox.drain(&mut self.output) {
             return Err(self.too_slow(DEAF));
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::Connection;
 use crate::commands::Wait;
 use crate::commands::dispatch::Ended;
+use crate::env::clock::sleep;
 use crate::env::net::has_ended;
 use crate::resp::Reply;
 use crate::server::suspend;
@@ -59,7 +60,11 @@ impl Connection {
     /// meanwhile, and what has left it is read again.
     pub(super) async fn hold_back(&mut self) {
         (self.loads, self.hold) = (0, None);
-        self.worker.node.hold().await;
+        let node = &self.worker.node;
+        match self.session.login.paused_until.take() {
+            Some(until) => sleep(until.saturating_duration_since(node.clock.now())).await,
+            None => node.hold().await,
+        }
     }
 
     /// Lets those go first who have been invited to what this connection has put in.

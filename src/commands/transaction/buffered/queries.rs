@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::commands::acl::key_filter;
 use crate::commands::dispatch::Ended;
 use crate::commands::{Command, Context, KeySpec, Semantics};
 use crate::glob;
@@ -49,10 +50,12 @@ pub(super) fn answer(
         draft.unanswered = Some(query);
         return None;
     };
-    let (known, reply) = (
-        Copies(&mut context.keys).known(database),
-        &mut context.reply,
-    );
+    let mut known = Copies(&mut context.keys).known(database);
+    // The copies include the keys of other clients' transactions in the same batch.
+    if let Some(user) = key_filter(context.node, context.session).filter(|_| name != "dbsize") {
+        known.retain(|key, _| user.sees(key));
+    }
+    let reply = &mut context.reply;
     match name {
         _ if answer.starts_with(b"-") => reply.raw(answer),
         "dbsize" => {

@@ -141,8 +141,8 @@ impl Connection {
         best.unwrap_or_else(|| error("ERR the command could not be run"))
     }
 
-    /// CONFIG SET, POLICY SET and DEL: done here, and kept for all. Members that can be reached know it when
-    /// this is answered; the others learn it when they are met again.
+    /// A change of settings, policies or users. It runs here, and gossip spreads it. The reply waits for the reachable
+    /// members to have it; the others learn it when they reconnect.
     pub(super) async fn for_all(&mut self, words: &[Box<[u8]>]) -> Told {
         let own = self.ask_each(&[NodeIndex::ME], false, words).await;
         let Some(own) = own.into_iter().next().flatten() else {

@@ -12,8 +12,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::replies::{Told, error};
+use crate::commands::acl::key_filter;
 use crate::commands::context::Found;
-use crate::commands::generic::walks::SCAN_BYTES;
+use crate::commands::generic::walks::{SCAN_BYTES, random_cursor};
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::node::replication::routing_table::NodeIndex;
@@ -159,11 +160,15 @@ impl Connection {
         let Joined {
             cursor,
             mut keys,
-            doubtful,
+            mut doubtful,
         } = {
             let keyspace = &self.worker.node.keyspace;
             joined(walked, |key| cursor_at(keyspace.place(key)))
         };
+        if let Some(user) = key_filter(&self.worker.node, &mut self.session) {
+            keys.retain(|key| user.sees(key));
+            doubtful.retain(|key| user.sees(key));
+        }
         if !doubtful.is_empty() {
             let exists = |key: &Vec<u8>| request_of([&b"EXISTS"[..], key].into_iter());
             let requests = doubtful.iter().map(exists).collect();
@@ -236,8 +241,33 @@ impl Connection {
         }
     }
 
+    /// RANDOMKEY for a user who sees only some keys: one of the first such keys after a random position.
+    async fn visible_key(&mut self) -> Told {
+        let rest: [Box<[u8]>; 2] = [b"COUNT"[..].into(), KEYS_STEP.into()];
+        let mut at = random_cursor(&self.worker.node, rng::random_u64());
+        let (since, mut has_wrapped) = (self.worker.node.clock.now(), false);
+        loop {
+            let (cursor, keys) = match self.step(at, &rest).await {
+                Step::Went { cursor, keys } => (cursor, keys),
+                Step::Refused(told) => return told,
+            };
+            if !keys.is_empty() || cursor == 0 && std::mem::replace(&mut has_wrapped, true) {
+                let chosen = rng::random_u64() as usize % keys.len().max(1);
+                return Told::Bulk(keys.into_iter().nth(chosen));
+            }
+            let waited = self.worker.node.clock.now() - since;
+            if is_deserted(&self.session, &self.stream, waited) {
+                return error(DESERTED);
+            }
+            at = cursor;
+        }
+    }
+
     /// RANDOMKEY: of an owner of a partition taken by chance; of everybody when that one has none.
     pub(super) async fn random_key(&mut self) -> Told {
+        if key_filter(&self.worker.node, &mut self.session).is_some() {
+            return self.visible_key().await;
+        }
         let partitions = self.partitions();
         let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
         let first = self.owners_up(chosen);

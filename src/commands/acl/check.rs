@@ -1,0 +1,206 @@
+//! Checks a call against a user's rules. Keys and their use come from the command table.
+
+use super::login::{refresh, restricted};
+use super::report::record;
+use crate::acl::{Access, Reason, Selector, User};
+use crate::commands::server::usage_of;
+use crate::commands::sort::Sort;
+use crate::commands::{Command, CommandError, Context, Flag, KeySpec, queued, resolve};
+use crate::node::Node;
+use crate::resp::Argv;
+use crate::session::Session;
+
+/// Where a call comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::commands) enum Origin {
+    Client,
+    Multi,
+    Script,
+}
+
+impl Origin {
+    /// The origin of a client's request.
+    pub(in crate::commands) fn of(session: &Session) -> Self {
+        if session.queue.is_some() || session.in_unit {
+            Self::Multi
+        } else {
+            Self::Client
+        }
+    }
+
+    /// The `context` of ACL LOG.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Client => "toplevel",
+            Self::Multi => "multi",
+            Self::Script => "lua",
+        }
+    }
+}
+
+/// Why a selector denies a call. The greatest denial is from the selector that allowed the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Denial<'a> {
+    pub(super) reason: Reason,
+    position: usize,
+    /// The command, key or channel.
+    pub(super) object: &'a [u8],
+}
+
+impl Denial<'_> {
+    /// The text for ACL DRYRUN, which names the key or channel.
+    pub(super) fn explain(&self, user: &User) -> Vec<u8> {
+        let verb = match self.reason {
+            Reason::Command => "run",
+            _ => "access",
+        };
+        let before = format!("User {} has no permissions to {verb} the '", user.name);
+        let kind = self.reason.name().as_bytes();
+        [before.as_bytes(), self.object, b"' ", kind].concat()
+    }
+
+    /// The text for the client.
+    fn message(&self, user: &User) -> String {
+        match self.reason {
+            Reason::Command => String::from_utf8_lossy(&self.explain(user)).into_owned(),
+            other => format!("No permissions to access a {}", other.name()),
+        }
+    }
+}
+
+/// The channels of a call, and whether they are patterns. Unsubscribing is always allowed.
+pub(super) fn channels<'a>(command: &Command, argv: Argv<'a>) -> Option<(Argv<'a>, bool)> {
+    if !command.spec.has(Flag::Pubsub) {
+        return None;
+    }
+    match command.full_name.as_str() {
+        "publish" => Some((argv.from(1).first(1), false)),
+        "subscribe" => Some((argv.from(1), false)),
+        "psubscribe" => Some((argv.from(1), true)),
+        _ => None,
+    }
+}
+
+fn needed(usage: &[&str]) -> Access {
+    let mut needed = Access::NONE;
+    for word in usage {
+        needed.read |= *word == "access";
+        needed.write |= matches!(*word, "update" | "insert" | "delete");
+    }
+    needed
+}
+
+fn denial_by<'a>(selector: &Selector, command: &'a Command, argv: Argv<'a>) -> Option<Denial<'a>> {
+    let denial = |reason, (position, object)| Denial {
+        reason,
+        position,
+        object,
+    };
+    if !command.no_auth && !selector.commands.allows(command.number.into(), argv.get(1)) {
+        return Some(denial(Reason::Command, (0, command.full_name.as_bytes())));
+    }
+    let key = command.keys(argv).enumerate().find(|(number, key)| {
+        let usage = usage_of(command.spec, *number, argv);
+        !selector.keys.allows(key, needed(usage))
+    });
+    if let Some(key) = key {
+        return Some(denial(Reason::Key, key));
+    }
+    let (names, are_patterns) = channels(command, argv)?;
+    let channel = names.iter().enumerate().find(|(_, name)| {
+        if are_patterns {
+            !selector.channels.lists(name)
+        } else {
+            !selector.channels.allows(name, Access::NONE)
+        }
+    });
+    channel.map(|channel| denial(Reason::Channel, channel))
+}
+
+/// `None`: a selector allows the call.
+pub(super) fn denial<'a>(user: &User, command: &'a Command, argv: Argv<'a>) -> Option<Denial<'a>> {
+    let mut greatest = None;
+    for selector in user.all_selectors() {
+        greatest = greatest.max(Some(denial_by(selector, command, argv)?));
+    }
+    greatest
+}
+
+/// The patterns of SORT can name any key, so they need a selector that may read all keys.
+fn check_sort(user: &User, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
+    let KeySpec::Sorted { stores } = command.spec.keys else {
+        return Ok(());
+    };
+    let reads_all = |selector: &Selector| {
+        selector.keys.allows_all(Access::READ) && denial_by(selector, command, argv).is_none()
+    };
+    match Sort::read(argv, stores).map(|sort| sort.option_with_pattern()) {
+        Ok(Some(option)) if !user.all_selectors().any(reads_all) => Err(format!(
+            "ERR {option} option of SORT denied due to insufficient ACL permissions."
+        )
+        .into()),
+        _ => Ok(()),
+    }
+}
+
+/// `redis.acl_check_cmd`.
+pub(in crate::commands) fn allows(
+    context: &mut Context<'_>,
+    argv: Argv<'_>,
+) -> Result<bool, CommandError> {
+    let command = resolve(argv).ok_or(CommandError::text(
+        "ERR Invalid command passed to redis.acl_check_cmd()",
+    ))?;
+    if !command.spec.fits(argv.len()) {
+        return Err(CommandError::text(
+            "ERR Wrong number of args for redis.acl_check_cmd()",
+        ));
+    }
+    let user = restricted(context.node, context.session);
+    Ok(user.is_none_or(|user| denial(user, command, argv).is_none()))
+}
+
+/// Checks a call against the session's cached rules, and logs a denial.
+#[inline]
+pub(in crate::commands) fn check(
+    (node, session): (&Node, &Session),
+    (command, argv): (&Command, Argv<'_>),
+    origin: Origin,
+) -> Result<(), CommandError> {
+    let Some(user) = &session.login.restricted else {
+        return Ok(());
+    };
+    let Some(denial) = denial(user, command, argv) else {
+        return check_sort(user, command, argv);
+    };
+    let name = user.name.as_bytes();
+    record(node, session, (denial.reason, origin), name, denial.object);
+    let prefix = match origin {
+        Origin::Script => "ERR ACL failure in script:",
+        Origin::Client | Origin::Multi => "NOPERM",
+    };
+    Err(format!("{prefix} {}", denial.message(user)).into())
+}
+
+/// EXEC checks its commands again, because the rules may have changed since they were queued.
+pub(in crate::commands) fn check_queued(
+    node: &Node,
+    session: &Session,
+) -> Result<(), CommandError> {
+    if session.login.restricted.is_none() {
+        return Ok(());
+    }
+    queued(session).try_for_each(|call| check((node, session), call, Origin::Multi))
+}
+
+/// A blocked command is checked again before it takes an element.
+pub(crate) fn recheck(
+    node: &Node,
+    session: &mut Session,
+    argv: Argv<'_>,
+) -> Result<(), CommandError> {
+    refresh(node, session);
+    resolve(argv).map_or(Ok(()), |command| {
+        check((node, session), (command, argv), Origin::Client)
+    })
+}

@@ -1,0 +1,107 @@
+//! The ACL file: ACL LOAD, ACL SAVE, and the first users of a new cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::manage::{line, lines};
+use super::{catalog, editor};
+use crate::acl::{DEFAULT, User, check_name, words};
+use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::config::Config;
+use crate::env::files;
+use crate::node::Node;
+use crate::resp::Argv;
+
+type Changes = BTreeMap<String, Option<User>>;
+
+const NO_FILE: CommandError = CommandError::text(
+    "ERR This instance is not configured to use an ACL file. Set client.acl_file. ACL SETUSER saves users without one.",
+);
+
+/// The users of the file. The error names the file and the line.
+fn read(config: &Config) -> Result<Changes, String> {
+    let path = &config.client.acl_file;
+    let text = files::read(Path::new(path));
+    let text = text.map_err(|error| format!("cannot read the ACL file {path}: {error}"))?;
+    let text = text.ok_or_else(|| format!("the ACL file {path} does not exist"))?;
+    let (mut users, editor) = (Changes::new(), editor(config));
+    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        let failed = |why: &str| format!("{path}:{number}: {why}");
+        let mut words = words(line);
+        let name = match (words.next(), words.next()) {
+            (None | Some([b'#', ..]), _) => continue,
+            (Some(b"user"), Some(name)) => check_name(name).map_err(failed)?,
+            _ => return Err(failed("a line must start with 'user' and a name")),
+        };
+        let user = User::new(name, &editor).with_rules(&editor, words);
+        let user = user.map_err(|why| failed(&why.to_string()))?;
+        if users.insert(name.to_owned(), Some(user)).is_some() {
+            return Err(failed(&format!("Duplicate user '{name}' found")));
+        }
+    }
+    Ok(users)
+}
+
+/// Adds a deletion for each user that the file lacks. The default user stays as it is.
+fn with_deletions(node: &Node, mut users: Changes) -> Changes {
+    for account in node.users.accounts().iter().filter(|it| it.name != DEFAULT) {
+        users.entry(account.name.clone()).or_insert(None);
+    }
+    users
+}
+
+fn replace_users(node: &Node, users: Changes) -> Result<Option<u64>, String> {
+    let edit = node.edit_users(catalog());
+    edit.commit(with_deletions(node, users))
+}
+
+/// Checks the ACL file, and loads it if the node is alone and has never had users. Otherwise the cluster's users
+/// apply: an old file must not bring a deleted user back.
+pub(crate) fn load_at_start(node: &Node) -> Result<(), String> {
+    let config = node.config.load();
+    if config.client.acl_file.is_empty() {
+        return Ok(());
+    }
+    let users = read(&config)?;
+    if node.view.load().alone && !node.users.are_in_use() {
+        return replace_users(node, users).map(drop);
+    }
+    let differs = |(name, user): (&String, &Option<User>)| {
+        let held = node.users.account(name.as_bytes());
+        held.map(|it| line(node, &it.user())) != user.as_ref().map(|user| line(node, user))
+    };
+    if with_deletions(node, users).iter().any(differs) {
+        tracing::warn!(
+            file = config.client.acl_file,
+            "the ACL file differs from the users that this node knows, and the cluster's users apply; ACL LOAD \
+             applies the file, and ACL SAVE overwrites it"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn load(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let config = context.node.config.load();
+    if config.client.acl_file.is_empty() {
+        return Err(NO_FILE);
+    }
+    let users = read(&config).map_err(|why| format!("ERR {why}; no user was changed"))?;
+    let ticket = replace_users(context.node, users)?;
+    Ok(context.once_kept(ticket, None))
+}
+
+pub(super) fn save(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let (node, config) = (context.node, context.node.config.load());
+    let path = &config.client.acl_file;
+    if path.is_empty() {
+        return Err(NO_FILE);
+    }
+    // The file shows one moment, and two saves do not share the temporary file.
+    let _no_changes = node.edit_users(catalog());
+    let mut text = lines(node).join(&b'\n');
+    text.push(b'\n');
+    files::replace_private(Path::new(path), &text)
+        .map_err(|error| format!("ERR cannot write the ACL file {path}: {error}"))?;
+    context.reply.ok();
+    Ok(Flow::Done)
+}

@@ -1,0 +1,53 @@
+//! Users: the ACL commands, and the checks that every other command passes.
+//!
+//! The node that has the client checks each request once, before it routes it (`dispatch/guard.rs`). The parts of a
+//! request, its retries and its forwarded copy are not checked again. Only a script's calls are checked where it runs.
+
+mod check;
+mod file;
+mod login;
+mod manage;
+mod report;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::LazyLock;
+
+pub(crate) use self::check::recheck;
+pub(super) use self::check::{Origin, allows, check, check_queued};
+pub(crate) use self::file::load_at_start;
+pub(super) use self::login::{authenticate, log_out};
+pub(crate) use self::login::{key_filter, refresh, run_as};
+pub(super) use self::manage::set_default_password;
+pub(super) use self::table::COMMANDS;
+use super::server::categories;
+use super::{Acl, Registry};
+use crate::acl::{Catalog, Editor, Listed};
+use crate::config::Config;
+
+/// The command table, as rules see it.
+pub(crate) fn catalog() -> &'static Catalog {
+    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
+        let commands = Registry::get().all().iter().map(|command| Listed {
+            name: command.full_name.clone(),
+            categories: categories(command).into_iter().map(Acl::name).collect(),
+        });
+        // There are no streams, but rules that were written for Redis may name the category.
+        let names = Acl::ALL.iter().map(|category| category.name());
+        Catalog {
+            commands: commands.collect(),
+            categories: names.chain(["@stream"]).collect(),
+        }
+    });
+    &CATALOG
+}
+
+fn editor(config: &Config) -> Editor<'_> {
+    Editor {
+        catalog: catalog(),
+        configured_password: &config.client.password,
+        allows_all_channels: config.client.acl_all_channels,
+        keeps_unknown_names: false,
+    }
+}

@@ -1,0 +1,106 @@
+//! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::time::{Duration, Instant};
+
+use super::{Dispatch, Ended, known};
+use crate::acl::Reason;
+use crate::commands::acl::{self, Origin};
+use crate::commands::elsewhere::Elsewhere;
+use crate::commands::{Acl, Command, CommandError, transaction};
+use crate::node::{Node, Place};
+use crate::resp::Argv;
+use crate::session::{Login, Session};
+
+/// An error costs about as much as a GET, so errors alone would not protect other users from a flood. A connection
+/// over the rate therefore pauses for 1 ms per connection of its user, within these bounds. That keeps a user to about
+/// a thousand errors a second.
+const PAUSE_MS: (u32, u32) = (10, 1_000);
+
+impl<E: Elsewhere> Dispatch<'_, E> {
+    #[inline(never)]
+    pub(super) fn execute_guarded(
+        &mut self,
+        session: &mut Session,
+        (argv, place): (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
+        acl::refresh(self.node, session);
+        if session.handle.killed.load(Acquire) {
+            return Ended::Close;
+        }
+        let login = &mut session.login;
+        login.paused_until.take_if(|until| *until <= self.instant);
+        if login.paused_until.is_some() {
+            return Ended::Hold;
+        }
+        let is_within_rate = std::mem::take(&mut login.is_repeated)
+            || !session.authenticated
+            || count(login, self.instant);
+        // Dispatch rejects an unknown or malformed call itself.
+        if let Ok(command) = known::look_up(argv)
+            && known::check(session, command, argv).is_ok()
+            && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
+        {
+            if transaction::is_exec(command) {
+                error = transaction::abort(session, &error);
+            }
+            let start = out.len();
+            let ended = self.refuse(session, Some(command), &error, out);
+            session.settle_reply(start, out);
+            return ended;
+        }
+        let ended = self.execute_permitted(session, (argv, place), out);
+        session.login.is_repeated = matches!(ended, Ended::Load(..) | Ended::Hold | Ended::Again);
+        ended
+    }
+}
+
+/// Counts a request. False: it exceeds the user's rate, and the connection pauses after it.
+fn count(login: &mut Login, now: Instant) -> bool {
+    let Some(account) = &login.account else {
+        return true;
+    };
+    account.commands.fetch_add(1, Relaxed);
+    let is_within_rate = login
+        .max_rate
+        .is_none_or(|rate| account.take_token(rate, now));
+    if !is_within_rate {
+        let millis = account.connections().clamp(PAUSE_MS.0, PAUSE_MS.1);
+        login.paused_until = Some(now + Duration::from_millis(millis.into()));
+    }
+    is_within_rate
+}
+
+/// Rejecting MULTI, SELECT or QUORUM would change the meaning of the rest of a pipeline, so these only pause.
+fn is_never_throttled(command: &Command) -> bool {
+    let is_of_connection = |category: &Acl| matches!(category, Acl::Connection | Acl::Transaction);
+    command.spec.acl.iter().any(is_of_connection)
+        || matches!(command.spec.name, "quorum" | "readonly" | "readwrite")
+}
+
+fn admit(
+    node: &Node,
+    session: &Session,
+    (command, argv): (&Command, Argv<'_>),
+    is_within_rate: bool,
+) -> Result<(), CommandError> {
+    if !is_within_rate
+        && !is_never_throttled(command)
+        && let (Some(account), Some(rate)) = (&session.login.account, session.login.max_rate)
+    {
+        account.denials.add(Reason::RateLimit);
+        let name = &account.name;
+        return Err(format!(
+            "THROTTLED user '{name}' has exceeded its limit of {rate} commands per second; the command did not run"
+        )
+        .into());
+    }
+    // ACL LOG shows the command among the client's fields.
+    session.handle.last_command.store(command.number, Relaxed);
+    acl::check((node, session), (command, argv), Origin::of(session))?;
+    if transaction::is_exec(command) {
+        acl::check_queued(node, session)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! ACL LOG: the commands and logins that this node has recently denied.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+
+use crate::acl::Reason;
+use crate::types::WallMs;
+
+/// A denial joins an equal one among this many recent entries, if that is at most so old.
+const GROUP_ENTRIES: usize = 10;
+const GROUP_MS: u64 = 60_000;
+
+/// What was denied to whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Denied {
+    pub(crate) reason: Reason,
+    /// `toplevel`, `multi` or `lua`.
+    pub(crate) context: &'static str,
+    /// The command, key or channel.
+    pub(crate) object: Vec<u8>,
+    pub(crate) username: Vec<u8>,
+}
+
+/// A group of equal denials.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) id: u64,
+    pub(crate) denied: Denied,
+    pub(crate) count: u64,
+    /// CLIENT INFO of the last client.
+    pub(crate) client: String,
+    pub(crate) created: WallMs,
+    pub(crate) updated: WallMs,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    newest_first: VecDeque<Entry>,
+    next_id: u64,
+}
+
+/// The most recent entries.
+#[derive(Debug, Default)]
+pub(crate) struct DenialLog(Mutex<Entries>);
+
+impl DenialLog {
+    pub(crate) fn add(&self, denied: Denied, client: String, now: WallMs, max_len: usize) {
+        let log = &mut *self.0.lock();
+        let is_same = |entry: &Entry| {
+            entry.denied == denied && now.0.saturating_sub(entry.updated.0) <= GROUP_MS
+        };
+        let same = log
+            .newest_first
+            .iter()
+            .take(GROUP_ENTRIES)
+            .position(is_same);
+        let same = same.and_then(|at| log.newest_first.remove(at));
+        let (id, count, created) = if let Some(same) = same {
+            (same.id, same.count + 1, same.created)
+        } else {
+            log.next_id += 1;
+            (log.next_id - 1, 1, now)
+        };
+        log.newest_first.push_front(Entry {
+            id,
+            denied,
+            count,
+            client,
+            created,
+            updated: now,
+        });
+        log.newest_first.truncate(max_len);
+    }
+
+    pub(crate) fn newest(&self, count: usize) -> Vec<Entry> {
+        let log = self.0.lock();
+        log.newest_first.iter().take(count).cloned().collect()
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.lock().newest_first.clear();
+    }
+}

@@ -1,0 +1,275 @@
+//! The cluster's users, as this node enforces them.
+//!
+//! ```text
+//!   ACL SETUSER ─► histories ─► accounts ─► each connection's Login
+//!                   │     ▲
+//!                   ▼     │
+//!              facts `user/NODE/NAME`: saved and gossiped by the control task
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::denial_log::DenialLog;
+use crate::acl::{Catalog, DEFAULT, History, User, Version};
+use crate::membership::{Capability, Facts, MAX_USER_FACTS, MAX_VALUE_BYTES};
+use crate::node::Node;
+use crate::session::{Account, ClientKind, Denials};
+use crate::types::NodeId;
+
+const PREFIX: &str = "user/";
+
+/// New users may take half of the facts. The rest is for changing and deleting them from other nodes.
+const FACTS_FOR_NEW_USERS: usize = MAX_USER_FACTS / 2;
+
+/// The cache of forwarded rules is emptied at this size.
+const FORWARDED_MAX: usize = 1_024;
+
+/// All users, and what this node has denied them.
+#[derive(Debug)]
+pub(crate) struct Users {
+    /// Counts changes. 0: the cluster has never had users, and commands need no check.
+    generation: AtomicU64,
+    pub(crate) default: Arc<Account>,
+    /// Held during a whole change.
+    histories: Mutex<BTreeMap<String, History>>,
+    /// The users that exist, except the default user.
+    accounts: Mutex<BTreeMap<String, Arc<Account>>>,
+    /// The rules that came with forwarded scripts, by their text.
+    forwarded: Mutex<BTreeMap<Box<[u8]>, Arc<User>>>,
+    pub(crate) log: DenialLog,
+    pub(crate) denials: Denials,
+}
+
+impl Default for Users {
+    fn default() -> Self {
+        Self {
+            generation: AtomicU64::new(0),
+            default: Arc::new(Account::new(User::initial(), 0)),
+            histories: Mutex::default(),
+            accounts: Mutex::default(),
+            forwarded: Mutex::default(),
+            log: DenialLog::default(),
+            denials: Denials::default(),
+        }
+    }
+}
+
+impl Users {
+    #[inline]
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn are_in_use(&self) -> bool {
+        self.generation() != 0
+    }
+
+    pub(crate) fn account(&self, name: &[u8]) -> Option<Arc<Account>> {
+        match std::str::from_utf8(name).ok()? {
+            DEFAULT => Some(Arc::clone(&self.default)),
+            name => self.accounts.lock().get(name).cloned(),
+        }
+    }
+
+    /// All accounts, sorted by name.
+    pub(crate) fn accounts(&self) -> Vec<Arc<Account>> {
+        let mut all: Vec<_> = self.accounts.lock().values().cloned().collect();
+        all.push(Arc::clone(&self.default));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    pub(crate) fn reset_stats(&self) {
+        self.denials.reset();
+        for account in self.accounts() {
+            account.commands.store(0, Relaxed);
+            account.denials.reset();
+        }
+    }
+
+    /// The user that another node has sent with a script: its name, a space and its permissions.
+    pub(crate) fn forwarded(&self, text: &[u8], catalog: &Catalog) -> Arc<User> {
+        let mut cache = self.forwarded.lock();
+        if let Some(user) = cache.get(text) {
+            return Arc::clone(user);
+        }
+        let mut parts = text.splitn(2, |byte| *byte == b' ');
+        let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+        let rules = parts.next().unwrap_or_default();
+        let user = Arc::new(User::decode(&name, rules, catalog));
+        if cache.len() >= FORWARDED_MAX {
+            cache.clear();
+        }
+        cache.insert(text.into(), Arc::clone(&user));
+        user
+    }
+
+    /// Makes a user's account match its history.
+    fn update(&self, name: &str, history: &History, catalog: &Catalog) {
+        let current = history.current(catalog);
+        if name == DEFAULT {
+            let user = current.unwrap_or_else(|| User::locked(name));
+            return self.default.set_user(user);
+        }
+        let mut accounts = self.accounts.lock();
+        match (accounts.get(name), current.zip(history.incarnation())) {
+            (Some(account), Some((user, incarnation))) if account.incarnation == incarnation => {
+                account.set_user(user);
+            }
+            (_, current) => {
+                if let Some(deleted) = accounts.remove(name) {
+                    deleted.delete();
+                }
+                if let Some((user, incarnation)) = current {
+                    accounts.insert(name.to_owned(), Arc::new(Account::new(user, incarnation)));
+                }
+            }
+        }
+    }
+}
+
+fn fact_name(writer: NodeId, name: &str) -> Bytes {
+    format!("{PREFIX}{:032x}/{name}", writer.0).into()
+}
+
+fn split_fact_name(fact: &[u8]) -> Option<(NodeId, &str)> {
+    let rest = std::str::from_utf8(fact).ok()?.strip_prefix(PREFIX)?;
+    let (writer, name) = rest.split_once('/')?;
+    Some((NodeId(u128::from_str_radix(writer, 16).ok()?), name))
+}
+
+/// The right to change users. No account changes while it exists.
+pub(crate) struct UserEdit<'a> {
+    node: &'a Node,
+    catalog: &'a Catalog,
+    histories: MutexGuard<'a, BTreeMap<String, History>>,
+}
+
+impl Node {
+    pub(crate) fn edit_users<'a>(&'a self, catalog: &'a Catalog) -> UserEdit<'a> {
+        UserEdit {
+            node: self,
+            catalog,
+            histories: self.users.histories.lock(),
+        }
+    }
+
+    /// Whether a new connection is logged in as the default user without AUTH.
+    pub(crate) fn is_open(&self) -> bool {
+        let default = self.users.default.user();
+        default.is_enabled
+            && default
+                .passwords
+                .is_open(&self.config.load().client.password)
+    }
+}
+
+impl UserEdit<'_> {
+    /// Sets users, or deletes those given as `None`: all or none. Returns the ticket to wait for until the change is
+    /// saved. The error is the reply.
+    pub(crate) fn commit(
+        mut self,
+        changes: BTreeMap<String, Option<User>>,
+    ) -> Result<Option<u64>, String> {
+        let (node, none) = (self.node, History::default());
+        let mut facts: usize = self.histories.values().map(History::writers).sum();
+        let mut versions = Vec::new();
+        for (name, user) in changes {
+            let history = self.histories.get(&name).unwrap_or(&none);
+            // An existing user can always be restricted or deleted, even while an older node is a member.
+            let is_new = history.incarnation().is_none();
+            if is_new {
+                node.view.load().require(Capability::Users)?;
+            }
+            let most = if is_new {
+                FACTS_FOR_NEW_USERS
+            } else {
+                MAX_USER_FACTS
+            };
+            if history.of(node.id).is_none() {
+                facts += 1;
+                if facts > most {
+                    return Err(format!(
+                        "ERR the cluster has reached its limit of {most} user records, including deleted users; \
+                         use a node that has changed this user before"
+                    ));
+                }
+            }
+            let version = history.next(node.id, node.clock.wall_micros(), user);
+            if version.encoded().len() > MAX_VALUE_BYTES {
+                return Err(format!(
+                    "ERR the rules of user '{name}' exceed {MAX_VALUE_BYTES} bytes"
+                ));
+            }
+            versions.push((name, version));
+        }
+        let (mut said, mut changed) = (Vec::new(), BTreeSet::new());
+        for (name, version) in versions {
+            said.push((fact_name(node.id, &name), version.encoded().clone()));
+            let history = self.histories.entry(name.clone()).or_default();
+            history.merge(node.id, version);
+            changed.insert(name);
+        }
+        self.enforce(&changed);
+        Ok(node.facts.say(said))
+    }
+
+    /// Merges the versions that gossip holds.
+    pub(crate) fn learn(mut self, facts: &Facts) {
+        let mut changed = BTreeSet::new();
+        for (fact, value) in facts.with_prefix(PREFIX.as_bytes()) {
+            let Some((writer, name)) = split_fact_name(fact) else {
+                continue;
+            };
+            let known = self.histories.get(name).and_then(|it| it.of(writer));
+            if known.is_some_and(|known| known.encoded() == value) {
+                continue;
+            }
+            let Some(version) = Version::decode(name, value, self.catalog) else {
+                tracing::warn!(user = name, %writer, "ignoring a damaged user record");
+                continue;
+            };
+            let history = self.histories.entry(name.to_owned()).or_default();
+            if history.merge(writer, version) {
+                changed.insert(name.to_owned());
+            }
+        }
+        self.enforce(&changed);
+    }
+
+    /// Updates the accounts, closes the connections of deleted users, and wakes subscribers to check their channels.
+    fn enforce(&self, changed: &BTreeSet<String>) {
+        if changed.is_empty() {
+            return;
+        }
+        let users = &self.node.users;
+        for (name, history) in changed
+            .iter()
+            .filter_map(|it| self.histories.get_key_value(it))
+        {
+            if history.has_conflict() {
+                tracing::warn!(
+                    user = name,
+                    "a user was changed on several nodes at once, and keeps only what all changes allow; check it \
+                     with ACL GETUSER"
+                );
+            }
+            users.update(name, history, self.catalog);
+        }
+        users.generation.fetch_add(1, Release);
+        for handle in self.node.clients.all() {
+            if handle.account().is_some_and(|account| account.is_deleted()) {
+                handle.kill();
+            } else if handle.kind() == ClientKind::Pubsub || handle.monitor.load(Relaxed) {
+                handle.mailbox.nudge();
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Which user a connection is, and what a node counts for each user.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::acl::{Reason, User};
+
+/// A user that has been idle may run this much of its rate at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// Denials by reason.
+#[derive(Debug, Default)]
+pub(crate) struct Denials([AtomicU64; Reason::ALL.len()]);
+
+impl Denials {
+    pub(crate) fn add(&self, reason: Reason) {
+        if let Some(count) = self.0.get(reason as usize) {
+            count.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub(crate) fn get(&self, reason: Reason) -> u64 {
+        let count = self.0.get(reason as usize);
+        count.map_or(0, |count| count.load(Relaxed))
+    }
+
+    pub(crate) fn reset(&self) {
+        self.0.iter().for_each(|count| count.store(0, Relaxed));
+    }
+}
+
+/// One user on one node, shared by its connections.
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    /// A user that is deleted and created again gets a new account.
+    pub(crate) incarnation: u64,
+    user: Mutex<Arc<User>>,
+    is_deleted: AtomicBool,
+    connections: AtomicU32,
+    pub(crate) commands: AtomicU64,
+    pub(crate) denials: Denials,
+    /// The time at which the commands so far would have ended at exactly the allowed rate.
+    paid_until: Mutex<Option<Instant>>,
+}
+
+impl Account {
+    pub(crate) fn new(user: User, incarnation: u64) -> Self {
+        Self {
+            name: user.name.clone(),
+            incarnation,
+            user: Mutex::new(Arc::new(user)),
+            is_deleted: AtomicBool::new(false),
+            connections: AtomicU32::new(0),
+            commands: AtomicU64::new(0),
+            denials: Denials::default(),
+            paid_until: Mutex::new(None),
+        }
+    }
+
+    pub(crate) fn user(&self) -> Arc<User> {
+        Arc::clone(&self.user.lock())
+    }
+
+    pub(crate) fn set_user(&self, user: User) {
+        *self.user.lock() = Arc::new(user);
+    }
+
+    /// From now on a command that is still running for this user is denied everything.
+    pub(crate) fn delete(&self) {
+        self.set_user(User::locked(&self.name));
+        self.is_deleted.store(true, Release);
+    }
+
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Acquire)
+    }
+
+    pub(crate) fn connections(&self) -> u32 {
+        self.connections.load(Relaxed)
+    }
+
+    /// Counts one more connection. False: the user is at its limit.
+    pub(super) fn connect(&self) -> bool {
+        let limit = self.user().max_connections;
+        let limit = limit.map_or(u32::MAX, NonZeroU32::get);
+        let add = |count: u32| (count < limit).then(|| count + 1);
+        self.connections.fetch_update(Relaxed, Relaxed, add).is_ok()
+    }
+
+    pub(super) fn disconnect(&self) {
+        self.connections.fetch_sub(1, Relaxed);
+    }
+
+    /// Takes one command from a token bucket that fills at this rate. False: it is empty.
+    pub(crate) fn take_token(&self, per_second: NonZeroU32, now: Instant) -> bool {
+        let mut paid_until = self.paid_until.lock();
+        let from = paid_until.map_or(now, |until| until.max(now));
+        let until = from + Duration::from_secs(1) / per_second.get();
+        let has_token = until <= now + BURST;
+        if has_token {
+            *paid_until = Some(until);
+        }
+        has_token
+    }
+}
+
+/// A connection's cached view of its account, so that a check takes no lock.
+#[derive(Debug, Default)]
+pub(crate) struct Login {
+    /// The node's count of changes to users when this was cached. 0 with no users, or when nothing is cached.
+    pub(crate) generation: u64,
+    pub(crate) account: Option<Arc<Account>>,
+    /// The user, if its rules can deny anything.
+    pub(crate) restricted: Option<Arc<User>>,
+    pub(crate) max_rate: Option<NonZeroU32>,
+    /// The session runs another node's command, and `restricted` came with that.
+    pub(crate) is_forwarded: bool,
+    /// The user has exceeded its rate, and the connection runs nothing before this time.
+    pub(crate) paused_until: Option<Instant>,
+    /// The next request has been counted already, and runs again after a wait.
+    pub(crate) is_repeated: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_holds_one_second_and_fills_at_the_rate() {
+        let account = Account::new(User::locked("a"), 1);
+        let (rate, start) = (
+            NonZeroU32::new(100).unwrap(),
+            crate::env::Clock::System.now(),
+        );
+        let taken = |ms| {
+            let now = start + Duration::from_millis(ms);
+            (0..1_000).filter(|_| account.take_token(rate, now)).count()
+        };
+        assert_eq!([0, 0, 100, 105, 110].map(taken), [100, 0, 10, 0, 1]);
+        assert_eq!(taken(60_000), 100);
+    }
+}

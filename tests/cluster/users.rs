@@ -1,0 +1,219 @@
+//! Users on three nodes: their rules on every path between nodes, partitions, restarts and backups.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use super::nodes::{Cluster, Engine, field, texts};
+use super::operations::says;
+use crate::common::server::Launch;
+use crate::common::wire::{Reply, Wire, encode};
+
+const SETTINGS: [&str; 1] = ["cluster.request_timeout_ms=10000"];
+
+fn ok(wire: &mut Wire, command: &str) {
+    assert_eq!(wire.ask(command).unwrap(), Reply::ok(), "{command}");
+}
+
+fn assert_error(reply: &Reply, text: &str) {
+    assert!(
+        matches!(reply, Reply::Error(error) if error.contains(text)),
+        "{reply:?} lacks {text}"
+    );
+}
+
+fn list(wire: &mut Wire) -> Vec<String> {
+    texts(wire.ask("ACL LIST").unwrap())
+}
+
+/// Changes users at the first node, and waits until all nodes agree.
+fn change(cluster: &Cluster, command: &str) {
+    let wire = &mut cluster.wire(0);
+    assert!(!wire.ask(command).unwrap().is_error(), "{command}");
+    let users = list(wire);
+    cluster.until("all have the same users", |wire| list(wire) == users);
+}
+
+fn login(cluster: &Cluster, n: usize, user: &str) -> Wire {
+    let mut wire = cluster.wire(n);
+    ok(&mut wire, &format!("AUTH {user} pw"));
+    wire
+}
+
+fn assert_closed(wire: &mut Wire) {
+    match wire.until_closed() {
+        Ok(rest) => assert_eq!(rest, b""),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
+    }
+}
+
+/// Each key has one seat, so two of the three nodes forward each request.
+fn check_paths(wire: &mut Wire) {
+    for (script, why) in [
+        ("redis.call('get','{t}other')", "access a key"),
+        ("redis.call('set',ARGV[1],1)", "access a key"),
+        ("redis.call('del',KEYS[1])", "run the 'del' command"),
+        ("redis.call('publish','other',1)", "access a channel"),
+    ] {
+        for keys in ["1 {t}own", "2 {t}own own:1", "0"] {
+            let script = script.replace("KEYS[1]", if keys == "0" { "'own:1'" } else { "KEYS[1]" });
+            let eval = format!("EVAL {script} {keys} other:1");
+            assert_error(&wire.ask(&eval).unwrap(), why);
+            ok(wire, "MULTI");
+            wire.ask(&eval).unwrap();
+            let Reply::Array(replies) = wire.ask("EXEC").unwrap() else {
+                panic!("{eval}");
+            };
+            assert_error(&replies[0], why);
+        }
+    }
+    ok(wire, "EVAL return(redis.call('set',KEYS[1],1)) 1 {t}own");
+    for call in [
+        "MGET own:1 other:1",
+        "RENAME own:1 other:1",
+        "BLPOP own:1 other:1 0",
+        "WATCH other:1",
+    ] {
+        assert_error(&wire.ask(call).unwrap(), "NOPERM");
+    }
+    let own: BTreeSet<_> = ["own:1", "own:2", "{t}own"].map(str::to_owned).into();
+    for call in ["KEYS *", "EVAL return(redis.call('keys','*')) 0"] {
+        assert_eq!(BTreeSet::from_iter(texts(wire.ask(call).unwrap())), own);
+    }
+    let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
+    loop {
+        let Reply::Array(step) = wire.ask(&format!("SCAN {cursor} COUNT 100")).unwrap() else {
+            panic!("SCAN");
+        };
+        cursor = String::from_utf8(step[0].clone().bytes().unwrap()).unwrap();
+        scanned.extend(texts(step[1].clone()));
+        if cursor == "0" {
+            break;
+        }
+    }
+    assert_eq!(scanned, own);
+    let random = wire.ask("RANDOMKEY").unwrap().bytes().unwrap();
+    assert!(own.contains(&String::from_utf8(random).unwrap()));
+}
+
+#[test]
+fn rules_hold_on_every_path_between_nodes() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
+    cluster.until_settled();
+    for number in 0..50 {
+        ok(&mut cluster.wire(0), &format!("SET other:{number} v"));
+    }
+    change(
+        &cluster,
+        "ACL SETUSER u on >pw ~own:* ~{t}own &own +@all -del",
+    );
+    // The parts of a command, and a script for another user, do not run under the default user's rules.
+    change(&cluster, "ACL SETUSER all on >pw ~* &* +@all");
+    change(&cluster, "ACL SETUSER default resetkeys");
+    for n in 0..3 {
+        let wire = &mut login(&cluster, n, "u");
+        ok(wire, "MSET own:1 a own:2 b");
+        check_paths(wire);
+        ok(
+            &mut login(&cluster, n, "all"),
+            "EVAL return(redis.call('set',KEYS[1],1)) 1 {t}other",
+        );
+        // A forwarded EXEC must not log the peer's link in.
+        for line in ["MULTI", "AUTH all pw", "SET {t}own 1", "EXEC"] {
+            assert!(!wire.ask(line).unwrap().is_error(), "{line}");
+        }
+        assert_eq!(wire.ask("ACL WHOAMI").unwrap().bytes().unwrap(), b"all");
+    }
+
+    let (mut blocked, mut subscriber) = (login(&cluster, 1, "u"), login(&cluster, 2, "u"));
+    blocked
+        .send(&encode(&[b"BLPOP", b"own:list", b"0"]))
+        .unwrap();
+    subscriber.ask("SUBSCRIBE own").unwrap();
+    cluster.until("the client is blocked", |_| {
+        let clients = cluster.wire(1).ask("CLIENT LIST").unwrap().bytes().unwrap();
+        String::from_utf8(clients).unwrap().contains("flags=b")
+    });
+    change(&cluster, "ACL SETUSER u resetkeys resetchannels");
+    assert_closed(&mut subscriber);
+    let admin = &mut login(&cluster, 0, "all");
+    admin.ask("RPUSH own:list job").unwrap();
+    assert_error(&blocked.read().unwrap(), "NOPERM");
+    assert_eq!(admin.ask("LLEN own:list").unwrap(), Reply::Integer(1));
+}
+
+#[test]
+fn revocations_win_a_partition_and_users_survive_restarts_and_backups() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
+    for user in ["deleted", "revoked", "restored"] {
+        change(
+            &cluster,
+            &format!("ACL SETUSER {user} on >pw ~* +get +set (~s +del)"),
+        );
+    }
+    let mut connected = login(&cluster, 2, "deleted");
+    cluster.separate(&[0, 1], &[2]);
+    cluster.wire(0).ask("ACL DELUSER deleted").unwrap();
+    ok(&mut cluster.wire(0), "ACL SETUSER revoked -set");
+    // The grants are later, so the last writer would win with them.
+    ok(&mut cluster.wire(2), "ACL SETUSER deleted +del");
+    ok(&mut cluster.wire(2), "ACL SETUSER revoked +del");
+    cluster.heal();
+    let is_merged = |wire: &mut Wire| {
+        let user = wire.ask("ACL GETUSER revoked").unwrap();
+        texts(wire.ask("ACL USERS").unwrap()) == ["default", "restored", "revoked"]
+            && field(&user, "commands")
+                .cloned()
+                .and_then(Reply::bytes)
+                .unwrap()
+                == b"-@all +get -set"
+    };
+    cluster.until("the revocations have won", is_merged);
+    assert_closed(&mut connected);
+
+    change(&cluster, "ACL SETUSER default -flushall");
+    let users = list(&mut cluster.wire(0));
+    (0..3).for_each(|n| cluster.kill(n));
+    for n in 0..3 {
+        cluster.restart(n);
+        assert_eq!(list(&mut cluster.wire(n)), users);
+    }
+    cluster.until_whole();
+
+    let (port, backup) = (cluster.address(0).1, directory.path().join("backup"));
+    let backup = backup.to_str().unwrap();
+    says(port, &["backup", backup], 0);
+    change(&cluster, "ACL DELUSER restored");
+    says(port, &["restore", backup], 0);
+    assert_eq!(list(&mut cluster.wire(0)).len(), 2, "it stays deleted");
+    let other = Launch::memory(&directory.path().join("other")).start();
+    says(other.port, &["restore", backup], 0);
+    assert_eq!(list(&mut Wire::connect(other.port).unwrap()), users);
+}
+
+#[test]
+fn limits_apply_to_one_user_on_each_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 2, Engine::Memory);
+    change(
+        &cluster,
+        "ACL SETUSER u on >pw ~* +@all max-connections=1 max-commands-per-second=5",
+    );
+    let (mut first, _elsewhere) = (login(&cluster, 0, "u"), login(&cluster, 1, "u"));
+    let second = &mut cluster.wire(0);
+    assert_error(
+        &second.ask("AUTH u pw").unwrap(),
+        "max number of connections",
+    );
+    // One pipeline: every command gets its reply, in order, and a rejected one does not run.
+    first.send(&encode(&[b"INCR", b"n"]).repeat(30)).unwrap();
+    let replies: Vec<Reply> = (0..30).map(|_| first.read().unwrap()).collect();
+    let (errors, counts): (Vec<_>, Vec<_>) = replies.into_iter().partition(Reply::is_error);
+    assert_error(&errors[0], "THROTTLED user 'u'");
+    assert!((1..).map(Reply::Integer).take(counts.len()).eq(counts));
+    drop(first);
+    cluster.until("the connection no longer counts", |_| {
+        !second.ask("AUTH u pw").unwrap().is_error()
+    });
+}
