@@ -104,10 +104,11 @@ def main() -> int:
         for _ in range(options.rounds):
             for flooder, p99s in samples.items():
                 p99s.append(measure(node.port, flooder, options.seconds))
-    ratios = {flooder: statistics.median(p99s) / statistics.median(samples["none"]) for flooder, p99s in samples.items()}
+    medians = {flooder: statistics.median(p99s) for flooder, p99s in samples.items()}
+    ratios = {flooder: median / medians["none"] for flooder, median in medians.items()}
     print(f"{'flood':<10} {'p99 ms':>8} {'ratio':>6}  range in ms")
     for flooder, p99s in samples.items():
-        print(f"{flooder:<10} {statistics.median(p99s):8.3f} {ratios[flooder]:6.2f}  {min(p99s):.3f} to {max(p99s):.3f}")
+        print(f"{flooder:<10} {medians[flooder]:8.3f} {ratios[flooder]:6.2f}  {min(p99s):.3f} to {max(p99s):.3f}")
     is_met = ratios["limited"] <= MAX_RATIO
     print(f"limited at most {MAX_RATIO}: {'met' if is_met else 'MISSED'}")
     return 0 if is_met else 1

@@ -9,17 +9,26 @@ import json
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 from run import DEFAULT_DIR, Tally, choose_binary, run_suite, suite
-from tls_cluster import PASSWORD, TlsNode, three_nodes
+from tls_cluster import SETTLE_TIMEOUT_S, TlsNode, three_nodes
 
 SUITES = [suite("tls.py", timeout_s=300), suite("tls_ioredis.mjs", timeout_s=300)]
 
 
 def prepare_login(nodes: list[TlsNode]) -> tuple[str, str]:
-    """The user and the password with which every client connects."""
-    return "default", PASSWORD
+    """Creates the user of every client on one node. Returns its name and password once all nodes know it."""
+    user, password = "app", "the-apps-own-password"
+    rules = f"on >{password} ~tls* ~redis-rs:* &tls* +@all -@dangerous +info +keys +config|get"
+    nodes[0].admin("ACL", "SETUSER", user, *rules.split()).check_returncode()
+    deadline = time.monotonic() + SETTLE_TIMEOUT_S
+    while not all(user in node.admin("ACL", "USERS").stdout for node in nodes):
+        if time.monotonic() > deadline:
+            sys.exit("compat/run_tls: the user did not reach every node")
+        time.sleep(0.1)
+    return user, password
 
 
 def main() -> None:

@@ -66,6 +66,10 @@ groups:
         expr: increase(dynamo_unreadable_total[15m]) > 0
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} cannot read some keys from disk"}
+      - alert: DynamoCertificateExpiring
+        expr: dynamo_tls_certificate_expiring == 1
+        labels: {severity: ticket}
+        annotations: {summary: "a TLS certificate of {{ $labels.instance }} expires within 30 days"}
       - alert: DynamoTreeLags
         expr: dynamo_log_undrained_bytes > 512 * 1024 * 1024
         for: 15m

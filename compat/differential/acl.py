@@ -75,7 +75,9 @@ class Comparison:
         self.history: list[str] = []
         self.passed = self.failed = 0
         oracle, ours = (table(admin) for admin in self.admins)
-        self.common = {name: int(ours[name][1].text) for name in sorted(oracle.keys() & ours.keys() - DIFFERENT)}
+        # The number of words that both accept: COMMAND GETKEYS needs one fewer since Redis 7.2.
+        names = sorted(oracle.keys() & ours.keys() - DIFFERENT)
+        self.common = {name: max(abs(int(one[name][1].text)) for one in (oracle, ours)) for name in names}
 
     def compare(self, what: str, oracle: Any, ours: Any) -> None:
         if oracle == ours:
@@ -112,7 +114,7 @@ class Comparison:
             members = (plain(parse(admin.call("ACL", "CAT", category))) for admin in self.admins)
             oracle, ours = (sorted(name for name in names if name.decode() in self.common) for names in members)
             self.compare(f"ACL CAT {category.decode()}", oracle, ours)
-        for line in ("CAT nope", "CAT a b", "GENPASS 0", "GENPASS x", "LOG x", "LOG -1", "DELUSER default", "GETUSER x"):
+        for line in "CAT nope,CAT a b,GENPASS 0,GENPASS x,LOG x,LOG -1,DELUSER default,GETUSER x".split(","):
             self.both(self.admins, "ACL", *line.split())
         for line in ("nobody get a", "default nope", "default get", "default config nope"):
             self.both(self.admins, "ACL", "DRYRUN", *line.split())
@@ -124,14 +126,15 @@ class Comparison:
         for _ in range(4):
             self.set_user(*(word for _ in range(3) for word in self.rule()))
         # Redis 7.0 rewrites the rules about commands. 7.2 keeps them as they were given.
-        shown = (re.sub(rb"\$\d+\r\n[+-]@all.*\r\n", b"$0\r\n\r\n", one.call("ACL", "GETUSER", "u")) for one in self.admins)
-        self.compare("ACL GETUSER", *shown)
+        shown = (one.call("ACL", "GETUSER", "u") for one in self.admins)
+        self.compare("ACL GETUSER", *(re.sub(rb"\$\d+\r\n[+-]@all.*\r\n", b"$0\r\n\r\n", raw) for raw in shown))
         for call in self.random.sample(PROBES, 40):
             if call != "zunionstore d 0 a b":  # Redis finds no key in this invalid call, and this server finds d.
                 self.both(self.admins, "ACL", "DRYRUN", "u", *call.split())
         for name, arity in self.random.sample(sorted(self.common.items()), 40):
             words = name.split("|")
-            answers = (one.call("ACL", "DRYRUN", "u", *words, *["1"] * (abs(arity) - len(words))) for one in self.admins)
+            words += ["1"] * (arity - len(words))
+            answers = (one.call("ACL", "DRYRUN", "u", *words) for one in self.admins)
             self.compare(f"may run {name}", *(b"to run the" in answer for answer in answers))
         self.run_as_user()
 

@@ -95,6 +95,18 @@ def redis_py_needs_both_the_certificate_and_the_password():
 
 
 @cases(0, 1, 2)
+def redis_py_reaches_only_its_users_keys(node):
+    admin = redis.Redis("localhost", urlsplit(URLS[node]).port, password=PASSWORD, ssl=True, **FILES)
+    name, client = key(), connect(node)
+    admin.mset({"foreign": 1, name: 2})
+    raises(redis.exceptions.NoPermissionError, "", client.get, "foreign")
+    for seen in client.keys(), list(client.scan_iter(count=1000)):
+        assert name.encode() in seen and b"foreign" not in seen, seen
+    equal(admin.acl_log(1)[0]["object"], "foreign")
+    equal(admin.acl_getuser("app")["keys"], ["~tls*", "~redis-rs:*"])
+
+
+@cases(0, 1, 2)
 def tls_1_2_works_with_each_key_format(node):
     context = ssl.create_default_context(cafile=FILES["ssl_ca_certs"])
     context.load_cert_chain(FILES["ssl_certfile"], FILES["ssl_keyfile"])

@@ -37,4 +37,8 @@ test('a blocked client and a subscriber hear from another node', async () => {
   assert.deepEqual(await message, [channel, 'hello']);
 });
 
+test('the keys of other users are denied', async () => {
+  for (const client of clients) await assert.rejects(client.get('foreign'), /^ReplyError: NOPERM/);
+});
+
 await main();

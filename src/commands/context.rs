@@ -175,9 +175,10 @@ pub enum Walk {
 /// Keys that a walk has found, as they stand in its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    count: usize,
+    /// The two numbers are short because the result of every command has room for a walk.
+    count: u32,
+    most: u32,
     names: Vec<u8>,
-    most: usize,
     /// Only the keys that this user sees are added.
     filter: Option<Arc<User>>,
 }
@@ -188,7 +189,7 @@ impl Found {
         Self {
             count: 0,
             names: Vec::new(),
-            most,
+            most: u32::try_from(most).unwrap_or(u32::MAX),
             filter: None,
         }
     }
@@ -216,12 +217,12 @@ impl Found {
 
     /// Is there to be no more?
     pub fn is_full(&self) -> bool {
-        self.names.len() > self.most
+        self.names.len() > self.most as usize
     }
 
     /// Writes them as an array.
     pub fn write(&self, reply: &mut Reply<'_>) {
-        reply.array(self.count);
+        reply.array(self.count as usize);
         reply.raw(&self.names);
     }
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the command table and from `docs/own_commands.txt` beside this file.
+//! Generates `docs/commands.md` from the command table and from the texts in `docs/` beside this file.
 
 use std::fmt::Write as _;
 
@@ -27,9 +27,10 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from src/commands/ by `BLESS=1 cargo test --test generated`. -->
 
-[dynamo's own commands](#dynamo) come first, with syntax, reply and an example. The Redis commands follow, by group.
-They have the syntax and replies of Redis 7.2, except where a note says otherwise. [Limits](limits.md) lists the size
-limits and the missing commands, and [Data types](types.md) says how concurrent writes merge.
+[dynamo's own commands](#dynamo) come first, with syntax, reply and an example, and then the rules of [ACL](#acl).
+The Redis commands follow, by group. They have the syntax and replies of Redis 7.2, except where a note says otherwise.
+[Limits](limits.md) lists the size limits and the missing commands, and [Data types](types.md) says how concurrent
+writes merge.
 
 ";
 
@@ -49,6 +50,7 @@ pub fn markdown() -> String {
             let _ = writeln!(page, "\n```text\n{syntax}\n```\n\n{summary}");
         }
     }
+    page.push_str(include_str!("docs/acl.txt"));
     for group in GROUPS {
         let _ = write!(
             page,

@@ -1,6 +1,7 @@
 //! Every setting, once, in the order of `dynamo.toml`.
 
 mod data;
+mod ports;
 mod reach;
 mod telling;
 mod tls;
@@ -24,16 +25,30 @@ const PLAIN: Setting = Setting {
     put: |_, _| None,
 };
 
+const PARTS: &[&[Setting]] = &[
+    reach::ROWS,
+    ports::ROWS,
+    tls::ROWS,
+    data::ROWS,
+    telling::ROWS,
+];
+
+const COUNT: usize = {
+    let (mut count, mut parts) = (0, PARTS);
+    while let [part, later @ ..] = parts {
+        (count, parts) = (count + part.len(), later);
+    }
+    count
+};
+
 /// All of them.
 pub const SETTINGS: &[Setting] = &{
-    let mut all =
-        [PLAIN; reach::ROWS.len() + tls::ROWS.len() + data::ROWS.len() + telling::ROWS.len()];
-    let (first, rest) = all.split_at_mut(reach::ROWS.len());
-    let (second, rest) = rest.split_at_mut(tls::ROWS.len());
-    let (third, fourth) = rest.split_at_mut(data::ROWS.len());
-    first.copy_from_slice(reach::ROWS);
-    second.copy_from_slice(tls::ROWS);
-    third.copy_from_slice(data::ROWS);
-    fourth.copy_from_slice(telling::ROWS);
+    let mut all = [PLAIN; COUNT];
+    let (mut rest, mut parts) = (all.as_mut_slice(), PARTS);
+    while let [part, later @ ..] = parts {
+        let (rows, after) = rest.split_at_mut(part.len());
+        rows.copy_from_slice(part);
+        (rest, parts) = (after, later);
+    }
     all
 };

@@ -35,7 +35,7 @@ catalog! {
     INPUT_BYTES: Counter "input_bytes_total" [], "bytes", "Bytes read from clients.";
     OUTPUT_BYTES: Counter "output_bytes_total" [], "bytes", "Bytes written to clients.";
     TLS_FAILURES: Counter "tls_handshake_failures_total" [], "handshakes", "TLS handshakes that failed, on any port. The server log names the cause.";
-    TLS_EXPIRY: Gauge "tls_certificate_expiry_timestamp_seconds" ["setting"], "seconds", "Unix time at which the loaded certificate chain (tls.cert_file) or the newest CA (tls.ca_file) expires.";
+    TLS_EXPIRY: Gauge "tls_certificate_expiry_timestamp_seconds" ["setting"], "seconds", "Unix time at which the loaded certificate chain (`tls.cert_file`) or the newest CA (`tls.ca_file`) expires.";
     TLS_EXPIRING: Gauge "tls_certificate_expiring" [], "0 or 1", "1 when a loaded certificate expires within 30 days, or has expired.";
 
     COMMANDS: Counter "commands_total" [], "commands", "Commands executed.";

@@ -14,9 +14,9 @@ use rcgen::{
 /// The paths of the PEM files.
 #[derive(Debug)]
 pub(crate) struct Generated {
-    pub(crate) ca_file: PathBuf,
-    pub(crate) cert_file: PathBuf,
-    pub(crate) key_file: PathBuf,
+    pub(crate) ca: PathBuf,
+    pub(crate) cert: PathBuf,
+    pub(crate) key: PathBuf,
 }
 
 impl Generated {
@@ -34,9 +34,9 @@ impl Generated {
             file.write_all(pem(label, der).as_bytes()).map(|()| path)
         };
         Ok(Self {
-            ca_file: write("ca.crt", "CERTIFICATE", &ca)?,
-            cert_file: write("node.crt", "CERTIFICATE", &cert)?,
-            key_file: write("node.key", "PRIVATE KEY", &key)?,
+            ca: write("ca.crt", "CERTIFICATE", &ca)?,
+            cert: write("node.crt", "CERTIFICATE", &cert)?,
+            key: write("node.key", "PRIVATE KEY", &key)?,
         })
     }
 }

@@ -29,6 +29,10 @@ pub(crate) const PLAIN_TEXT_ERROR: &str =
     "ERR plain text on a TLS port: connect with TLS (rediss:// or --tls)";
 
 /// The algorithms: those of `ring`, for TLS 1.2 and 1.3.
+#[allow(
+    deprecated,
+    reason = "`ring` lacks post-quantum key exchange, but is the provider that needs only a C compiler"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -65,6 +65,7 @@ impl Authority {
     }
 
     /// A client that trusts this CA.
+    #[allow(deprecated, reason = "the node's provider is `ring` too")]
     pub(crate) fn client(&self, identity: Option<&Issued>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).unwrap();

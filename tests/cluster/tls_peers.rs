@@ -192,3 +192,37 @@ fn only_nodes_with_a_valid_certificate_join() {
     let _member = named.set("peer.tls_name=db.test").start();
     until("the node joins", || members(&founder) == 2);
 }
+
+/// The two ends do not trust each other's CA, so their direct link is broken. The middle node trusts both.
+#[test]
+fn a_relay_carries_a_link_with_tls_on_each_hop() {
+    let directory = tempfile::tempdir().unwrap();
+    let cas = ["left", "middle", "right"].map(|name| Authority::new(directory.path(), name));
+    let launch = |n: usize| {
+        let trusted = (0..NODES).filter(|other| other.abs_diff(n) <= 1);
+        let bundle = trusted.flat_map(|other| std::fs::read(&cas[other].file).unwrap());
+        let file = directory.path().join(format!("trusted{n}.crt"));
+        std::fs::write(&file, bundle.collect::<Vec<u8>>()).unwrap();
+        let launch = cas[n].issue(&format!("n{n}"), 365).launch();
+        launch
+            .set(&format!("tls.ca_file={}", file.display()))
+            .set("peer.tls=yes")
+    };
+    let middle = launch(1).start();
+    let ends = [0, 2].map(|n| seeded(launch(n), "127.0.0.1", &middle).start());
+    for end in &ends {
+        until("the end reaches all members", || {
+            number(&end.connect().ask("RING STATUS").unwrap(), "reachable") == 3
+        });
+        end.expect_output("relaying");
+    }
+    let large: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
+    let [mut left, mut right] = ends.each_ref().map(Server::connect);
+    until("all three nodes acknowledge a write", || {
+        left.ask("QUORUM W 3").unwrap() == Reply::ok()
+            && left.call(&[b"SET", b"large", &large]).unwrap() == Reply::ok()
+    });
+    until("the other end reads it", || {
+        right.ask("GET large").unwrap() == Reply::Bulk(Some(large.clone()))
+    });
+}

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 
 use super::nodes::{Cluster, Engine, field, texts};
 use super::operations::says;
-use crate::common::server::Launch;
+use crate::common::server::{Launch, page};
 use crate::common::wire::{Reply, Wire, encode};
 
 const SETTINGS: [&str; 1] = ["cluster.request_timeout_ms=10000"];
@@ -79,6 +79,16 @@ fn check_paths(wire: &mut Wire) {
     for call in ["KEYS *", "EVAL return(redis.call('keys','*')) 0"] {
         assert_eq!(BTreeSet::from_iter(texts(wire.ask(call).unwrap())), own);
     }
+    ok(wire, "MULTI");
+    for call in ["GET {t}own", "KEYS *", "RANDOMKEY"] {
+        wire.ask(call).unwrap();
+    }
+    let Reply::Array(replies) = wire.ask("EXEC").unwrap() else {
+        panic!("EXEC");
+    };
+    assert_eq!(BTreeSet::from_iter(texts(replies[1].clone())), own);
+    assert!(own.contains(&String::from_utf8(replies[2].clone().bytes().unwrap()).unwrap()));
+    assert_error(&wire.ask("SORT own:list BY other:*").unwrap(), "denied");
     let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
     loop {
         let Reply::Array(step) = wire.ask(&format!("SCAN {cursor} COUNT 100")).unwrap() else {
@@ -195,7 +205,13 @@ fn revocations_win_a_partition_and_users_survive_restarts_and_backups() {
 #[test]
 fn limits_apply_to_one_user_on_each_node() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(directory.path(), 2, Engine::Memory);
+    let cluster = Cluster::start_on(
+        directory.path(),
+        2,
+        Engine::Memory,
+        None,
+        &["http.enabled=true"],
+    );
     change(
         &cluster,
         "ACL SETUSER u on >pw ~* +@all max-connections=1 max-commands-per-second=5",
@@ -212,6 +228,18 @@ fn limits_apply_to_one_user_on_each_node() {
     let (errors, counts): (Vec<_>, Vec<_>) = replies.into_iter().partition(Reply::is_error);
     assert_error(&errors[0], "THROTTLED user 'u'");
     assert!((1..).map(Reply::Integer).take(counts.len()).eq(counts));
+    let (_, metrics) = page(cluster.address(0).1 + 2_000, "/metrics");
+    for line in [
+        "connections{user=\"u\"} 1".to_owned(),
+        "commands_total{user=\"u\"} 30".to_owned(),
+        "denied_total{user=\"u\",reason=\"connection_limit\"} 1".to_owned(),
+        format!(
+            "denied_total{{user=\"u\",reason=\"rate_limit\"}} {}",
+            errors.len()
+        ),
+    ] {
+        assert!(metrics.contains(&format!("dynamo_user_{line}\n")), "{line}");
+    }
     drop(first);
     cluster.until("the connection no longer counts", |_| {
         !second.ask("AUTH u pw").unwrap().is_error()

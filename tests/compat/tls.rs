@@ -51,6 +51,8 @@ fn redis_rs(certificates: &Path, urls: &[&str]) {
     let value: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
     let mut blocking = client(urls[0]).get_connection().unwrap();
     let () = blocking.set("redis-rs:value", &value).unwrap();
+    let denied = blocking.get::<_, String>("foreign").unwrap_err();
+    assert_eq!(denied.code(), Some("NOPERM"));
 
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().build().unwrap().block_on(async {

@@ -69,7 +69,7 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
         args.nodes, args.port
     ))?;
     if let Some((files, _)) = &demo.nodes.tls {
-        let (ca, port) = (files.ca_file.display(), args.port);
+        let (ca, port) = (files.ca.display(), args.port);
         say(&format!(
             "connect with: redis-cli --tls --cacert {ca} -p {port}"
         ))?;

@@ -129,7 +129,7 @@ impl Nodes {
         let files = Generated::in_directory(&self.remains.directory);
         let files = files.context("cannot make the certificates")?;
         let flags = TlsArgs {
-            cacert: Some(files.ca_file.clone()),
+            cacert: Some(files.ca.clone()),
             ..TlsArgs::default()
         };
         self.tls = flags.connector()?.map(|connector| (files, connector));
@@ -149,9 +149,9 @@ impl Nodes {
             "client.port=0".to_owned(),
             format!("client.tls_port={port}"),
             "peer.tls=yes".to_owned(),
-            format!("tls.cert_file={}", files.cert_file.display()),
-            format!("tls.key_file={}", files.key_file.display()),
-            format!("tls.ca_file={}", files.ca_file.display()),
+            format!("tls.cert_file={}", files.cert.display()),
+            format!("tls.key_file={}", files.key.display()),
+            format!("tls.ca_file={}", files.ca.display()),
         ]
     }
 

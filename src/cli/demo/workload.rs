@@ -51,7 +51,7 @@ impl Workload {
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&outcomes));
         let first = number * TURNS;
         let thread = task::thread("workload", move || {
-            run(&ports, tls.as_ref(), first, &stopped, &counted)
+            run(&ports, tls.as_ref(), first, &stopped, &counted);
         })?;
         Ok(Self {
             stop,

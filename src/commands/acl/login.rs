@@ -18,11 +18,12 @@ const TOO_MANY: CommandError = CommandError::text(
     "ERR too many failed AUTH attempts from this address; try again in a second",
 );
 
-/// AUTH. An address gets ten different guesses a second. After a failure the connection keeps its user.
+/// AUTH or HELLO, whose name is `command`. An address gets ten different guesses a second. After a failure the connection
+/// keeps its user.
 pub(in crate::commands) fn authenticate(
     context: &mut Context<'_>,
-    name: &[u8],
-    password: &[u8],
+    command: &[u8],
+    (name, password): (&[u8], &[u8]),
 ) -> Result<(), CommandError> {
     let (node, now, session) = (context.node, context.keys.now, &mut *context.session);
     let peer = session.handle.peer.ip();
@@ -39,7 +40,7 @@ pub(in crate::commands) fn authenticate(
             .failed(peer, &[name, b" ", password].concat(), now)
         {
             let origin = Origin::of(session);
-            record(node, session, (Reason::Auth, origin), name, b"AUTH");
+            record(node, session, (Reason::Auth, origin), name, command);
             return Err(WRONG);
         }
         session.closing = true;

@@ -99,7 +99,8 @@ fn every_key_of_every_command_in_the_table_is_checked() {
         as_user("%W~* +@all"),
     );
     let mut checked = 0;
-    for command in commands() {
+    // RING OWNERS only hashes the name, and reads no key.
+    for command in commands().filter(|command| command.full_name != "ring|owners") {
         let (words, spec) = (sample(command), command.spec);
         let keys = (0..words.len()).filter(|at| words[*at].starts_with("k:"));
         for at in keys.clone() {
@@ -121,7 +122,7 @@ fn every_key_of_every_command_in_the_table_is_checked() {
     assert!(checked > 170, "{checked}");
 }
 
-/// Key patterns cannot limit these commands. A new one needs a filter, or a line in `docs/users.md`.
+/// Key patterns cannot limit these commands. A new one needs a filter, or a line in `src/commands/docs/acl.txt`.
 #[test]
 fn commands_over_all_keys_and_channels_are_accounted_for() {
     let names = |wanted: &dyn Fn(&Command) -> bool| {
@@ -133,7 +134,7 @@ fn commands_over_all_keys_and_channels_are_accounted_for() {
     let is_admin = |command: &Command| command.spec.has(Flag::Admin);
     assert_eq!(
         names(&|it| it.spec.keys == KeySpec::All && !is_admin(it)),
-        "dbsize flushall flushdb keys randomkey scan"
+        "dbsize flushall flushdb info keys memory|stats randomkey scan"
     );
     assert_eq!(
         names(&|it| it.write && it.spec.keys == KeySpec::None && !is_admin(it)),

@@ -1,27 +1,18 @@
-//! Who a node is, and how it is reached: by clients, by peers, over HTTP.
+//! Who a node is, and how clients reach it.
 
 use super::{PLAIN, YES_NO};
-use crate::config::PeerTls;
 use crate::config::settings::Setting;
-use crate::config::value::{
-    address, advertised, bytes, hosts, no_optional_yes, number, truth, word, word_of, yes_no,
-};
+use crate::config::value::{address, advertised, bytes, number, truth, word, word_of, yes_no};
 use crate::types::Printable;
 
-const PORT: &str = "a port from 0 to 65535";
-const ADDRESS: &str = "an IP address, localhost or *";
-const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
+pub(super) const PORT: &str = "a port from 0 to 65535";
+pub(super) const ADDRESS: &str = "an IP address, localhost or *";
+pub(super) const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
 
 const CHANNELS: &[(&str, bool)] = &[("resetchannels", false), ("allchannels", true)];
 
-const PEER_TLS: [(&str, PeerTls); 3] = [
-    ("no", PeerTls::No),
-    ("optional", PeerTls::Optional),
-    ("yes", PeerTls::Yes),
-];
-
-/// A secret from a file is not the value of its setting: CONFIG GET does not show it, and CONFIG REWRITE does not save it.
-fn unless_from_file(secret: &str, file: &str) -> String {
+/// A secret from a file is not the value of its setting, so CONFIG GET and CONFIG REWRITE never see it.
+pub(super) fn unless_from_file(secret: &str, file: &str) -> String {
     if file.is_empty() { secret } else { "" }.to_owned()
 }
 
@@ -273,153 +264,6 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "Allow DEBUG SLEEP.",
         get: |c| yes_no(c.client.enable_debug),
         put: |c, text| truth(text).map(|on| c.client.enable_debug = on),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.bind",
-        default: "\"127.0.0.1\"",
-        allowed: ADDRESS,
-        doc: "Address to listen on for other nodes.",
-        get: |c| c.peer.bind.clone(),
-        put: |c, text| address(text).map(|at| c.peer.bind = at),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.port",
-        default: "0",
-        allowed: PORT,
-        doc: "Port for other nodes. 0 means the client port + 10000.",
-        get: |c| c.peer.port.to_string(),
-        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.peer.port = n),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.advertise",
-        default: "\"\"",
-        allowed: ADVERTISED,
-        doc: "Address at which other nodes reach this one. If empty, peer.bind is used, and must be a single address.",
-        get: |c| c.peer.advertise.clone(),
-        put: |c, text| advertised(text).map(|at| c.peer.advertise = at),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.secret",
-        default: "\"\"",
-        doc: "Shared secret with which nodes authenticate each other. Required unless peer.bind is loopback.",
-        get: |c| unless_from_file(&c.peer.secret, &c.peer.secret_file),
-        put: |c, text| {
-            text.clone_into(&mut c.peer.secret);
-            Some(())
-        },
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.secret_file",
-        default: "\"\"",
-        doc: "File that holds the secret, instead of peer.secret. SIGHUP reads it again.",
-        get: |c| c.peer.secret_file.clone(),
-        put: |c, text| {
-            text.clone_into(&mut c.peer.secret_file);
-            Some(())
-        },
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.other_secret",
-        default: "\"\"",
-        doc: "A second secret to accept while peer.secret is being rotated.",
-        get: |c| unless_from_file(&c.peer.other_secret, &c.peer.other_secret_file),
-        put: |c, text| {
-            text.clone_into(&mut c.peer.other_secret);
-            Some(())
-        },
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.relay",
-        default: "true",
-        allowed: YES_NO,
-        doc: "Reach a node through a third one while the direct link is broken, and relay for others.",
-        get: |c| yes_no(c.peer.relay),
-        put: |c, text| truth(text).map(|on| c.peer.relay = on),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.other_secret_file",
-        default: "\"\"",
-        doc: "File that holds the second secret, instead of peer.other_secret. It may be empty. SIGHUP reads it again.",
-        get: |c| c.peer.other_secret_file.clone(),
-        put: |c, text| {
-            text.clone_into(&mut c.peer.other_secret_file);
-            Some(())
-        },
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.tls",
-        aliases: &["tls-cluster", "tls-replication"],
-        default: "\"no\"",
-        allowed: "no, optional or yes",
-        doc: "Use TLS between nodes. optional also talks to nodes without TLS, for switching a running cluster.",
-        get: |c| word_of(&c.peer.tls, &PEER_TLS),
-        put: |c, text| no_optional_yes(text, &PEER_TLS).map(|tls| c.peer.tls = tls),
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.tls_name",
-        default: "\"\"",
-        doc: "A name that every node's certificate has. If empty, a certificate must have the host of its node's peer \
-              address, and of any seed address that leads to the node.",
-        get: |c| c.peer.tls_name.clone(),
-        put: |c, text| {
-            text.clone_into(&mut c.peer.tls_name);
-            Some(())
-        },
-        ..PLAIN
-    },
-    Setting {
-        name: "peer.seeds",
-        default: "[]",
-        allowed: "a list of HOST:PORT, with peer ports",
-        doc: "Nodes through which to join the cluster.",
-        get: |c| c.peer.seeds.join(" "),
-        put: |c, text| hosts(text).map(|all| c.peer.seeds = all),
-        ..PLAIN
-    },
-    Setting {
-        name: "http.enabled",
-        default: "true",
-        allowed: YES_NO,
-        doc: "Serve /metrics, /healthz and /readyz.",
-        get: |c| yes_no(c.http.enabled),
-        put: |c, text| truth(text).map(|on| c.http.enabled = on),
-        ..PLAIN
-    },
-    Setting {
-        name: "http.bind",
-        default: "\"127.0.0.1\"",
-        allowed: ADDRESS,
-        doc: "Address to listen on for HTTP.",
-        get: |c| c.http.bind.clone(),
-        put: |c, text| address(text).map(|at| c.http.bind = at),
-        ..PLAIN
-    },
-    Setting {
-        name: "http.port",
-        default: "0",
-        allowed: PORT,
-        doc: "Port for HTTP. 0 means the client port + 2000.",
-        get: |c| c.http.port.to_string(),
-        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.http.port = n),
-        ..PLAIN
-    },
-    Setting {
-        name: "http.tls",
-        default: "false",
-        allowed: YES_NO,
-        doc: "Serve HTTPS instead of HTTP.",
-        get: |c| yes_no(c.http.tls),
-        put: |c, text| truth(text).map(|on| c.http.tls = on),
         ..PLAIN
     },
 ];

@@ -16,7 +16,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "tls.cert_file",
         aliases: &["tls-cert-file"],
         default: "\"\"",
-        doc: "PEM file with the node's certificate, followed by any intermediate certificates. SIGHUP, or CONFIG SET \
+        doc: "PEM file with the node's certificate, followed by any intermediate certificates. For peer.tls, an \
+              extendedKeyUsage must allow both serverAuth and clientAuth. SIGHUP, or CONFIG SET \
               of any setting of this section, reads all three files again.",
         mutable: true,
         get: |c| c.tls.cert_file.clone(),
@@ -30,7 +31,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "tls.key_file",
         aliases: &["tls-key-file"],
         default: "\"\"",
-        doc: "PEM file with the certificate's private key, without a passphrase.",
+        doc: "PEM file with the certificate's private key, without a passphrase: PKCS#8, PKCS#1 or SEC1, and RSA of \
+              2048 to 4096 bits, P-256, P-384 or Ed25519. It may be the same file as tls.cert_file.",
         mutable: true,
         get: |c| c.tls.key_file.clone(),
         put: |c, text| {

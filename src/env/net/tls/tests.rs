@@ -17,9 +17,9 @@ fn with_pair(test: impl AsyncFnOnce(Stream, Stream)) {
     let directory = tempfile::tempdir().unwrap();
     let files = Generated::in_directory(directory.path()).unwrap();
     let credentials = Credentials::load(Sources {
-        cert_file: &files.cert_file,
-        key_file: &files.key_file,
-        ca_file: Some(&files.ca_file),
+        cert_file: &files.cert,
+        key_file: &files.key,
+        ca_file: Some(&files.ca),
         auth_clients: ClientAuth::No,
         peer_tls: PeerTls::Yes,
         peer_name: "localhost",
