@@ -13,6 +13,14 @@ use crate::acl::{Reason, User};
 /// A user that has been idle may run this much of its rate at once.
 const BURST: Duration = Duration::from_secs(1);
 
+/// An error costs about as much as a GET, so errors alone would not protect other users from a flood. A connection
+/// over the rate therefore also pauses, for a time within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A user's paused connections resume this far apart. Resuming together, they would delay other users by their sum.
+const RESUME_GAP: Duration = Duration::from_millis(1);
+
 /// Denials by reason.
 #[derive(Debug, Default)]
 pub(crate) struct Denials([AtomicU64; Reason::ALL.len()]);
@@ -47,6 +55,8 @@ pub(crate) struct Account {
     pub(crate) denials: Denials,
     /// The time at which the commands so far would have ended at exactly the allowed rate.
     paid_until: Mutex<Option<Instant>>,
+    /// When the connection that was paused last resumes.
+    last_resume: Mutex<Option<Instant>>,
 }
 
 impl Account {
@@ -60,6 +70,7 @@ impl Account {
             commands: AtomicU64::new(0),
             denials: Denials::default(),
             paid_until: Mutex::new(None),
+            last_resume: Mutex::new(None),
         }
     }
 
@@ -108,6 +119,13 @@ impl Account {
         }
         has_token
     }
+
+    /// When a connection that has just exceeded the rate resumes: after all that are paused already.
+    pub(crate) fn end_of_pause(&self, now: Instant) -> Instant {
+        let mut last = self.last_resume.lock();
+        let next = last.map_or(now, |last| last + RESUME_GAP);
+        *last.insert(next.clamp(now + PAUSE_MIN, now + PAUSE_MAX))
+    }
 }
 
 /// A connection's cached view of its account, so that a check takes no lock.
@@ -144,5 +162,15 @@ mod tests {
         };
         assert_eq!([0, 0, 100, 105, 110].map(taken), [100, 0, 10, 0, 1]);
         assert_eq!(taken(60_000), 100);
+    }
+
+    #[test]
+    fn paused_connections_resume_one_by_one() {
+        let account = Account::new(User::locked("a"), 1);
+        let start = crate::env::Clock::System.now();
+        let resume =
+            |ms| (account.end_of_pause(start + Duration::from_millis(ms)) - start).as_millis();
+        assert_eq!([0, 0, 0, 1, 500].map(resume), [10, 11, 12, 13, 510]);
+        assert_eq!((0..2_000).map(|_| resume(500)).max(), Some(1_500));
     }
 }

@@ -1,7 +1,7 @@
 //! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::{Dispatch, Ended, known};
 use crate::acl::Reason;
@@ -11,11 +11,6 @@ use crate::commands::{Acl, Command, CommandError, transaction};
 use crate::node::{Node, Place};
 use crate::resp::Argv;
 use crate::session::{Login, Session};
-
-/// An error costs about as much as a GET, so errors alone would not protect other users from a flood. A connection
-/// over the rate therefore pauses for 1 ms per connection of its user, within these bounds. That keeps a user to about
-/// a thousand errors a second.
-const PAUSE_MS: (u32, u32) = (10, 1_000);
 
 impl<E: Elsewhere> Dispatch<'_, E> {
     #[inline(never)]
@@ -66,8 +61,7 @@ fn count(login: &mut Login, now: Instant) -> bool {
         .max_rate
         .is_none_or(|rate| account.take_token(rate, now));
     if !is_within_rate {
-        let millis = account.connections().clamp(PAUSE_MS.0, PAUSE_MS.1);
-        login.paused_until = Some(now + Duration::from_millis(millis.into()));
+        login.paused_until = Some(account.end_of_pause(now));
     }
     is_within_rate
 }
