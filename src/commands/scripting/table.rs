@@ -4,16 +4,23 @@ use super::{eval, eval_ro, evalsha, evalsha_ro, exists, flush, help, kill, load}
 use crate::commands::spec::Run;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
-const CALLED: &[Arg] = &[
-    Arg::new("numkeys", ArgKind::Integer),
-    Arg::key("key").maybe().many(),
-    Arg::new("arg", ArgKind::String).maybe().many(),
-];
+/// The arguments of a call. The first is the script or its hash.
+const fn called(first: &'static str) -> [Arg; 4] {
+    [
+        Arg::new(first, ArgKind::String),
+        Arg::new("numkeys", ArgKind::Integer),
+        Arg::key("key").maybe().many(),
+        Arg::new("arg", ArgKind::String).maybe().many(),
+    ]
+}
+
+const BY_TEXT: &[Arg] = &called("script");
+const BY_HASH: &[Arg] = &called("sha1");
 
 const DIVERGENCE: &str = "It is stopped after 5 s. In a cluster, it cannot flush a database, and it may run more than once before it commits.";
 
 const fn runs(
-    name: &'static str,
+    (name, args): (&'static str, &'static [Arg]),
     since: &'static str,
     summary: &'static str,
     run: Run,
@@ -38,7 +45,7 @@ const fn runs(
         acl: &[Acl::Scripting],
         summary,
         complexity: "Depends on the script",
-        args: CALLED,
+        args,
         cells: Cells::None,
         semantics: Semantics::ReadModifyWrite,
         divergence: Some(DIVERGENCE),
@@ -88,21 +95,21 @@ const fn about(name: &'static str, arity: i16, summary: &'static str, run: Run) 
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    runs("eval", "2.6.0", "Runs a Lua script.", eval),
+    runs(("eval", BY_TEXT), "2.6.0", "Runs a Lua script.", eval),
     runs(
-        "evalsha",
+        ("evalsha", BY_HASH),
         "2.6.0",
         "Runs a cached Lua script by its SHA-1.",
         evalsha,
     ),
     only_reads(runs(
-        "eval_ro",
+        ("eval_ro", BY_TEXT),
         "7.0.0",
         "Runs a read-only Lua script.",
         eval_ro,
     )),
     only_reads(runs(
-        "evalsha_ro",
+        ("evalsha_ro", BY_HASH),
         "7.0.0",
         "Runs a cached read-only Lua script by its SHA-1.",
         evalsha_ro,
