@@ -266,6 +266,7 @@ impl Control {
             ),
             _ => {}
         }
+        self.node.facts.set_unsaved(self.memory.lags());
         self.keeps_at = MonoMs(self.now().0 + KEEP_AGAIN_MS);
     }
 

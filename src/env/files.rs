@@ -50,7 +50,7 @@ fn replace_with_mode(path: &Path, bytes: &[u8], mode: Option<u32>) -> io::Result
     File::open(directory)?.sync_all()
 }
 
-/// Bytes that a file beside an important one holds free for it.
+/// The least space that a file beside an important one reserves for it. A large file gets twice its size.
 const ROOM_BYTES: usize = 1 << 20;
 
 /// [`replace`] that succeeds on a full disk, too: `room` is a file that is given up then. It comes back as soon as the
@@ -67,7 +67,11 @@ pub fn replace_always(path: &Path, bytes: &[u8], room: &Path) -> io::Result<()> 
     if simulated::are_installed() {
         return Ok(());
     }
-    if !room.exists() && hold(room).is_err() {
+    let wanted = (2 * bytes.len())
+        .next_multiple_of(ROOM_BYTES)
+        .max(ROOM_BYTES);
+    let held = fs::metadata(room).map_or(0, |room| room.len());
+    if held < wanted as u64 && hold(room, wanted).is_err() {
         // There is none left; the next change looks again.
         let _ = fs::remove_file(room);
     }
@@ -75,9 +79,9 @@ pub fn replace_always(path: &Path, bytes: &[u8], room: &Path) -> io::Result<()> 
 }
 
 /// Takes blocks of the disk, which a file without contents would not.
-fn hold(room: &Path) -> io::Result<()> {
+fn hold(room: &Path, bytes: usize) -> io::Result<()> {
     let mut file = File::create(room)?;
-    file.write_all(&vec![0xFF; ROOM_BYTES])?;
+    file.write_all(&vec![0xFF; bytes])?;
     file.sync_all()
 }
 

@@ -32,7 +32,7 @@ use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
 use crate::membership::Capability;
 use crate::node::Locked;
-use crate::node::replication::routing_table::NodeIndex;
+use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::protocol::transaction::message::CONTENDED;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
@@ -209,7 +209,8 @@ impl<'a> Hook<'a> {
             return Routed::Refused(self.overloaded());
         }
         let user = user_for_scripts(session, &send.what);
-        if user.is_some() && !self.plane.view.supports(Capability::Users) {
+        let has_users = |known: &Known| known.capabilities.contains(Capability::Users);
+        if user.is_some() && !self.plane.view.node(to).is_some_and(has_users) {
             // An older node cannot apply the rules, so the client's node runs the script.
             return if self.forwarded {
                 self.refuse(places, write)

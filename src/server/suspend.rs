@@ -63,7 +63,14 @@ pub(crate) async fn wait(
         }
         Wait::Kept { ticket, count } => {
             node.facts.until_kept(ticket).await;
-            reply.count_or_ok(count);
+            if node.facts.is_unsaved() {
+                reply.error(
+                    "ERR this node cannot save the cluster's state, so the change applies only here and a restart \
+                     would undo it; repeat it on another node",
+                );
+            } else {
+                reply.count_or_ok(count);
+            }
         }
         Wait::Sleep(duration) => {
             sleep(duration).await;

@@ -110,6 +110,26 @@ fn secrets_come_from_files_and_are_never_shown() {
     }
 }
 
+#[test]
+fn a_password_that_acl_rules_have_set_is_rotated_by_config_set() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("password");
+    fs::write(&path, "old").unwrap();
+    let server = Launch::memory(&directory.path().join("data"))
+        .set(&format!("client.password_file={}", path.display()))
+        .start();
+    let mut wire = server.connect();
+    for command in ["AUTH old", "ACL SETUSER default resetpass >old"] {
+        assert_eq!(wire.ask(command).unwrap(), Reply::ok());
+    }
+    fs::write(&path, "new").unwrap();
+    server.signal(Signal::HUP);
+    server.expect_output("the new client.password_file has no effect");
+    assert_eq!(wire.ask("CONFIG SET requirepass new").unwrap(), Reply::ok());
+    assert!(wire.ask("AUTH old").unwrap().is_error());
+    assert_eq!(wire.ask("AUTH new").unwrap(), Reply::ok());
+}
+
 fn text(reply: Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) => text,

@@ -218,6 +218,7 @@ fn stalled_handshakes_are_bounded_and_keep_no_client_out() {
     until("the rest time out", || {
         !stalled.iter().any(|it| is_open(&it))
     });
+    server.expect_output("TLS handshake failed: it timed out");
 }
 
 #[test]

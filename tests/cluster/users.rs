@@ -203,6 +203,38 @@ fn revocations_win_a_partition_and_users_survive_restarts_and_backups() {
 }
 
 #[test]
+fn a_revocation_that_cannot_be_saved_is_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::fjall(directory.path(), "everysec").start();
+    let wire = &mut server.connect();
+    ok(wire, "ACL SETUSER u on >pw");
+    let obstacle = directory.path().join("cluster.bin.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    assert_error(&wire.ask("ACL SETUSER u off").unwrap(), "cannot save");
+    std::fs::remove_dir(&obstacle).unwrap();
+    ok(wire, "ACL SETUSER u off");
+}
+
+#[test]
+fn a_restore_keeps_a_default_user_without_a_valid_password_locked() {
+    let directory = tempfile::tempdir().unwrap();
+    let [from, to] =
+        ["from", "to"].map(|name| Launch::memory(&directory.path().join(name)).start());
+    let wire = &mut from.connect();
+    ok(wire, "ACL SETUSER admin on >pw ~* +@all");
+    ok(wire, "ACL SETUSER default resetpass");
+    let backup = directory.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    says(
+        from.port,
+        &["--user", "admin", "--pass", "pw", "backup", backup],
+        0,
+    );
+    says(to.port, &["restore", backup], 0);
+    assert_error(&to.connect().ask("GET k").unwrap(), "NOAUTH");
+}
+
+#[test]
 fn limits_apply_to_one_user_on_each_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_on(

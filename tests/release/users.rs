@@ -48,6 +48,20 @@ fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
                 .ok_or(format!("{reply:?}"))
         });
     }
+    // An upgraded seat runs the script itself, so it finds undeclared keys with the same hash tag.
+    wait_until(|| {
+        let tags = 0..20 * NODES;
+        let served = tags.clone().filter(|tag| {
+            let eval = format!(
+                "EVAL return(redis.call('set',ARGV[1],1)) 1 {{{tag}}}own {{{tag}}}more-own"
+            );
+            !wire.ask(&eval).unwrap().is_error()
+        });
+        let served = served.count();
+        (2 * served > tags.len())
+            .then_some(())
+            .ok_or(format!("{served} ran"))
+    });
     // A revocation needs no capability, and the old node keeps it for its upgrade.
     until(cluster.port(0), "ACL SETUSER u -eval", "OK");
     cluster.stop(2);

@@ -22,7 +22,12 @@ pub(super) fn entries(list: &Answer) -> Vec<Vec<&[u8]>> {
         let words = line.split(|byte| *byte == b' ').skip(1);
         let mut entry: Vec<&[u8]> = BEGINS.into_iter().chain(words).collect();
         if entry.get(2) == Some(&DEFAULT) {
+            let words = entry.len();
             entry.retain(|word| *word != b"nopass" && !word.starts_with(b"#"));
+            if entry.len() == words {
+                // No password is valid, and a restore must not undo that.
+                entry.insert(3, b"resetpass");
+            }
         }
         Some(entry)
     });

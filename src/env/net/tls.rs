@@ -19,7 +19,7 @@ use socket2::SockRef;
 use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
 
-pub(crate) use failures::{failed_handshakes, report_dial};
+pub(crate) use failures::{failed_handshakes, report_accept, report_dial};
 pub(crate) use handshake::{Port, accept, connect, is_offered};
 use session::Session;
 

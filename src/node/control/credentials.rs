@@ -1,5 +1,6 @@
 //! Reloads the node's certificates and secret files, and tells when the certificates expire.
 
+use crate::acl::Passwords;
 use crate::node::Node;
 use crate::tls::Expiry;
 
@@ -12,6 +13,14 @@ impl Node {
         match config.reload_files() {
             Ok(false) => {}
             Ok(true) => {
+                if config.client.password != self.config.load().client.password
+                    && !self.uses_configured_password()
+                {
+                    tracing::warn!(
+                        "the new client.password_file has no effect, because ACL rules have set the default user's \
+                         password; change that with ACL SETUSER or CONFIG SET requirepass"
+                    );
+                }
                 self.apply(config);
                 tracing::info!("reloaded the certificate and secret files");
             }
@@ -21,6 +30,11 @@ impl Node {
                 );
             }
         }
+    }
+
+    /// Whether `client.password` is the default user's password. ACL rules can replace it.
+    pub(crate) fn uses_configured_password(&self) -> bool {
+        self.users.default.user().passwords == Passwords::Configured
     }
 
     /// When the loaded certificates expire. Empty without TLS.

@@ -43,6 +43,8 @@ pub struct Facts {
     wake: Notify,
     /// A control task takes what is said.
     heard: AtomicBool,
+    /// The last attempt to save the cluster's state has failed.
+    is_unsaved: AtomicBool,
     /// Something has been learned in this life: the file has been compared with it.
     compared: AtomicBool,
     /// Of all registers as they have taken effect here: equal on nodes that agree.
@@ -64,6 +66,7 @@ impl Default for Facts {
             kept: watch::Sender::new(0),
             wake: Notify::new(),
             heard: AtomicBool::new(false),
+            is_unsaved: AtomicBool::new(false),
             compared: AtomicBool::new(false),
             summary: AtomicU64::new(0),
             policies: Mutex::default(),
@@ -107,6 +110,15 @@ impl Facts {
     pub async fn until_kept(&self, ticket: u64) {
         // The sender lives as long as self; an error cannot be.
         let _ = self.kept.subscribe().wait_for(|kept| *kept >= ticket).await;
+    }
+
+    pub(crate) fn set_unsaved(&self, is_unsaved: bool) {
+        self.is_unsaved.store(is_unsaved, Ordering::Release);
+    }
+
+    /// Whether this node holds changes that it could not save. It does not gossip them.
+    pub(crate) fn is_unsaved(&self) -> bool {
+        self.is_unsaved.load(Ordering::Acquire)
     }
 
     /// Waits until something is said.

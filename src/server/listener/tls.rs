@@ -66,7 +66,7 @@ async fn accept_on(mut listeners: Vec<TcpListener>, node: &Arc<Node>, spread: &A
         };
         handshakes.make_room().await;
         let run = handshake(Arc::clone(node), Arc::clone(spread), socket, peer);
-        let begun = (node.clock.now(), task::local("tls handshake", run));
+        let begun = (node.clock.now(), peer, task::local("tls handshake", run));
         handshakes.0.push_back(begun);
         // Handshakes in progress go first, so that they do not age behind a burst of new ones.
         tokio::task::yield_now().await;
@@ -95,27 +95,34 @@ async fn handshake(node: Arc<Node>, spread: Arc<Spread>, socket: TcpStream, peer
             admit(&node, &spread, stream, peer).await;
         })),
         Ok(Err(error)) => tracing::debug!(%peer, %error, "closed a client of the TLS port"),
-        Err(_) => tracing::debug!(%peer, "a TLS handshake timed out"),
+        Err(_) => tls::report_accept(Port::Client, peer, &"it timed out"),
     }
 }
 
 /// Handshakes in progress with their start times, oldest first.
 #[derive(Default)]
-struct Handshakes(VecDeque<(Instant, JoinHandle<()>)>);
+struct Handshakes(VecDeque<(Instant, SocketAddr, JoinHandle<()>)>);
 
 impl Handshakes {
     /// Waits until one more may begin.
     async fn make_room(&mut self) {
         loop {
-            self.0.retain(|(_, task)| !task.is_finished());
+            self.0.retain(|(.., task)| !task.is_finished());
             if self.0.len() < HANDSHAKES_MAX {
                 return;
             }
             match self
                 .0
-                .pop_front_if(|(begun, _)| begun.elapsed() > EVICTABLE_AFTER)
+                .pop_front_if(|(begun, ..)| begun.elapsed() > EVICTABLE_AFTER)
             {
-                Some((_, oldest)) => oldest.abort(),
+                Some((_, peer, oldest)) => {
+                    oldest.abort();
+                    tls::report_accept(
+                        Port::Client,
+                        peer,
+                        &"it stalled while other clients were waiting",
+                    );
+                }
                 None => sleep(Duration::from_millis(2)).await,
             }
         }

@@ -2,6 +2,7 @@
 //! once a minute.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -9,7 +10,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::Port;
-use crate::tls::Failure;
 
 const INTERVAL: Duration = Duration::from_mins(1);
 
@@ -26,7 +26,8 @@ pub(crate) fn failed_handshakes() -> u64 {
     FAILED.load(Relaxed)
 }
 
-pub(super) fn report_accept(port: Port, from: SocketAddr, failure: &Failure) {
+/// Reports that a handshake on one of this node's ports has failed.
+pub(crate) fn report_accept(port: Port, from: SocketAddr, failure: &dyn Display) {
     let port = port.name();
     if count(format!("{port} {failure}")) {
         tracing::warn!(port, %from, "TLS handshake failed: {failure}");
