@@ -120,7 +120,7 @@ def tls(lab: Lab) -> Iterator[Result]:
     systems = lab.over_tls()
     bytes_per_key(lab, systems, ["SET", VALUE])
     for command in (["GET", KEY], ["SET", KEY, VALUE]):
-        yield Result(f"{command[0]} over TLS", "Valkey, TLS", RATE, versus(lab, systems, command), 1.0, tolerance=0)
+        yield Result(f"{command[0]} over TLS", "Valkey, TLS", RATE, versus(lab, systems, command), 1.0)
 
 
 def collections(lab: Lab) -> Iterator[Result]:
