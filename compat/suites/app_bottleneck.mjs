@@ -10,6 +10,10 @@ const { default: Bottleneck } = await load('bottleneck');
 // Fewer than the workers, so that they compete.
 const MAX_CONCURRENT = 3;
 
+// A limiter that is a second late is marked as last seen in 1970, and then removed. It would register again on the error
+// `UNKNOWN_CLIENT`, but does not recognise it behind the `ERR` that Redis 7 adds. This timeout removes no limiter.
+const CLIENT_TIMEOUT_MS = 2 * Date.now();
+
 async function runJobs(limiters) {
   const runs = [];
   let running = 0;
@@ -35,6 +39,7 @@ test('every job runs exactly once, within the shared limit', async () => {
       new Bottleneck({
         id: 'jobs',
         maxConcurrent: MAX_CONCURRENT,
+        clientTimeout: CLIENT_TIMEOUT_MS,
         datastore: 'ioredis',
         clientOptions: { host, port: portOf(number) },
       }),
