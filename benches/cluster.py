@@ -30,15 +30,17 @@ PACE = 0.002
 LOAD_ROWS = ["%s-p%d" % (test, depth) for test in ("set", "get") for depth in (1, 16, 64)]
 # Beside a plain SET at pipeline 16.
 BESIDE_SET = ["incr", "sadd", "hset", "zadd", "lpush"]
-OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large"]
+OTHER_ROWS = ["set-p1-batch", "everysec", *BESIDE_SET, "failover", "detection", "non-owner", "large",
+              "cluster-port"]
 
 
 class Cluster:
     """Several nodes as one; to a load generator, a server on the first node's port."""
 
-    def __init__(self, options, count, engine="memory"):
+    def __init__(self, options, count, engine="memory", has_cluster_ports=False):
         self.name, self.nodes = "%d nodes, %s" % (count, engine), []
         self.options, self.engine, self.seed = options, engine, None
+        self.has_cluster_ports, self.cluster_ports = has_cluster_ports, []
         for _ in range(count):
             self.prepare()
         try:
@@ -59,6 +61,9 @@ class Cluster:
                    "--set", "node.name=n%d" % number, "--allow-faults"]
         if durability:
             command += ["--set", "storage.durability=" + durability]
+        cluster_port = free_port()
+        command += ["--set", "client.cluster_port=%d" % cluster_port] if self.has_cluster_ports else []
+        self.cluster_ports.append(cluster_port)
         if self.options.workers:
             command += ["--set", "node.workers=%d" % self.options.workers]
         command += ["--found"] if self.seed is None else ["--seed", "127.0.0.1:%d" % self.seed]
@@ -119,6 +124,11 @@ class Cluster:
             node.close()
 
 
+class ClusterGenerator(Generator):
+    def target(self, server):
+        return ["--cluster", "-p", str(server.cluster_ports[0])]
+
+
 def fields(flat):
     """A map in RESP2."""
     return {flat[at].decode(): flat[at + 1] for at in range(0, len(flat) - 1, 2)}
@@ -144,6 +154,12 @@ class Bench:
             try:
                 fill(cluster, self.options.keys)
                 self.three(cluster, three)
+            finally:
+                cluster.close()
+        if "cluster-port" in wanted:
+            cluster = Cluster(self.options, 3, has_cluster_ports=True)
+            try:
+                self.cluster_port(cluster)
             finally:
                 cluster.close()
         for row in ("non-owner", "detection", "failover"):
@@ -197,6 +213,17 @@ class Bench:
             one, other = (self.generator.sample(*load).rate for load in pair)
             ratios.append(one / other)
         self.say(row, median(ratios), "ratio", "", None)
+
+    def cluster_port(self, cluster):
+        """The same load from a cluster client, and through the ordinary port of one node."""
+        time.sleep(2.0)  # The owners claim their seats.
+        direct = ClusterGenerator(self.options.benchmark, self.options.keys, self.options.seconds)
+        for test, depth in (("set", 1), ("set", 16), ("get", 1), ("get", 16)):
+            pairs = [[generator.sample(cluster, test, depth) for generator in (direct, self.generator)]
+                     for _ in range(self.options.rounds)]
+            row = "cluster-port %s-p%d" % (test, depth)
+            self.say(row, median([one.rate / other.rate for one, other in pairs]), "ratio", "", None)
+            self.say(row + " CPU", median([one.cpu_us / other.cpu_us for one, other in pairs]), "ratio", "", None)
 
     def failover(self, cluster):
         """One of five is killed; what writes through the others come to in ten seconds."""

@@ -76,13 +76,18 @@ class Generator:
         self.program, self.keys, self.seconds = program, keys, seconds
         self.requests = {}
 
+    def target(self, server):
+        return ["-p", str(server.port)]
+
     def once(self, server, test, pipeline, requests):
-        command = [self.program, "-p", str(server.port), "-t", test, "-n", str(requests),
+        command = [self.program, *self.target(server), "-t", test, "-n", str(requests),
                    "-c", str(CONNECTIONS), "-P", str(pipeline), "-d", str(VALUE_BYTES),
                    "-r", str(self.keys), "--csv"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=3600)
         row = None
-        for found in csv.DictReader(io.StringIO(done.stdout)):
+        # In cluster mode, a list of the nodes comes before the table.
+        table = done.stdout[done.stdout.find('"test"'):]
+        for found in csv.DictReader(io.StringIO(table)):
             if (found.get("test") or "").upper() == test.upper():
                 row = found
         if done.returncode != 0 or row is None:

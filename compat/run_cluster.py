@@ -28,8 +28,11 @@ SHARED = [
     suite("app_celery.py", TIMEOUT_S, needs="python"),
     suite("app_sidekiq.py", TIMEOUT_S, needs="sidekiq"),
 ]
-# This suite starts its own cluster, because it kills nodes. It needs at least three.
-FAULTS = suite("transaction_faults.py", TIMEOUT_S, needs="python")
+# These suites start their own clusters, because they kill nodes. They need at least three.
+FAULTS = [
+    suite("transaction_faults.py", TIMEOUT_S, needs="python"),
+    suite("cluster_clients.py", TIMEOUT_S, needs="node"),
+]
 
 
 def run_suites(root, suites, ports, kind, tally):
@@ -70,7 +73,7 @@ def run_on_cluster(root, suites, binary, size, tally):
 
 
 def main():
-    names = [one.name for one in [*SHARED, FAULTS]]
+    names = [one.name for one in [*SHARED, *FAULTS]]
     arguments = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     arguments.add_argument("--binary", help="what to start: a path, or `redis` or `valkey`")
     arguments.add_argument("--nodes", type=int, action="append", help="only this size; default: 1, 3 and 5")
@@ -88,9 +91,10 @@ def main():
         for size in given.nodes or [1, 3, 5]:
             if suites:
                 run_on_cluster(root, suites, binary, size, tally)
-            if size >= 3 and FAULTS.name in chosen:
-                os.environ["COMPAT_NODES"] = str(size)
-                run_suite(root, FAULTS, "127.0.0.1", 0, "dynamo", "", tally, f"dynamo-{size}/{FAULTS.name}")
+            os.environ["COMPAT_NODES"] = str(size)
+            for one in FAULTS:
+                if size >= 3 and one.name in chosen:
+                    run_suite(root, one, "127.0.0.1", 0, "dynamo", "", tally, f"dynamo-{size}/{one.name}")
     print(f"{tally.passed} passed, {tally.failed} failed, {tally.skipped} skipped")
     sys.exit(1 if tally.failed else 0)
 

@@ -35,7 +35,8 @@ ACCOUNT = f"on on off nopass resetpass >a >b <a <b #{HASH} !{HASH} reset clearse
 INVALID = "+nope -@nope +config|nope -get|a +get| +config|get|a %X~a %RR~a #zz (on) (~a nonsense".split()
 PROBES = [
     *CALLS.strip().splitlines(),
-    *"publish a m,publish ab m,subscribe a b,psubscribe a*,psubscribe ab*,unsubscribe c,select 0,select 1".split(","),
+    *"publish a m,publish ab m,subscribe a b,spublish a m,ssubscribe a b".split(","),
+    *"psubscribe a*,psubscribe ab*,unsubscribe c,select 0,select 1".split(","),
 ]
 # These change no state that the two servers could disagree on, apart from the keys.
 RUNS = """
@@ -45,8 +46,8 @@ eval return(redis.call('get',KEYS[1])) 1 a,eval return(redis.call('set',ARGV[1],
 eval return(redis.pcall('publish','a','m')) 0,eval return(redis.acl_check_cmd('get','b')) 1 a,
 multi;set a 3;get b;exec,watch a;unwatch,auth u a,auth u b,auth nobody a
 """.replace("\n", "").split(",")
-# READONLY and READWRITE choose quorums here, and CLUSTER has no subcommands.
-DIFFERENT = {"readonly", "readwrite", "cluster"}
+# READONLY and READWRITE choose quorums here.
+DIFFERENT = {"readonly", "readwrite"}
 
 
 def meaning(raw: bytes) -> Any:

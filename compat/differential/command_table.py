@@ -19,7 +19,6 @@ ALLOWED = {
     "georadius": (NO_STORE, "flags", "categories", "keys"),
     "georadiusbymember": (NO_STORE, "flags", "categories", "keys"),
     "readonly": (QUORUMS, "categories"), "readwrite": (QUORUMS, "categories"),
-    "cluster": ("Every CLUSTER command is refused, by one entry of the table.", "flags"),
     "config|resetstat": (SEVEN_TWO, "tips"), "config|rewrite": (SEVEN_TWO, "tips"),
     # Scripts may call them: they answer at once.
     **{name: (SEVEN_TWO, "flags") for name in ("blmove", "blpop", "brpop", "brpoplpush", "bzpopmax", "bzpopmin")},

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use super::context::Context;
 use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Group, KeySpec};
+use crate::node::Waiter;
 use crate::record::Kind;
 use crate::resp::Argv;
 use crate::resp::number::{parse_f64, parse_i64};
@@ -97,6 +99,17 @@ pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
         before.chain([*key]).chain(rest.iter()).collect()
     };
     keys.iter().map(one).collect()
+}
+
+/// A connection that waited has what it waited for: what is left is for the next one, and at once.
+pub(super) fn leave_lines(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
+    let waiter = Waiter {
+        node: context.node.id,
+        client: context.session.handle.id,
+    };
+    for key in command.keys(argv) {
+        context.keys.leave_line(key, waiter);
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Node};
 use crate::resp::Reply;
 use crate::session::Session;
-use crate::types::Database;
+use crate::types::{Database, Slot};
 
 /// What a command works with. Its keys are locked and resident; it writes exactly one reply.
 pub struct Context<'a> {
@@ -155,6 +155,19 @@ pub enum Walk {
         /// Where it goes on.
         cursor: u64,
         /// Keys so far.
+        found: Found,
+    },
+    /// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
+    Slot {
+        /// Which.
+        slot: Slot,
+        /// Where it continues.
+        cursor: u64,
+        /// Keys to list at most. `None`: they are only counted.
+        limit: Option<usize>,
+        /// Keys so far.
+        count: usize,
+        /// Their names.
         found: Found,
     },
     /// SCAN.

@@ -14,7 +14,7 @@ pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};
 pub use foresee::{Foreseen, foresee};
 pub(in crate::commands) use locking::busy_error;
-pub(in crate::commands) use unknown::{printed, unknown_subcommand, wrong_subcommand};
+pub(in crate::commands) use unknown::{printed, wrong_subcommand};
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -26,9 +26,9 @@ use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
 use super::transaction;
-use super::{scripting, sort};
+use super::{blocking, cluster, scripting, sort};
 use crate::node::status::stats::WorkerStats;
-use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage, Waiter};
+use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage};
 use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
 use crate::session::Session;
 use crate::types::{Database, WallMs};
@@ -136,6 +136,11 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 error = transaction::abort(session, &error);
             }
             return Err(self.refuse(session, Some(command), &error, out));
+        }
+        if session.handle.is_cluster_client
+            && let Err(moved) = cluster::redirect(self.node, session, (command, argv))
+        {
+            return Err(self.refuse(session, Some(command), &moved, out));
         }
         if session.queue.is_some() && !transaction::runs_inside_multi(command) {
             // Among several nodes the memory of those that hold the keys counts: EXEC looks there.
@@ -346,7 +351,7 @@ fn run_timed(
     let ended = match outcome {
         Ok(Flow::Done) => {
             if context.session.again {
-                leave_lines(command, context, argv);
+                blocking::leave_lines(command, context, argv);
             }
             Ended::Replied
         }
@@ -380,17 +385,6 @@ fn run_timed(
         count((command, argv), context, instant, (failed, waits));
     }
     ended
-}
-
-/// A connection that waited has what it waited for: what is left is for the next one, and at once.
-fn leave_lines(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
-    let waiter = Waiter {
-        node: context.node.id,
-        client: context.session.handle.id,
-    };
-    for key in command.keys(argv) {
-        context.keys.leave_line(key, waiter);
-    }
 }
 
 #[cfg(test)]

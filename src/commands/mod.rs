@@ -16,6 +16,7 @@ pub mod spec;
 pub(crate) mod acl;
 mod bitmap;
 mod causal;
+mod cluster;
 mod connection;
 pub mod generic;
 mod geo;
@@ -79,6 +80,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     server::ABOUT,
     acl::COMMANDS,
     server::ADMIN,
+    cluster::COMMANDS,
     causal::COMMANDS,
     ring::COMMANDS,
     transaction::COMMANDS,

@@ -43,7 +43,7 @@ pub struct Command {
     pub own_copy: bool,
     /// May name a key of a database that is not the selected one: COPY, MOVE.
     pub crosses_databases: bool,
-    /// CLUSTER: refused whatever it says, and checked all the same.
+    /// The container CLUSTER.
     pub is_cluster: bool,
     /// Its arguments may hold a secret that MONITOR and SLOWLOG must not show.
     pub secrets: bool,
@@ -109,8 +109,8 @@ impl Registry {
             full_name,
             container: container.map(|container| container.name),
             write: spec.has(Flag::Write),
-            publishes: container.is_none() && spec.name == "publish",
-            tells: container.is_none() && matches!(spec.name, "publish" | "pfcount"),
+            publishes: container.is_none() && matches!(spec.name, "publish" | "spublish"),
+            tells: container.is_none() && matches!(spec.name, "publish" | "spublish" | "pfcount"),
             denyoom: spec.has(Flag::Denyoom),
             no_auth: spec.has(Flag::NoAuth),
             waits: spec.has(Flag::Blocking) && spec.keys != KeySpec::None,

@@ -94,6 +94,19 @@ impl Config {
         }
     }
 
+    /// Where cluster clients reach it; empty: nowhere.
+    pub(crate) fn cluster_address(&self) -> String {
+        match self.client.cluster_port {
+            0 => String::new(),
+            port => format!("{}:{port}", host_of(&self.client_address())),
+        }
+    }
+
+    /// Whether a client port uses TLS. The cluster port does if there is a TLS port.
+    pub(crate) fn is_tls_port(&self, port: u16) -> bool {
+        self.client.tls_port != 0 && port != self.client.port
+    }
+
     /// Where /metrics is; empty: nowhere.
     pub fn http_address(&self) -> String {
         let port = self.http_port().filter(|_| self.http.enabled);

@@ -83,6 +83,8 @@ pub struct ClientConfig {
     pub port: u16,
     /// The RESP port with TLS; 0: closed.
     pub tls_port: u16,
+    /// The port of Redis Cluster clients; 0: closed.
+    pub(crate) cluster_port: u16,
     /// Address that clients reach this node at; empty: see [`Config::client_address`].
     pub advertise: String,
     /// Databases that SELECT knows.
@@ -285,6 +287,7 @@ impl Default for ClientConfig {
             bind: vec!["localhost".to_owned()],
             port: 6379,
             tls_port: 0,
+            cluster_port: 0,
             advertise: String::new(),
             databases: 16,
             max_clients: 10_000,

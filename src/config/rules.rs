@@ -27,6 +27,19 @@ pub fn problems(config: &Config) -> Vec<String> {
             config.client_port()
         ));
     }
+    let (client, port) = (&config.client, config.client.cluster_port);
+    let http = config.http_port().filter(|_| config.http.enabled);
+    let taken = [
+        Some(client.port),
+        Some(client.tls_port),
+        config.peer_port(),
+        http,
+    ];
+    if port != 0 && taken.contains(&Some(port)) {
+        found.push(format!(
+            "client.cluster_port = {port}: already used as another port of this node"
+        ));
+    }
     if config.http.enabled {
         match config.http_port() {
             None => found.push(format!(
@@ -186,6 +199,7 @@ mod tests {
         config.cluster.n = 1;
         config.cluster.dw = 3;
         config.client.port = 65_000;
+        config.client.cluster_port = 65_000;
         let found = [problems(&config), quorum_problems(&config)].concat();
         let found = found.join("\n");
         for part in [
@@ -196,6 +210,7 @@ mod tests {
             "cluster.w",
             "cluster.dw",
             "http.port",
+            "client.cluster_port",
         ] {
             assert!(found.contains(part), "{part}: {found}");
         }

@@ -152,6 +152,7 @@ impl Control {
         // All that rests on a view is looked at anew with the next number.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
+        self.node.handovers.note(&before, &next, now.0);
         self.node.view.store(Arc::clone(&next));
         self.node.viewed.notify_waiters();
         if next.has_other_seats(&before) {

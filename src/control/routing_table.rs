@@ -170,6 +170,7 @@ fn known(
         peer_address: text(|entry| &entry.peer_address),
         client_address: text(|entry| &entry.client_address),
         tls_address: entry.map(MemberEntry::tls_address).unwrap_or_default(),
+        cluster_address: entry.map(MemberEntry::cluster_address).unwrap_or_default(),
         member,
         linked,
         gone: entry.is_some_and(|entry| entry.status.is_removed()),

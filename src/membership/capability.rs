@@ -4,7 +4,8 @@
 //! bit per capability. A release without capabilities relays those bytes unchanged and leaves its own empty. Each start
 //! replaces the whole entry, so a downgraded node withdraws its announcement.
 //!
-//! The address of the node's TLS port follows the varint, as a length and text. A node without one may leave it out.
+//! The addresses of the node's TLS port and cluster port follow the varint, each as a length and text. Empty ones at
+//! the end are left out.
 
 use std::fmt;
 
@@ -106,20 +107,32 @@ impl Capabilities {
 
 impl MemberEntry {
     /// The extension bytes that a node of this release announces.
-    pub(crate) fn extension(tls_address: &str) -> Bytes {
+    pub(crate) fn extension(tls_address: &str, cluster_address: &str) -> Bytes {
         let mut bytes = Capabilities::all().encode().to_vec();
-        if (1..=MAX_TEXT_BYTES).contains(&tls_address.len()) {
-            put_bytes(&mut bytes, tls_address.as_bytes());
+        let addresses = [tls_address, cluster_address];
+        let addresses = addresses.map(|it| if it.len() > MAX_TEXT_BYTES { "" } else { it });
+        let last = addresses.iter().rposition(|it| !it.is_empty());
+        for address in addresses.iter().take(last.map_or(0, |last| last + 1)) {
+            put_bytes(&mut bytes, address.as_bytes());
         }
         bytes.into()
     }
 
     /// Where Redis clients reach the node with TLS; empty: nowhere.
     pub(crate) fn tls_address(&self) -> String {
+        self.announced_address(0)
+    }
+
+    /// Where cluster clients reach the node; empty: nowhere.
+    pub(crate) fn cluster_address(&self) -> String {
+        self.announced_address(1)
+    }
+
+    fn announced_address(&self, position: usize) -> String {
         let mut reader = Reader::new(&self.later_fields);
         let _capabilities = reader.varint();
-        let text = read_bytes(&mut reader, MAX_TEXT_BYTES).unwrap_or_default();
-        String::from_utf8_lossy(text).into_owned()
+        let mut texts = std::iter::from_fn(|| read_bytes(&mut reader, MAX_TEXT_BYTES).ok());
+        String::from_utf8_lossy(texts.nth(position).unwrap_or_default()).into_owned()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
+use super::clients::slot_map::Handovers;
 use super::control::fault_injection::Faults;
 use super::control::heartbeats::Pulses;
 use super::identity::{Identity, IdentityError};
@@ -158,6 +159,7 @@ impl Node {
             monitors: Monitors::default(),
             users: super::clients::users::Users::default(),
             guesses: Guesses::default(),
+            handovers: Handovers::default(),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),
             transactions,

@@ -146,6 +146,8 @@ pub struct Node {
     pub guesses: Guesses,
     /// ACL users.
     pub(crate) users: clients::users::Users,
+    /// Slots that have just moved to other nodes.
+    pub(crate) handovers: clients::slot_map::Handovers,
     /// SLOWLOG.
     pub slowlog: SlowLog,
     /// LATENCY.

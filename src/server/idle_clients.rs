@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::yield_now;
 
 use crate::env::clock::sleep;
-use crate::session::ClientHandle;
+use crate::session::{ClientHandle, ClientKind};
 use crate::types::WallMs;
 use crate::worker::Worker;
 
@@ -42,8 +42,7 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
 fn judge(handle: &ClientHandle, now: u64, timeout_ms: u64) {
     handle.mailbox.judge(WallMs(now));
     let silent = now.saturating_sub(handle.active_ms.load(Ordering::Relaxed));
-    let listens = handle.channels.load(Ordering::Relaxed) > 0
-        || handle.patterns.load(Ordering::Relaxed) > 0
+    let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
         || handle.blocked.load(Ordering::Relaxed);
     if is_stranger_for_long(handle, now) || (timeout_ms > 0 && !listens && silent > timeout_ms) {

@@ -113,10 +113,12 @@ impl Server {
         while !are_linked() && begun.elapsed() < LINKED_WITHIN {
             sleep(Duration::from_millis(2)).await;
         }
-        let tls_port = node.config.load().client.tls_port;
+        let config = node.config.load();
         for (address, socket) in self.bound.drain(..) {
             match socket.listen(BACKLOG) {
-                Ok(()) if address.port() == tls_port => self.tls_listeners.push(socket.into()),
+                Ok(()) if config.is_tls_port(address.port()) => {
+                    self.tls_listeners.push(socket.into())
+                }
                 Ok(()) => self.listeners.push(socket.into()),
                 Err(source) => return Err(ListenError::Bind { address, source }),
             }
@@ -198,7 +200,9 @@ async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
     let descriptor = stream.socket().map_or(-1, AsRawFd::as_raw_fd);
-    let handle = Arc::new(ClientHandle::new(id, peer, local, descriptor, now));
+    let mut handle = ClientHandle::new(id, peer, local, descriptor, now);
+    handle.is_cluster_client = local.port() == node.config.load().client.cluster_port;
+    let handle = Arc::new(handle);
     node.clients.add(Arc::clone(&handle));
     let worker = spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));
     let arrived = match (worker, net::hand_over(stream)) {

@@ -61,6 +61,8 @@ fn unsubscribe_some(node: &Node, session: &mut Session) -> bool {
             node.pubsub.unsubscribe(&channel, id);
         } else if let Some(pattern) = session.patterns.pop_first() {
             node.pubsub.punsubscribe(&pattern, id);
+        } else if let Some(channel) = session.shard_channels.pop_first() {
+            node.pubsub.sunsubscribe(&channel, id);
         } else {
             return false;
         }

@@ -46,6 +46,8 @@ pub struct ClientHandle {
     pub fd: i32,
     /// Wall milliseconds.
     pub created_ms: u64,
+    /// It has connected to `client.cluster_port`.
+    pub(crate) is_cluster_client: bool,
     /// Texts.
     pub names: Mutex<Names>,
     /// `None`: the default user.
@@ -64,6 +66,8 @@ pub struct ClientHandle {
     pub channels: AtomicU32,
     /// Patterns subscribed to.
     pub patterns: AtomicU32,
+    /// Shard channels subscribed to.
+    pub(crate) shard_channels: AtomicU32,
     /// Queued by MULTI; −1: no MULTI.
     pub queued: AtomicI64,
     /// `WATCHed` keys.
@@ -101,6 +105,7 @@ impl ClientHandle {
             local,
             fd,
             created_ms,
+            is_cluster_client: false,
             names: Mutex::default(),
             account: Mutex::default(),
             active_ms: AtomicU64::new(created_ms),
@@ -110,6 +115,7 @@ impl ClientHandle {
             last_command: AtomicU16::new(u16::MAX),
             channels: AtomicU32::new(0),
             patterns: AtomicU32::new(0),
+            shard_channels: AtomicU32::new(0),
             queued: AtomicI64::new(-1),
             watched: AtomicU32::new(0),
             query_bytes: AtomicU64::new(0),
@@ -158,11 +164,19 @@ impl ClientHandle {
         }
     }
 
+    /// The `mode` of HELLO and INFO.
+    pub(crate) fn mode(&self) -> &'static str {
+        if self.is_cluster_client {
+            "cluster"
+        } else {
+            "standalone"
+        }
+    }
+
     /// See [`ClientKind`].
     pub fn kind(&self) -> ClientKind {
-        let subscribed =
-            self.channels.load(Ordering::Relaxed) + self.patterns.load(Ordering::Relaxed) > 0;
-        if subscribed {
+        let counts = [&self.channels, &self.patterns, &self.shard_channels];
+        if counts.iter().any(|it| it.load(Ordering::Relaxed) > 0) {
             ClientKind::Pubsub
         } else {
             ClientKind::Normal

@@ -137,7 +137,9 @@ pub struct Session {
     pub channels: BTreeSet<Bytes>,
     /// Patterns subscribed to.
     pub patterns: BTreeSet<Bytes>,
-    /// What it takes to [keep](kept_bytes) both.
+    /// Shard channels subscribed to.
+    pub(crate) shard_channels: BTreeSet<Bytes>,
+    /// What it takes to [keep](kept_bytes) all three.
     pub subscribed_bytes: usize,
     /// CLIENT REPLY.
     pub reply_mode: ReplyMode,
@@ -183,6 +185,7 @@ impl Session {
             watched: Vec::new(),
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
+            shard_channels: BTreeSet::new(),
             subscribed_bytes: 0,
             reply_mode: ReplyMode::On,
             no_touch: false,
@@ -248,9 +251,9 @@ impl Session {
         Ok(keys.filter(|key| new.remove(key)).collect())
     }
 
-    /// Subscriptions of both kinds.
+    /// Subscriptions of all kinds.
     pub fn subscriptions(&self) -> usize {
-        self.channels.len() + self.patterns.len()
+        self.channels.len() + self.patterns.len() + self.shard_channels.len()
     }
 }
 

@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 
 use super::handle::ClientHandle;
 use crate::glob;
-use crate::resp::{Protocol, Reply};
+use crate::resp::{Argv, Protocol, Reply};
 
 type Listeners = BTreeMap<u64, Arc<ClientHandle>>;
 
@@ -24,6 +24,7 @@ pub struct Message {
 pub struct PubSub {
     channels: RwLock<BTreeMap<Bytes, Listeners>>,
     patterns: RwLock<BTreeMap<Bytes, Listeners>>,
+    shard_channels: RwLock<BTreeMap<Bytes, Listeners>>,
 }
 
 impl Message {
@@ -83,6 +84,16 @@ impl PubSub {
         Self::drop_listener(&self.patterns, pattern, id);
     }
 
+    pub(crate) fn ssubscribe(&self, channel: Bytes, handle: &Arc<ClientHandle>) {
+        let mut all = self.shard_channels.write();
+        let listeners = all.entry(channel).or_default();
+        listeners.insert(handle.id, Arc::clone(handle));
+    }
+
+    pub(crate) fn sunsubscribe(&self, channel: &[u8], id: u64) {
+        Self::drop_listener(&self.shard_channels, channel, id);
+    }
+
     fn drop_listener(of: &RwLock<BTreeMap<Bytes, Listeners>>, name: &[u8], id: u64) {
         let mut all = of.write();
         if let Some(listeners) = all.get_mut(name) {
@@ -116,6 +127,40 @@ impl PubSub {
         count
     }
 
+    /// Delivers the message of a PUBLISH or SPUBLISH command, and returns the number of receivers.
+    pub(crate) fn deliver(&self, command: Argv<'_>) -> usize {
+        let [channel, message] = [1, 2].map(|at| command.get(at).unwrap_or_default());
+        if !is_sharded(command) {
+            return self.publish(channel, message);
+        }
+        let (all, mut frames) = (self.shard_channels.read(), Message::new());
+        let listeners = all.get(channel).into_iter().flat_map(BTreeMap::values);
+        listeners
+            .filter(|handle| frames.deliver(handle, &[b"smessage", channel, message]))
+            .count()
+    }
+
+    /// How many would receive the message of such a command.
+    pub(crate) fn receivers(&self, command: Argv<'_>) -> usize {
+        let channel = command.get(1).unwrap_or_default();
+        if is_sharded(command) {
+            self.shard_listeners(channel)
+        } else {
+            self.audience(channel)
+        }
+    }
+
+    pub(crate) fn shard_channels(&self, pattern: Option<&[u8]>) -> Vec<Bytes> {
+        matching(&self.shard_channels.read(), pattern)
+    }
+
+    pub(crate) fn shard_listeners(&self, channel: &[u8]) -> usize {
+        self.shard_channels
+            .read()
+            .get(channel)
+            .map_or(0, BTreeMap::len)
+    }
+
     /// How many would hear a message.
     pub fn audience(&self, channel: &[u8]) -> usize {
         let patterns = self.patterns.read();
@@ -127,9 +172,7 @@ impl PubSub {
 
     /// Channels with listeners, those that match when a pattern is given.
     pub fn channels(&self, pattern: Option<&[u8]>) -> Vec<Bytes> {
-        let all = self.channels.read();
-        let fits = |name: &&Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-        all.keys().filter(fits).cloned().collect()
+        matching(&self.channels.read(), pattern)
     }
 
     /// Listeners of one channel.
@@ -141,4 +184,15 @@ impl PubSub {
     pub fn patterns(&self) -> usize {
         self.patterns.read().len()
     }
+}
+
+fn is_sharded(command: Argv<'_>) -> bool {
+    command
+        .get(0)
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"spublish"))
+}
+
+fn matching(channels: &BTreeMap<Bytes, Listeners>, pattern: Option<&[u8]>) -> Vec<Bytes> {
+    let fits = |name: &&Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
+    channels.keys().filter(fits).cloned().collect()
 }

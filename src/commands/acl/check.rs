@@ -74,8 +74,8 @@ pub(super) fn channels<'a>(command: &Command, argv: Argv<'a>) -> Option<(Argv<'a
         return None;
     }
     match command.full_name.as_str() {
-        "publish" => Some((argv.from(1).first(1), false)),
-        "subscribe" => Some((argv.from(1), false)),
+        "publish" | "spublish" => Some((argv.from(1).first(1), false)),
+        "subscribe" | "ssubscribe" => Some((argv.from(1), false)),
         "psubscribe" => Some((argv.from(1), true)),
         _ => None,
     }

@@ -106,7 +106,8 @@ fn may_listen(user: &User, session: &Session) -> bool {
         let mut commands = user.all_selectors().map(|selector| &selector.commands);
         monitor.is_some_and(|it| commands.any(|rules| rules.allows(it.number.into(), None)))
     };
-    let (mut names, mut patterns) = (session.channels.iter(), session.patterns.iter());
+    let mut names = session.channels.iter().chain(&session.shard_channels);
+    let mut patterns = session.patterns.iter();
     names.all(|name| channels().any(|allowed| allowed.allows(name, Access::NONE)))
         && patterns.all(|pattern| channels().any(|allowed| allowed.lists(pattern)))
         && (!session.monitor || may_monitor())

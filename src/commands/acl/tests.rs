@@ -54,7 +54,7 @@ fn sample(command: &Command) -> Vec<String> {
 
 fn commands() -> impl Iterator<Item = &'static Command> {
     let all = Registry::get().all().iter();
-    all.filter(|command| command.subcommands.is_empty() && !command.is_cluster)
+    all.filter(|command| command.subcommands.is_empty())
 }
 
 /// A call is denied from a client, inside MULTI and from a script.

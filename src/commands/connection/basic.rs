@@ -71,12 +71,16 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     for pattern in std::mem::take(&mut session.patterns) {
         context.node.pubsub.punsubscribe(&pattern, id);
     }
+    for channel in std::mem::take(&mut session.shard_channels) {
+        context.node.pubsub.sunsubscribe(&channel, id);
+    }
     session.subscribed_bytes = 0;
     context.node.stop_monitoring(id);
     session.monitor = false;
     let handle = &session.handle;
     handle.channels.store(0, Relaxed);
     handle.patterns.store(0, Relaxed);
+    handle.shard_channels.store(0, Relaxed);
     handle.monitor.store(false, Relaxed);
     handle.no_evict.store(false, Relaxed);
     handle.no_touch.store(false, Relaxed);

@@ -88,7 +88,7 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     reply.bulk(b"id");
     reply.integer(context.session.handle.id as i64);
     reply.bulk(b"mode");
-    reply.bulk(b"standalone");
+    reply.bulk(context.session.handle.mode().as_bytes());
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

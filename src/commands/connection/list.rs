@@ -43,7 +43,7 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
     // Writing to a string does not fail.
     let _ = write!(
         line,
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub=0 \
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
          multi={} qbuf={query} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=16384 rbp=16384 obl=0 oll=0 \
          omem={output} tot-mem={} events=r cmd={command} user={} redir=-1 resp={} lib-name={} \
          lib-ver={}",
@@ -58,6 +58,7 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
         handle.database.load(Relaxed),
         handle.channels.load(Relaxed),
         handle.patterns.load(Relaxed),
+        handle.shard_channels.load(Relaxed),
         handle.queued.load(Relaxed),
         query + output + handle.mailbox.bytes() as u64,
         handle.user_name(),

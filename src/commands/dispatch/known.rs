@@ -5,7 +5,7 @@ use super::unknown::{unknown_command, unknown_subcommand};
 use crate::commands::error::CommandError;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::Flag;
-use crate::commands::{server, transaction};
+use crate::commands::transaction;
 use crate::resp::Argv;
 use crate::session::Session;
 
@@ -33,9 +33,6 @@ pub(super) fn check(
 ) -> Result<(), CommandError> {
     if !command.spec.fits(argv.len()) {
         return Err(CommandError::Arity(command.full_name.as_str().into()));
-    }
-    if command.is_cluster {
-        server::check_cluster(argv)?;
     }
     if !session.authenticated && !command.no_auth {
         return Err(CommandError::NO_AUTH);

@@ -10,7 +10,7 @@ use crate::glob;
 use crate::node::{Locked, Node, Stage, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
-use crate::types::{Database, WallMs};
+use crate::types::{Database, WallMs, slot_of};
 
 /// Keys that a walk looks for in one step. Between two, others have their turn.
 const STEP_KEYS: usize = 1_000;
@@ -38,7 +38,7 @@ pub(crate) fn random_cursor(node: &Node, bits: u64) -> u64 {
     cursor_at(node.keyspace.place(&bits.to_le_bytes()))
 }
 
-fn found_upto(context: &mut Context<'_>, bytes: usize) -> Found {
+pub(in crate::commands) fn found_upto(context: &mut Context<'_>, bytes: usize) -> Found {
     Found::upto(bytes).visible_to(key_filter(context.node, context.session))
 }
 
@@ -86,7 +86,7 @@ pub(super) fn scan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     )
 }
 
-fn walk(context: &mut Context<'_>, mut walk: Walk) -> Outcome {
+pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Outcome {
     if context.node.may_be_cold() && context.keys.is_unlocked() {
         return Ok(Flow::Wait(Wait::Walk {
             walk,
@@ -123,6 +123,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
     let (view, durable) = (node.view.load(), node.durable.as_deref());
     let mine = |id| view.route(id).mine && (view.alone || !node.wholeness.lacks(id));
     match walk {
+        Walk::Slot { .. } => return step_in_slot(walk, locked, node, reply),
         Walk::RandomKey => match locked.random_key(durable, &mine) {
             Some(key) => reply.bulk(&key),
             None => reply.null(),
@@ -181,6 +182,47 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             reply.bulk(cursor.to_string().as_bytes());
             found.write(reply);
         }
+    }
+    true
+}
+
+/// A slot's keys are spread over its partition.
+fn step_in_slot(
+    walk: &mut Walk,
+    locked: &mut Locked<'_>,
+    node: &Node,
+    reply: &mut Reply<'_>,
+) -> bool {
+    let Walk::Slot {
+        slot,
+        cursor,
+        limit,
+        count,
+        found,
+    } = walk
+    else {
+        return true;
+    };
+    let partition = partition_of(*cursor);
+    let step = locked.scan_of(*cursor, STEP_KEYS, node.durable.as_deref(), &|id| {
+        id == partition
+    });
+    for (key, _) in step.keys {
+        if slot_of(&key) == *slot && found.is_visible(&key) && Some(*count) != *limit {
+            *count += 1;
+            if limit.is_some() {
+                found.add(&key);
+            }
+        }
+    }
+    *cursor = step.cursor;
+    let has_more = *cursor != 0 && partition_of(*cursor) == partition;
+    if has_more && Some(*count) != *limit && !found.is_full() {
+        return false;
+    }
+    match limit {
+        Some(_) => found.write(reply),
+        None => reply.integer(*count as i64),
     }
     true
 }

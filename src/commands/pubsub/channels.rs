@@ -1,4 +1,4 @@
-//! SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE PUBLISH. One reply for each channel named.
+//! SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE PUBLISH, and their sharded forms. One reply for each channel named.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,11 +13,16 @@ use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
 enum What {
     Channel,
     Pattern,
+    ShardChannel,
 }
 
 /// Tells of a subscription, whatever CLIENT REPLY says: what is published comes, too.
-fn confirm(context: &mut Context<'_>, word: &[u8], name: Option<&[u8]>) {
-    let count = context.session.subscriptions() as i64;
+fn confirm(context: &mut Context<'_>, (what, word): (What, &[u8]), name: Option<&[u8]>) {
+    let session = &context.session;
+    let count = match what {
+        What::Channel | What::Pattern => session.channels.len() + session.patterns.len(),
+        What::ShardChannel => session.shard_channels.len(),
+    };
     let reply = &mut context.reply;
     let from = reply.len();
     reply.push(3);
@@ -26,7 +31,7 @@ fn confirm(context: &mut Context<'_>, word: &[u8], name: Option<&[u8]>) {
         Some(name) => reply.bulk(name),
         None => reply.null(),
     }
-    reply.integer(count);
+    reply.integer(count as i64);
     if context.session.is_muted() {
         let told = Bytes::copy_from_slice(reply.written_from(from));
         context.session.handle.mailbox.push(told);
@@ -53,12 +58,16 @@ fn publish_counts(context: &Context<'_>) {
     handle
         .patterns
         .store(context.session.patterns.len() as u32, Relaxed);
+    handle
+        .shard_channels
+        .store(context.session.shard_channels.len() as u32, Relaxed);
 }
 
 fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
     match what {
         What::Channel => &mut session.channels,
         What::Pattern => &mut session.patterns,
+        What::ShardChannel => &mut session.shard_channels,
     }
 }
 
@@ -73,17 +82,19 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
     let word: &[u8] = match what {
         What::Channel => b"subscribe",
         What::Pattern => b"psubscribe",
+        What::ShardChannel => b"ssubscribe",
     };
     for name in names {
         let bytes = Bytes::copy_from_slice(name);
         let is_new = names_of(context.session, what).insert(bytes.clone());
-        confirm(context, word, Some(name));
+        confirm(context, (what, word), Some(name));
         if is_new {
             context.session.subscribed_bytes += kept_bytes(name);
             let (pubsub, handle) = (&context.node.pubsub, &context.session.handle);
             match what {
                 What::Channel => pubsub.subscribe(bytes, handle),
                 What::Pattern => pubsub.psubscribe(bytes, handle),
+                What::ShardChannel => pubsub.ssubscribe(bytes, handle),
             }
         }
     }
@@ -92,10 +103,10 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
 }
 
 fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
-    let word: &[u8] = if what == What::Channel {
-        b"unsubscribe"
-    } else {
-        b"punsubscribe"
+    let word: &[u8] = match what {
+        What::Channel => b"unsubscribe",
+        What::Pattern => b"punsubscribe",
+        What::ShardChannel => b"sunsubscribe",
     };
     let names: Vec<Bytes> = if argv.len() > 1 {
         argv.from(1).iter().map(Bytes::copy_from_slice).collect()
@@ -103,7 +114,7 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
         names_of(context.session, what).iter().cloned().collect()
     };
     if names.is_empty() {
-        confirm(context, word, None);
+        confirm(context, (what, word), None);
     }
     let id = context.session.handle.id;
     for name in names {
@@ -113,9 +124,10 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
         match what {
             What::Channel => context.node.pubsub.unsubscribe(&name, id),
             What::Pattern => context.node.pubsub.punsubscribe(&name, id),
+            What::ShardChannel => context.node.pubsub.sunsubscribe(&name, id),
         }
         show_pushed(context);
-        confirm(context, word, Some(&name));
+        confirm(context, (what, word), Some(&name));
     }
     publish_counts(context);
     Ok(Flow::Done)
@@ -137,24 +149,35 @@ pub(super) fn punsubscribe(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     leave(context, argv, What::Pattern)
 }
 
+pub(super) fn ssubscribe(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    listen(context, argv, What::ShardChannel)
+}
+
+pub(super) fn sunsubscribe(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    leave(context, argv, What::ShardChannel)
+}
+
+/// PUBLISH and SPUBLISH.
 pub(super) fn publish(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (channel, message) = (
-        argv.get(1).unwrap_or_default(),
-        argv.get(2).unwrap_or_default(),
-    );
+    let listeners = send(context, argv);
+    context.reply.integer(listeners as i64);
+    Ok(Flow::Done)
+}
+
+/// Delivers the message of such a command here, and queues it for the other nodes. Returns its receivers here.
+pub(in crate::commands) fn send(context: &mut Context<'_>, argv: Argv<'_>) -> usize {
     let node = context.node;
     // What a script does on copies is not written yet: whoever hears of it is to find it.
     let is_early = context.is_on_copies();
     let listeners = if is_early {
-        node.pubsub.audience(channel)
+        node.pubsub.receivers(argv)
     } else {
-        node.pubsub.publish(channel, message)
+        node.pubsub.deliver(argv)
     };
     if is_early || !node.view.load().alone {
         context.keys.stage.published.push(OwnedArgv::from(argv));
     }
-    context.reply.integer(listeners as i64);
-    Ok(Flow::Done)
+    listeners
 }
 
 #[cfg(test)]

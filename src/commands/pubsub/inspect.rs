@@ -1,14 +1,29 @@
 //! PUBSUB: who listens.
 
+use bytes::Bytes;
+
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{Context, Flow, Outcome, help};
 use crate::resp::Argv;
+use crate::session::PubSub;
 
 pub(super) fn pubsub_channels(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    list(context, argv, PubSub::channels)
+}
+
+pub(super) fn pubsub_shardchannels(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    list(context, argv, PubSub::shard_channels)
+}
+
+fn list(
+    context: &mut Context<'_>,
+    argv: Argv<'_>,
+    channels: fn(&PubSub, Option<&[u8]>) -> Vec<Bytes>,
+) -> Outcome {
     if argv.len() > 3 {
         return Err(wrong_subcommand("PUBSUB", argv.get(1).unwrap_or_default()));
     }
-    let channels = context.node.pubsub.channels(argv.get(2));
+    let channels = channels(&context.node.pubsub, argv.get(2));
     context.reply.array(channels.len());
     channels
         .iter()
@@ -17,13 +32,24 @@ pub(super) fn pubsub_channels(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 }
 
 pub(super) fn pubsub_numsub(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    count(context, argv, PubSub::listeners)
+}
+
+pub(super) fn pubsub_shardnumsub(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    count(context, argv, PubSub::shard_listeners)
+}
+
+fn count(
+    context: &mut Context<'_>,
+    argv: Argv<'_>,
+    listeners: fn(&PubSub, &[u8]) -> usize,
+) -> Outcome {
     let channels = argv.from(2);
     context.reply.array(channels.len() * 2);
     for channel in channels.iter() {
         context.reply.bulk(channel);
-        context
-            .reply
-            .integer(context.node.pubsub.listeners(channel) as i64);
+        let count = listeners(&context.node.pubsub, channel);
+        context.reply.integer(count as i64);
     }
     Ok(Flow::Done)
 }

@@ -74,6 +74,50 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
+        name: "ssubscribe",
+        divergence: Some("It works on any node, and continues when the slot moves."),
+        group: Group::PubSub,
+        since: "7.0.0",
+        arity: -2,
+        flags: &[Flag::Pubsub, Flag::Noscript, Flag::Loading, Flag::Stale],
+        summary: "Subscribes to shard channels.",
+        complexity: "O(N), N channels",
+        args: &[Arg::new("shardchannel", ArgKind::String).many()],
+        run: channels::ssubscribe,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "sunsubscribe",
+        group: Group::PubSub,
+        since: "7.0.0",
+        arity: -1,
+        flags: &[Flag::Pubsub, Flag::Noscript, Flag::Loading, Flag::Stale],
+        summary: "Unsubscribes from shard channels.",
+        complexity: "O(N), N channels",
+        args: &[Arg::new("shardchannel", ArgKind::String).maybe().many()],
+        run: channels::sunsubscribe,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "spublish",
+        semantics: Semantics::NodeWide,
+        divergence: Some(
+            "It goes to all nodes, like PUBLISH. In a script or EXEC, only one node's subscribers are counted.",
+        ),
+        group: Group::PubSub,
+        since: "7.0.0",
+        arity: 3,
+        flags: &[Flag::Pubsub, Flag::Loading, Flag::Stale, Flag::Fast],
+        summary: "Sends a message to a shard channel.",
+        complexity: "O(N), N subscribers of the channel",
+        args: &[
+            Arg::new("shardchannel", ArgKind::String),
+            Arg::new("message", ArgKind::String),
+        ],
+        run: channels::publish,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
         name: "pubsub",
         group: Group::PubSub,
         since: "2.8.0",
@@ -119,6 +163,32 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "A pattern counts once for each node that has a subscriber to it.",
                 ),
                 run: inspect::pubsub_numpat,
+                ..CommandSpec::DEFAULT
+            },
+            CommandSpec {
+                name: "shardchannels",
+                semantics: Semantics::NodeWide,
+                group: Group::PubSub,
+                since: "7.0.0",
+                arity: -2,
+                flags: &[Flag::Pubsub, Flag::Loading, Flag::Stale],
+                summary: "Lists shard channels that have subscribers.",
+                complexity: "O(N), N channels with subscribers",
+                args: &[Arg::new("pattern", ArgKind::Pattern).maybe()],
+                run: inspect::pubsub_shardchannels,
+                ..CommandSpec::DEFAULT
+            },
+            CommandSpec {
+                name: "shardnumsub",
+                semantics: Semantics::NodeWide,
+                group: Group::PubSub,
+                since: "7.0.0",
+                arity: -2,
+                flags: &[Flag::Pubsub, Flag::Loading, Flag::Stale],
+                summary: "Counts the subscribers of shard channels.",
+                complexity: "O(N), N channels asked for",
+                args: &[Arg::new("shardchannel", ArgKind::String).maybe().many()],
+                run: inspect::pubsub_shardnumsub,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {

@@ -11,6 +11,7 @@ use crate::node::REDIS_VERSION;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::memory;
 use crate::resp::Argv;
+use crate::session::ClientKind;
 use crate::types::Printable;
 
 type Section = (&'static str, fn(&mut Context<'_>, &mut String));
@@ -26,8 +27,10 @@ const SECTIONS: &[Section] = &[
     ("cpu", cpu),
     ("modules", |_, out| out.push_str("# Modules\r\n")),
     ("errorstats", errorstats),
-    ("cluster", |_, out| {
-        out.push_str("# Cluster\r\ncluster_enabled:0\r\n");
+    ("cluster", |context, out| {
+        out.push_str("# Cluster\r\n");
+        let is_enabled = context.session.handle.is_cluster_client;
+        line(out, "cluster_enabled", &u8::from(is_enabled));
     }),
     ("keyspace", keyspace),
     ("dynamo", dynamo),
@@ -99,7 +102,7 @@ fn server(context: &mut Context<'_>, out: &mut String) {
         "redis_git_sha1" => "00000000",
         "redis_git_dirty" => 0,
         "redis_build_id" => "dynamo",
-        "redis_mode" => "standalone",
+        "redis_mode" => context.session.handle.mode(),
         "os" => std::env::consts::OS,
         "arch_bits" => usize::BITS,
         "multiplexing_api" => "epoll",
@@ -125,7 +128,7 @@ fn clients(context: &mut Context<'_>, out: &mut String) {
         .count();
     let pubsub = all
         .iter()
-        .filter(|handle| handle.channels.load(Relaxed) + handle.patterns.load(Relaxed) > 0)
+        .filter(|handle| handle.kind() == ClientKind::Pubsub)
         .count();
     fields!(out, "Clients",
         "connected_clients" => all.len(),
@@ -231,6 +234,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "keyspace_misses" => stats.sum(|worker| &worker.misses),
         "pubsub_channels" => context.node.pubsub.channels(None).len(),
         "pubsub_patterns" => context.node.pubsub.patterns(),
+        "pubsubshard_channels" => context.node.pubsub.shard_channels(None).len(),
         "latest_fork_usec" => 0,
         "server_log_dropped_lines" => crate::env::log::dropped_lines(),
         "total_error_replies" => stats.errors().iter().map(|(_, count)| count).sum::<u64>(),

@@ -1,6 +1,6 @@
 //! COMMAND and its subcommands, all from the table.
 
-use super::keys::key_specs;
+use super::keys::{key_specs, routing_keys};
 use crate::commands::args::Args;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::{Acl, Arg, ArgKind, Flag, KeySpec};
@@ -44,7 +44,7 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
     reply.integer(i64::from(spec.arity));
     reply.set(spec.flags.len());
     spec.flags.iter().for_each(|flag| reply.simple(flag.name()));
-    let (first, last, step) = match spec.keys {
+    let (first, last, step) = match routing_keys(spec) {
         KeySpec::Range {
             first, last, step, ..
         } => (first, last, step),

@@ -14,9 +14,24 @@ const READ: &[&str] = &["RO", "access"];
 
 const ONE_KEY: [(&str, i64); 3] = [("lastkey", 0), ("keystep", 1), ("limit", 0)];
 
+/// What a cluster client routes a command by: its keys, or its shard channels.
+pub(super) fn routing_keys(spec: &CommandSpec) -> KeySpec {
+    let last = match spec.name {
+        "spublish" => 1,
+        "ssubscribe" | "sunsubscribe" => -1,
+        _ => return spec.keys,
+    };
+    KeySpec::Range {
+        first: 1,
+        last,
+        step: 1,
+        usage: &["not_key"],
+    }
+}
+
 /// Where a client finds the keys of a call by itself.
 pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
-    match spec.keys {
+    match routing_keys(spec) {
         KeySpec::None | KeySpec::All => reply.set(0),
         KeySpec::Sorted { stores } => {
             reply.set(2 + usize::from(stores));

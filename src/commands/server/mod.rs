@@ -14,7 +14,6 @@ mod table_admin;
 
 pub(super) use introspect::categories;
 pub(super) use keys::usage_of;
-pub(super) use node::check_cluster;
 pub(super) use table_about::COMMANDS as ABOUT;
 pub(super) use table_admin::COMMANDS as ADMIN;
 

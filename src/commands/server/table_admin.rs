@@ -432,14 +432,4 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: node::debug,
         ..CommandSpec::DEFAULT
     },
-    CommandSpec {
-        name: "cluster",
-        group: Group::Server,
-        since: "3.0.0",
-        arity: -2,
-        flags: &[Flag::Stale],
-        summary: "Rejected, as by Redis without cluster mode. Every node accepts every command.",
-        run: node::cluster,
-        ..CommandSpec::DEFAULT
-    },
 ];

@@ -192,6 +192,8 @@ pub(super) fn allowed_while_subscribed(
         "unsubscribe",
         "psubscribe",
         "punsubscribe",
+        "ssubscribe",
+        "sunsubscribe",
         "ping",
         "quit",
         "reset",

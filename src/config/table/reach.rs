@@ -109,6 +109,15 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.cluster_port",
+        default: "0",
+        allowed: PORT,
+        doc: "Port for Redis Cluster clients. It uses TLS if client.tls_port is set. 0 closes it.",
+        get: |c| c.client.cluster_port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.cluster_port = n),
+        ..PLAIN
+    },
+    Setting {
         name: "client.advertise",
         default: "\"\"",
         allowed: ADVERTISED,

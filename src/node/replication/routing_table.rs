@@ -36,6 +36,8 @@ pub struct Known {
     pub client_address: String,
     /// Where clients reach it with TLS; empty: nowhere.
     pub(crate) tls_address: String,
+    /// Where cluster clients reach it; empty: nowhere.
+    pub(crate) cluster_address: String,
     /// Belongs to the layout that is read.
     pub member: bool,
     /// Belongs to a layout that is written: connections to it are kept.
@@ -201,6 +203,7 @@ impl View {
                 peer_address: String::new(),
                 client_address: String::new(),
                 tls_address: String::new(),
+                cluster_address: String::new(),
                 member: true,
                 linked: true,
                 gone: false,

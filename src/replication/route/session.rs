@@ -7,15 +7,19 @@ pub(super) fn is_of_session(command: &Command) -> bool {
     let name = command.container.unwrap_or(command.spec.name);
     let names = [
         "acl",
+        "asking",
         "auth",
         "client",
+        "cluster",
         "hello",
         "psubscribe",
         "punsubscribe",
         "quorum",
         "readonly",
         "readwrite",
+        "ssubscribe",
         "subscribe",
+        "sunsubscribe",
         "unsubscribe",
     ];
     command.own_copy || names.contains(&name)
@@ -30,6 +34,7 @@ pub(super) fn changes_replies(command: &Command) -> bool {
         "monitor",
         "psubscribe",
         "reset",
+        "ssubscribe",
         "subscribe",
     ];
     command.container.is_none() && names.contains(&command.spec.name)

@@ -1,4 +1,4 @@
-//! Binds the addresses of the plain client port and of the TLS port.
+//! Binds the addresses of the client ports.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -39,7 +39,7 @@ impl Bound {
     /// Takes all configured addresses.
     pub fn take(config: &ClientConfig) -> Result<Self, ListenError> {
         let mut bound = Vec::new();
-        let ports = [config.port, config.tls_port].into_iter();
+        let ports = [config.port, config.tls_port, config.cluster_port].into_iter();
         let ports = ports.filter(|port| *port != 0);
         for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))
         {

@@ -45,7 +45,7 @@ pub(in crate::commands) fn call(
     }
     let (from, began) = (context.reply.len(), node.clock.now());
     let ended = if command.publishes {
-        publish(context, argv)
+        publish(context, argv, command.spec.name == "spublish")
     } else if queries::is_query(command) {
         queries::answer(context, (command, argv), is_from_script).ok_or_else(|| no_key(database))?
     } else {
@@ -112,12 +112,13 @@ fn replayed_key(
     }
 }
 
-/// Keeps a message for after the commit, and answers with the subscribers on all nodes.
-fn publish(context: &mut Context<'_>, argv: Argv<'_>) -> Ended {
+/// Keeps a message for after the commit, and answers with the subscribers on all nodes; for SPUBLISH, on this one.
+fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended {
     let (channel, stage) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
     let draft = stage.draft();
     let guess = || context.node.pubsub.audience(channel) as i64;
     let count = match draft.audiences.get(channel) {
+        _ if is_sharded => context.node.pubsub.receivers(argv) as i64,
         Some(count) => *count,
         None => *draft.guessed.entry(channel.into()).or_insert_with(guess),
     };

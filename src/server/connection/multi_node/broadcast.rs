@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::replies::{Told, error};
+use crate::commands::Command;
 use crate::env::clock::sleep;
 use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
@@ -88,9 +89,13 @@ impl Connection {
         Told::Simple(b"OK".to_vec())
     }
 
-    /// PUBLISH, and PUBSUB CHANNELS, NUMSUB and NUMPAT: done at every node that can be told; who listens there.
-    pub(super) async fn listeners(&mut self, words: &[Box<[u8]>]) -> Told {
-        let whom = self.worker.plane.borrow().whom_to_tell();
+    /// PUBLISH, SPUBLISH and PUBSUB run on every reachable node. A cluster client adds up the replies to PUBSUB itself.
+    pub(super) async fn listeners(&mut self, command: &Command, words: &[Box<[u8]>]) -> Told {
+        let whom = if self.session.handle.is_cluster_client && !command.publishes {
+            vec![NodeIndex::ME]
+        } else {
+            self.worker.plane.borrow().whom_to_tell()
+        };
         let said = self.ask_each(&whom, false, words).await;
         let all = of_all(said.into_iter().flatten());
         all.unwrap_or_else(|| error("ERR the command could not be run"))

@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use crate::commands::dispatch::Ended;
 use crate::commands::{
-    Command, CommandError, Registry, Wait, answer_at_once, report_end, report_start, resolve, show,
+    Command, CommandError, Flag, Registry, Wait, answer_at_once, report_end, report_start, resolve,
+    show,
 };
 use crate::resp::{Reply, RequestReader, line_number, reply_length, split_line};
 use crate::server::connection::await_quorum::request_of;
@@ -122,9 +123,7 @@ impl Connection {
             "dbsize" => self.size().await,
             "flushdb" => self.flush_all(words, false).await,
             "flushall" => self.flush_all(words, true).await,
-            "publish" | "pubsub|channels" | "pubsub|numsub" | "pubsub|numpat" => {
-                self.listeners(words).await
-            }
+            _ if command.spec.has(Flag::Pubsub) => self.listeners(command, words).await,
             "ring|transfers" => self.rows(words).await,
             "script|load" | "script|flush" => self.everywhere(words).await,
             "script|kill" => self.kill_scripts(words).await,

@@ -17,15 +17,16 @@ use crate::commands::context::Found;
 use crate::commands::generic::walks::{SCAN_BYTES, random_cursor};
 use crate::env::clock::sleep;
 use crate::env::rng;
+use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{cursor_at, partition_of};
+use crate::node::{Place, cursor_at, partition_of};
 use crate::replication::{Question, rpc};
 use crate::resp::MAX_REPLY_BYTES;
 use crate::server::connection::Connection;
 use crate::server::connection::await_quorum::request_of;
 use crate::server::retry::RETRY;
 use crate::server::suspend::{DESERTED, is_deserted};
-use crate::types::PartitionId;
+use crate::types::{PartitionId, Token};
 
 /// Answers of owners that one SCAN may gather: short stretches of one owner must not make a client
 /// come back for nothing.
@@ -92,6 +93,12 @@ impl Connection {
         self.worker.node.keyspace.partition_count()
     }
 
+    /// A cluster client asks every primary and adds up the replies, so it sees only this node's slots.
+    fn shows(&self, partition: PartitionId) -> bool {
+        !self.session.handle.is_cluster_client
+            || SlotMap(&self.worker.node.view.load()).primary(partition) == NodeIndex::ME
+    }
+
     fn owners_up(&self, partition: PartitionId) -> Vec<NodeIndex> {
         let plane = self.worker.plane.borrow();
         plane.owners_up(partition).to_vec()
@@ -100,7 +107,17 @@ impl Connection {
     /// SCAN's step at R owners of the cursor's partition. Who is not its owner any more, or lacks some of its
     /// data, walks nothing, and another one is asked.
     async fn step(&mut self, cursor: u64, rest: &[Box<[u8]>]) -> Step {
-        let partition = partition_of(cursor);
+        let mut later = (partition_of(cursor).0..self.partitions()).map(PartitionId);
+        let partition = later.find(|it| self.shows(*it));
+        let partition = partition.unwrap_or(PartitionId(self.partitions()));
+        let cursor = if partition == partition_of(cursor) {
+            cursor
+        } else {
+            cursor_at(Place {
+                partition,
+                token: Token(0),
+            })
+        };
         if partition.0 >= self.partitions() {
             return Step::Went {
                 cursor: 0,
@@ -165,6 +182,11 @@ impl Connection {
             let keyspace = &self.worker.node.keyspace;
             joined(walked, |key| cursor_at(keyspace.place(key)))
         };
+        if self.session.handle.is_cluster_client {
+            let is_shown = |key: &Vec<u8>| self.shows(self.worker.node.keyspace.partition_of(key));
+            keys.retain(is_shown);
+            doubtful.retain(is_shown);
+        }
         if let Some(user) = key_filter(&self.worker.node, &mut self.session) {
             keys.retain(|key| user.sees(key));
             doubtful.retain(|key| user.sees(key));
@@ -297,6 +319,7 @@ impl Connection {
     pub(super) async fn size(&mut self) -> Told {
         let of = self.partitions();
         let mut left: Vec<PartitionId> = (0..of).map(PartitionId).collect();
+        left.retain(|partition| self.shows(*partition));
         let (mut failed, mut keys): (Vec<NodeIndex>, i64) = (Vec::new(), 0);
         while !left.is_empty() {
             let mut parts: BTreeMap<NodeIndex, Vec<PartitionId>> = BTreeMap::new();

@@ -178,8 +178,7 @@ impl Connection {
         others.retain(|to| *to != NodeIndex::ME);
         let mut questions = Vec::new();
         for message in executed.published.iter().map(OwnedArgv::argv) {
-            let word = |at| message.get(at).unwrap_or_default();
-            worker.node.pubsub.publish(word(1), word(2));
+            worker.node.pubsub.deliver(message);
             questions.extend(others.iter().map(|to| Question {
                 to: *to,
                 inner: false,

@@ -240,8 +240,7 @@ impl Connection {
         // Whoever hears of what was written finds it.
         for message in published {
             let words = message.argv();
-            let said = |at| words.get(at).unwrap_or_default();
-            worker.node.pubsub.publish(said(1), said(2));
+            worker.node.pubsub.deliver(words);
             self.tell_others(words).await;
         }
         Ok(reply)

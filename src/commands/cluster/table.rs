@@ -1,0 +1,191 @@
+//! Redis Cluster: the table.
+
+use super::{asking, help, slots, topology, unsupported};
+use crate::commands::spec::Run;
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec};
+
+const VARIES: &[&str] = &["nondeterministic_output"];
+const ADMIN: &[Flag] = &[Flag::Admin, Flag::Stale];
+const SLOT: Arg = Arg::new("slot", ArgKind::Integer);
+const NODE: &[Arg] = &[Arg::new("node-id", ArgKind::String)];
+const ONE_ROLE: Option<&str> = Some("Every node is shown as a primary without replicas.");
+const OWN_COPY: Option<&str> = Some("It reads the node's copy of the slot's whole partition.");
+
+const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
+    CommandSpec {
+        name,
+        group: Group::Server,
+        since: "3.0.0",
+        arity,
+        flags: &[Flag::Stale],
+        tips: VARIES,
+        summary,
+        run,
+        ..CommandSpec::DEFAULT
+    }
+}
+
+const fn refused(name: &'static str, arity: i16) -> CommandSpec {
+    CommandSpec {
+        flags: &[Flag::Admin, Flag::NoAsyncLoading, Flag::Stale],
+        tips: &[],
+        divergence: Some("Refused. The cluster manages its own slots; use RING."),
+        ..query(name, arity, "Administers a Redis Cluster.", unsupported)
+    }
+}
+
+const fn replicas(name: &'static str) -> CommandSpec {
+    CommandSpec {
+        flags: ADMIN,
+        args: NODE,
+        divergence: ONE_ROLE,
+        ..query(
+            name,
+            3,
+            "Lists the replicas of a primary.",
+            topology::empty_list,
+        )
+    }
+}
+
+const SUBCOMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        divergence: Some("A node is the primary of some slots and a replica of others."),
+        ..query(
+            "slots",
+            2,
+            "Lists the slot ranges and their nodes.",
+            topology::slots,
+        )
+    },
+    CommandSpec {
+        since: "7.0.0",
+        divergence: ONE_ROLE,
+        ..query(
+            "shards",
+            2,
+            "Lists the shards and their slots.",
+            topology::shards,
+        )
+    },
+    CommandSpec {
+        divergence: ONE_ROLE,
+        ..query(
+            "nodes",
+            2,
+            "Lists the nodes and their slots.",
+            topology::nodes,
+        )
+    },
+    query(
+        "info",
+        2,
+        "Returns the state of the cluster.",
+        topology::info,
+    ),
+    CommandSpec {
+        tips: &[],
+        ..query("myid", 2, "Returns the node's ID.", topology::myid)
+    },
+    CommandSpec {
+        since: "7.2.0",
+        ..query(
+            "myshardid",
+            2,
+            "Returns the ID of the node's shard.",
+            topology::myid,
+        )
+    },
+    CommandSpec {
+        tips: &[],
+        args: &[Arg::new("key", ArgKind::String)],
+        ..query("keyslot", 3, "Returns the slot of a key.", slots::keyslot)
+    },
+    CommandSpec {
+        tips: &[],
+        keys: KeySpec::All,
+        args: &[SLOT],
+        complexity: "O(N), N keys in the partition",
+        divergence: OWN_COPY,
+        ..query(
+            "countkeysinslot",
+            3,
+            "Counts the keys of a slot.",
+            slots::count_keys,
+        )
+    },
+    CommandSpec {
+        keys: KeySpec::All,
+        args: &[SLOT, Arg::new("count", ArgKind::Integer)],
+        complexity: "O(N), N keys in the partition",
+        divergence: OWN_COPY,
+        ..query("getkeysinslot", 4, "Lists keys of a slot.", slots::get_keys)
+    },
+    replicas("replicas"),
+    replicas("slaves"),
+    CommandSpec {
+        since: "7.0.0",
+        divergence: Some("Always empty; see RING STATUS."),
+        ..query(
+            "links",
+            2,
+            "Lists the links to other nodes.",
+            topology::empty_list,
+        )
+    },
+    CommandSpec {
+        since: "5.0.0",
+        flags: &[Flag::Loading, Flag::Stale],
+        tips: &[],
+        ..query("help", 2, "Lists the subcommands.", help)
+    },
+    refused("addslots", -3),
+    refused("addslotsrange", -4),
+    CommandSpec {
+        tips: VARIES,
+        ..refused("bumpepoch", 2)
+    },
+    CommandSpec {
+        flags: ADMIN,
+        tips: VARIES,
+        ..refused("count-failure-reports", 3)
+    },
+    refused("delslots", -3),
+    refused("delslotsrange", -4),
+    refused("failover", -2),
+    refused("flushslots", 2),
+    refused("forget", 3),
+    refused("meet", -4),
+    refused("replicate", 3),
+    CommandSpec {
+        flags: &[Flag::Admin, Flag::Noscript, Flag::Stale],
+        ..refused("reset", -2)
+    },
+    refused("saveconfig", 2),
+    refused("set-config-epoch", 3),
+    refused("setslot", -4),
+];
+
+/// The table.
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "cluster",
+        group: Group::Server,
+        since: "3.0.0",
+        arity: -2,
+        summary: "Commands for Redis Cluster clients. They work only on client.cluster_port.",
+        complexity: "By subcommand",
+        subcommands: SUBCOMMANDS,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "asking",
+        group: Group::Connection,
+        since: "3.0.0",
+        flags: &[Flag::Fast],
+        acl: &[Acl::Connection],
+        summary: "Follows an ASK redirection. It has no effect, because no node sends one.",
+        run: asking,
+        ..CommandSpec::DEFAULT
+    },
+];

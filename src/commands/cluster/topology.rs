@@ -1,0 +1,134 @@
+//! CLUSTER SLOTS, SHARDS, NODES, INFO and MYID.
+//!
+//! SHARDS and NODES give each node one role, so they show all nodes as primaries. Only SLOTS can show replicas.
+
+use std::fmt::Write as _;
+
+use super::require_cluster_port;
+use crate::commands::{Context, Flow, Outcome};
+use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
+use crate::node::replication::routing_table::{Known, NodeIndex};
+use crate::resp::{Argv, Reply};
+use crate::types::SLOTS;
+
+pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    let (view, reply) = (context.node.view.load(), &mut context.reply);
+    let ranges = SlotMap(&view).ranges_by_role();
+    reply.array(ranges.len());
+    for range in ranges {
+        let indexes = std::iter::once(range.primary).chain(range.replicas);
+        let nodes: Vec<&Known> = indexes.filter_map(|index| view.node(index)).collect();
+        reply.array(2 + nodes.len());
+        reply.integer(range.first.into());
+        reply.integer(range.last.into());
+        for known in nodes {
+            let (host, port) = host_and_port(&known.cluster_address);
+            reply.array(4);
+            reply.bulk(host.as_bytes());
+            reply.integer(port.into());
+            reply.bulk(redis_id(known).as_bytes());
+            reply.map(0);
+        }
+    }
+    Ok(Flow::Done)
+}
+
+pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    let has_tls = context.node.config.load().client.tls_port != 0;
+    let (view, reply) = (context.node.view.load(), &mut context.reply);
+    let map = SlotMap(&view);
+    reply.array(map.nodes().count());
+    for (index, known) in map.nodes() {
+        let slots = map.slots_of(index);
+        reply.map(2);
+        reply.bulk(b"slots");
+        reply.array(2 * slots.len());
+        for (first, last) in slots {
+            reply.integer(first.into());
+            reply.integer(last.into());
+        }
+        reply.bulk(b"nodes");
+        reply.array(1);
+        describe(known, has_tls, reply);
+    }
+    Ok(Flow::Done)
+}
+
+fn describe(known: &Known, has_tls: bool, reply: &mut Reply<'_>) {
+    let text = |reply: &mut Reply<'_>, name: &str, value: &str| {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    };
+    let (host, port) = host_and_port(&known.cluster_address);
+    reply.map(7);
+    text(reply, "id", &redis_id(known));
+    reply.bulk(if has_tls { b"tls-port" } else { b"port" });
+    reply.integer(port.into());
+    text(reply, "ip", host);
+    text(reply, "endpoint", host);
+    text(reply, "role", "master");
+    reply.bulk(b"replication-offset");
+    reply.integer(0);
+    let health = if known.reachable { "online" } else { "fail" };
+    text(reply, "health", health);
+}
+
+pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    let (view, mut text) = (context.node.view.load(), String::new());
+    for (index, known) in SlotMap(&view).nodes() {
+        let (host, port) = host_and_port(&known.cluster_address);
+        let (id, peer_port) = (redis_id(known), host_and_port(&known.peer_address).1);
+        let (flags, link) = match index {
+            NodeIndex::ME => ("myself,master", "connected"),
+            _ if known.reachable => ("master", "connected"),
+            _ => ("master,fail", "disconnected"),
+        };
+        let epoch = view.layout;
+        // Writing to a string does not fail.
+        let _ = write!(
+            text,
+            "{id} {host}:{port}@{peer_port} {flags} - 0 0 {epoch} {link}"
+        );
+        for (first, last) in SlotMap(&view).slots_of(index) {
+            let _ = write!(text, " {first}-{last}");
+        }
+        text.push('\n');
+    }
+    context.reply.verbatim("txt", text.as_bytes());
+    Ok(Flow::Done)
+}
+
+pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    let view = context.node.view.load();
+    let (map, epoch) = (SlotMap(&view), view.layout);
+    let state = if view.has_layout() { "ok" } else { "fail" };
+    let known = map.nodes().count();
+    let has_slots = |(index, _): &(NodeIndex, &Known)| !map.slots_of(*index).is_empty();
+    let size = map.nodes().filter(has_slots).count();
+    let text = format!(
+        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n\
+         cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
+         cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
+    );
+    context.reply.verbatim("txt", text.as_bytes());
+    Ok(Flow::Done)
+}
+
+pub(super) fn myid(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    let id = context.node.view.load().node(NodeIndex::ME).map(redis_id);
+    context.reply.bulk(id.unwrap_or_default().as_bytes());
+    Ok(Flow::Done)
+}
+
+/// REPLICAS, SLAVES and LINKS.
+pub(super) fn empty_list(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
+    require_cluster_port(context)?;
+    context.reply.array(0);
+    Ok(Flow::Done)
+}

@@ -1,0 +1,210 @@
+//! The ring as a Redis Cluster client sees it: a primary and replicas for each range of slots.
+//!
+//! Every node can run every command, so the map only saves a hop. It never names a node that is down.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use crate::node::replication::routing_table::{Known, NodeIndex, View};
+use crate::types::{PartitionId, SLOTS};
+
+/// A node that has lost a slot keeps serving it for this long. The new primary may not know yet, and would send the
+/// client back.
+const HANDOVER_MS: u64 = 1_000;
+
+/// Consecutive slots with the same nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SlotRange {
+    pub(crate) first: u16,
+    pub(crate) last: u16,
+    pub(crate) primary: NodeIndex,
+    pub(crate) replicas: Vec<NodeIndex>,
+}
+
+/// The slots of one routing table.
+#[derive(Clone, Copy)]
+pub(crate) struct SlotMap<'a>(pub(crate) &'a View);
+
+impl<'a> SlotMap<'a> {
+    /// The nodes that have a cluster port, reachable or not.
+    pub(crate) fn nodes(self) -> impl Iterator<Item = (NodeIndex, &'a Known)> {
+        let all = (0..).map(NodeIndex).zip(&self.0.nodes);
+        all.filter(|(_, known)| !known.gone && !known.cluster_address.is_empty())
+    }
+
+    fn serves(self, index: NodeIndex) -> bool {
+        let known = self.0.node(index);
+        known.is_some_and(|it| it.reachable && !it.gone && !it.cluster_address.is_empty())
+    }
+
+    /// The seat. If clients cannot reach that, an owner or any other node, which forwards.
+    pub(crate) fn primary(self, partition: PartitionId) -> NodeIndex {
+        let route = self.0.route(partition);
+        let mut preferred = route.seat.iter().chain(&route.owners).copied();
+        let found = preferred.find(|index| self.serves(*index));
+        found.unwrap_or_else(|| {
+            let others = self.nodes().filter(|(_, known)| known.reachable);
+            let first = others.min_by_key(|(_, known)| (!known.member, known.id));
+            first.map_or(NodeIndex::ME, |(index, _)| index)
+        })
+    }
+
+    /// All slots, in order.
+    pub(crate) fn ranges(self) -> Vec<SlotRange> {
+        let width = SLOTS / self.0.routes.len() as u16;
+        let mut ranges: Vec<SlotRange> = Vec::new();
+        for (number, route) in (0..).zip(self.0.routes.iter()) {
+            let primary = self.primary(PartitionId(number));
+            let owners = route.owners.iter().copied();
+            let mut replicas: Vec<_> = owners
+                .filter(|owner| *owner != primary && self.serves(*owner))
+                .collect();
+            replicas.sort_by_key(|index| self.0.node(*index).map(|known| known.id));
+            let (first, last) = (number * width, number * width + (width - 1));
+            match ranges.last_mut() {
+                Some(open) if open.primary == primary && open.replicas == replicas => {
+                    open.last = last;
+                }
+                _ => ranges.push(SlotRange {
+                    first,
+                    last,
+                    primary,
+                    replicas,
+                }),
+            }
+        }
+        ranges
+    }
+
+    /// All slots, in the order of CLUSTER SLOTS.
+    ///
+    /// A node here is both a primary and a replica, but redis-py and valkey-glide keep the first role that they see. So
+    /// one slot of each primary comes first, and names no other node. The primary fills the places of its replicas,
+    /// because redis-py expects the same number of them in all of a primary's ranges.
+    pub(crate) fn ranges_by_role(self) -> Vec<SlotRange> {
+        let (mut leading, mut rest) = (Vec::<SlotRange>::new(), self.ranges());
+        for range in &mut rest {
+            let is_new = leading.iter().all(|seen| seen.primary != range.primary);
+            if is_new {
+                leading.push(SlotRange {
+                    last: range.first,
+                    replicas: vec![range.primary; range.replicas.len()],
+                    ..*range
+                });
+                range.first += 1;
+            }
+        }
+        if rest.iter().all(|range| range.replicas.is_empty()) {
+            return self.ranges();
+        }
+        leading.append(&mut rest);
+        leading
+    }
+
+    /// The first and last slot of each range of one primary.
+    pub(crate) fn slots_of(self, primary: NodeIndex) -> Vec<(u16, u16)> {
+        let mut slots: Vec<(u16, u16)> = Vec::new();
+        for range in self.ranges().iter().filter(|it| it.primary == primary) {
+            match slots.last_mut() {
+                Some((_, last)) if *last + 1 == range.first => *last = range.last,
+                _ => slots.push((range.first, range.last)),
+            }
+        }
+        slots
+    }
+}
+
+/// When this node stopped being the primary of each partition.
+#[derive(Debug, Default)]
+pub(crate) struct Handovers(Mutex<BTreeMap<PartitionId, u64>>);
+
+impl Handovers {
+    /// Call this before the next view is published.
+    pub(crate) fn note(&self, before: &View, next: &View, now_ms: u64) {
+        if !SlotMap(before).serves(NodeIndex::ME) {
+            return;
+        }
+        let is_mine = |view, partition| SlotMap(view).primary(partition) == NodeIndex::ME;
+        let partitions = (0..next.routes.len() as u16).map(PartitionId);
+        let lost = partitions.filter(|it| is_mine(before, *it) && !is_mine(next, *it));
+        self.0.lock().extend(lost.map(|it| (it, now_ms)));
+    }
+
+    pub(crate) fn is_recent(&self, partition: PartitionId, now_ms: u64) -> bool {
+        let since = self.0.lock().get(&partition).copied();
+        since.is_some_and(|since| now_ms < since + HANDOVER_MS)
+    }
+}
+
+/// Splits `host:port`. An IPv6 host loses its brackets, as in Redis's replies.
+pub(crate) fn host_and_port(address: &str) -> (&str, u16) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host.trim_matches(['[', ']']), port.parse().unwrap_or(0))
+}
+
+/// A node's ID in the 40 digits that Redis's tools expect.
+pub(crate) fn redis_id(known: &Known) -> String {
+    format!("{:032x}00000000", known.id.0)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::node::replication::routing_table::Route;
+    use crate::types::NodeId;
+
+    /// Three nodes that own all 16 partitions, and take turns as seats.
+    pub(crate) fn three_nodes() -> View {
+        let mut view = View::alone(NodeId(1), 16);
+        let node = |number: u16| Known {
+            id: NodeId(u128::from(number) + 1),
+            client_address: format!("10.0.0.{number}:6379"),
+            cluster_address: format!("10.0.0.{number}:7000"),
+            ..view.nodes[0].clone()
+        };
+        view.nodes = (0..3).map(node).collect();
+        let route = |number: u16| Route {
+            owners: (0..3).map(|it| NodeIndex((number + it) % 3)).collect(),
+            seat: Some(NodeIndex(number % 3)),
+            mine: true,
+            ..Route::default()
+        };
+        view.routes = (0..16).map(route).collect();
+        view
+    }
+
+    #[test]
+    fn every_slot_is_listed_once_and_every_node_first_as_a_primary() {
+        let view = three_nodes();
+        let mut ranges = SlotMap(&view).ranges_by_role();
+        for (range, number) in ranges.iter().zip(0..3) {
+            assert_eq!(range.primary, NodeIndex(number));
+            assert_eq!(range.replicas, [range.primary; 2]);
+        }
+        assert_eq!(ranges[3].replicas, [NodeIndex(1), NodeIndex(2)]);
+        ranges.sort_by_key(|range| range.first);
+        let slots = ranges.iter().flat_map(|range| range.first..=range.last);
+        assert!(slots.eq(0..SLOTS));
+    }
+
+    #[test]
+    fn a_node_that_clients_cannot_reach_has_no_slots() {
+        let mut view = three_nodes();
+        view.nodes[1].reachable = false;
+        view.nodes[2].cluster_address.clear();
+        assert_eq!(SlotMap(&view).slots_of(NodeIndex::ME), [(0, SLOTS - 1)]);
+        assert_eq!(SlotMap(&view).ranges_by_role()[0].replicas, []);
+    }
+
+    #[test]
+    fn a_lost_slot_is_served_for_a_second() {
+        let (handovers, next) = (Handovers::default(), three_nodes());
+        let mut before = next.clone();
+        before.nodes[2].reachable = false;
+        handovers.note(&before, &next, 5_000);
+        assert!(handovers.is_recent(PartitionId(2), 5_999));
+        assert!(!handovers.is_recent(PartitionId(2), 6_000));
+        assert!(!handovers.is_recent(PartitionId(1), 5_000));
+    }
+}
