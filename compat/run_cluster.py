@@ -32,6 +32,7 @@ SHARED = [
 FAULTS = [
     suite("transaction_faults.py", TIMEOUT_S, needs="python"),
     suite("cluster_clients.py", TIMEOUT_S, needs="node"),
+    suite("sentinel_clients.py", TIMEOUT_S, needs="node"),
 ]
 
 

@@ -28,6 +28,7 @@ mod pubsub;
 mod redact;
 pub mod ring;
 mod scripting;
+mod sentinel;
 mod server;
 mod set;
 pub mod sort;
@@ -81,6 +82,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     acl::COMMANDS,
     server::ADMIN,
     cluster::COMMANDS,
+    sentinel::COMMANDS,
     causal::COMMANDS,
     ring::COMMANDS,
     transaction::COMMANDS,

@@ -85,6 +85,8 @@ pub struct ClientConfig {
     pub tls_port: u16,
     /// The port of Redis Cluster clients; 0: closed.
     pub(crate) cluster_port: u16,
+    /// The master names that SENTINEL answers for.
+    pub(crate) sentinel_names: Vec<String>,
     /// Address that clients reach this node at; empty: see [`Config::client_address`].
     pub advertise: String,
     /// Databases that SELECT knows.
@@ -288,6 +290,7 @@ impl Default for ClientConfig {
             port: 6379,
             tls_port: 0,
             cluster_port: 0,
+            sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),
             databases: 16,
             max_clients: 10_000,

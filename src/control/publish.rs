@@ -13,6 +13,7 @@ use crate::control::routing_table::{Quorums, Sources, view};
 use crate::membership::{
     Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
 };
+use crate::node::clients::sentinel::announce_switches;
 use crate::node::replication::routing_table::Condition;
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
@@ -155,6 +156,7 @@ impl Control {
         self.node.handovers.note(&before, &next, now.0);
         self.node.view.store(Arc::clone(&next));
         self.node.viewed.notify_waiters();
+        announce_switches(&self.node, &before, &next);
         if next.has_other_seats(&before) {
             // The lines of keys are at their seats.
             self.node.clients.lines_moved();

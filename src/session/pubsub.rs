@@ -106,10 +106,20 @@ impl PubSub {
 
     /// Delivers a message; to how many? Those who are closed because they do not read do not count.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
+        self.publish_if(channel, message, |_| true)
+    }
+
+    /// The same to some of the subscribers.
+    pub(crate) fn publish_if(
+        &self,
+        channel: &[u8],
+        message: &[u8],
+        is_for: impl Fn(&ClientHandle) -> bool,
+    ) -> usize {
         let mut count = 0;
         if let Some(listeners) = self.channels.read().get(channel) {
             let mut frames = Message::new();
-            for handle in listeners.values() {
+            for handle in listeners.values().filter(|handle| is_for(handle)) {
                 let delivered = frames.deliver(handle, &[b"message", channel, message]);
                 count += usize::from(delivered);
             }
@@ -119,7 +129,7 @@ impl PubSub {
                 continue;
             }
             let mut frames = Message::new();
-            for handle in listeners.values() {
+            for handle in listeners.values().filter(|handle| is_for(handle)) {
                 let delivered = frames.deliver(handle, &[b"pmessage", pattern, channel, message]);
                 count += usize::from(delivered);
             }

@@ -118,6 +118,19 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.sentinel_names",
+        default: "[\"mymaster\"]",
+        allowed: "a list of names, of printable ASCII characters",
+        doc: "Master names that Sentinel clients can ask for. Use the same list on all nodes.",
+        get: |c| c.client.sentinel_names.join(" "),
+        put: |c, text| {
+            let names = text.split([' ', ',']).filter(|name| !name.is_empty());
+            let is_valid = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+            is_valid.then(|| c.client.sentinel_names = names.map(str::to_owned).collect())
+        },
+        ..PLAIN
+    },
+    Setting {
         name: "client.advertise",
         default: "\"\"",
         allowed: ADVERTISED,

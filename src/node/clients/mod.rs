@@ -3,7 +3,7 @@
 //! - `auth_limiter`: the rate limit on failed AUTH.
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
-//! - `slot_map`: the ring as cluster clients see it.
+//! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
@@ -11,5 +11,6 @@ pub(crate) mod denial_log;
 pub(super) mod monitor;
 pub mod script_cache;
 pub(crate) mod script_traits;
+pub(crate) mod sentinel;
 pub(crate) mod slot_map;
 pub(crate) mod users;

@@ -17,6 +17,7 @@ pub(super) fn is_of_session(command: &Command) -> bool {
         "quorum",
         "readonly",
         "readwrite",
+        "sentinel",
         "ssubscribe",
         "subscribe",
         "sunsubscribe",

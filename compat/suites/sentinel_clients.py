@@ -1,0 +1,57 @@
+"""Sentinel clients with default settings, through the kill of their master. The suite starts its own cluster."""
+
+import os
+import sys
+from pathlib import Path
+
+import redis
+from drivers import TIMEOUT_S, Ioredis, RedisPy, eventually, verify, write
+from harness import case, equal, main, raises, wait_until
+from redis.sentinel import MasterNotFoundError, Sentinel
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+from cluster import Cluster
+
+
+def agreed_master(nodes):
+    (master,) = {Sentinel([("127.0.0.1", node.port)]).discover_master("mymaster") for node in nodes}
+    return next(node for node in nodes if ("127.0.0.1", node.port) == master)
+
+
+@case
+def all_nodes_name_the_same_master():
+    eventually(lambda: agreed_master(CLUSTER.nodes))
+    client = redis.Redis(port=CLUSTER.ports[0])
+    equal(sorted(one["port"] for one in client.sentinel_sentinels("mymaster")), CLUSTER.ports[1:])
+    equal(client.sentinel_get_master_addr_by_name("other"), None)
+    raises(redis.ResponseError, "No such master", client.sentinel_master, "other")
+    raises(MasterNotFoundError, "other", Sentinel([("127.0.0.1", CLUSTER.ports[0])]).discover_master, "other")
+
+
+@case
+def libraries_fail_over_and_subscribers_hear_of_it():
+    sentinel = Sentinel([("127.0.0.1", port) for port in CLUSTER.ports])
+    drivers = {"redis_py": RedisPy(sentinel.master_for("mymaster")), "ioredis": Ioredis("sentinel", CLUSTER.ports)}
+    try:
+        for name, driver in drivers.items():
+            write(name, driver, "before")
+        old = eventually(lambda: agreed_master(CLUSTER.nodes))
+        others = [node for node in CLUSTER.nodes if node is not old]
+        subscriber = redis.Redis(port=others[0].port).pubsub()
+        subscriber.subscribe("+switch-master")
+        equal(subscriber.get_message(timeout=TIMEOUT_S)["type"], "subscribe")
+        old.kill()
+        for name, driver in drivers.items():
+            write(name, driver, "after")
+            verify(name, driver, "before", "after")
+        switches = [f"mymaster 127.0.0.1 {old.port} 127.0.0.1 {new.port}".encode() for new in others]
+        wait_until(lambda: (subscriber.get_message(timeout=1) or {}).get("data") in switches, TIMEOUT_S)
+        eventually(lambda: agreed_master(others))
+    finally:
+        for driver in drivers.values():
+            driver.close()
+
+
+with Cluster(os.environ["COMPAT_BINARY"], 3, "memory") as CLUSTER:
+    main()
