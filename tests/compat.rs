@@ -155,6 +155,25 @@ fn users_may_do_what_redis_lets_them_do() {
     }
 }
 
+/// A subscriber on any node hears the keyspace notifications that it would hear from Redis.
+#[test]
+fn keyspace_notifications_are_those_of_redis() {
+    compare_on_one_and_three_nodes("notifications.py");
+}
+
+fn compare_on_one_and_three_nodes(program: &str) {
+    set_up();
+    for nodes in ["1", "3"] {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join(program))
+            .arg("--oracle")
+            .arg(root().join("target/compat/bin/redis-server"))
+            .arg("--binary")
+            .arg(common::server::binary())
+            .args(["--nodes", nodes]));
+    }
+}
+
 /// The first of `count` free ports in a row, for `dynamo demo`.
 fn consecutive_ports(count: u16) -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();

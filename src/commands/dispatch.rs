@@ -26,7 +26,7 @@ use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
 use super::transaction;
-use super::{blocking, cluster, scripting, sort};
+use super::{blocking, cluster, notifications, scripting, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage};
 use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
@@ -343,7 +343,11 @@ fn run_timed(
     if command.looked_up.1 > 0 {
         count_look_ups(command, context, argv);
     }
-    let mut outcome: Outcome = (command.spec.run)(context, argv);
+    let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
+        notifications::run(command, context, argv)
+    } else {
+        (command.spec.run)(context, argv)
+    };
     if context.reply.is_too_long() {
         outcome = Err(CommandError::text(REPLY_TOO_LONG));
     }

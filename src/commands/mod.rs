@@ -23,6 +23,7 @@ mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
+mod notifications;
 mod payload;
 mod pubsub;
 mod redact;

@@ -61,7 +61,7 @@ the cluster is created, and [POLICY SET](commands.md#policy-set) changes them af
 ## Redis settings that have no effect
 
 A few Redis settings would promise behaviour that dynamo does not have, so CONFIG SET accepts only the value that is
-already true: `save` and `notify-keyspace-events` (empty), `appendonly` (yes with the disk engine, no without) and
+already true: `save` (empty), `appendonly` (yes with the disk engine, no without) and
 `min-replicas-to-write` (0; use `cluster.w`).
 
 CONFIG SET accepts the following so that setup scripts written for Redis keep working. CONFIG GET returns the last value

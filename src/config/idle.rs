@@ -2,8 +2,7 @@
 //! CONFIG SET takes them, so that scripts which prepare a Redis go on, and CONFIG GET answers with
 //! what was said last. They live as long as the process does, on its node alone.
 //!
-//! What would promise something that is not kept is not among them: `save`, `notify-keyspace-events`,
-//! `min-replicas-to-write`.
+//! What would promise something that is not kept is not among them: `save` and `min-replicas-to-write`.
 
 use super::Config;
 use super::value::bytes;

@@ -28,6 +28,8 @@ pub use crate::tls::{ClientAuth, PeerTls};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use crate::types::EventClasses;
+
 /// Everything that can be configured.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
@@ -87,6 +89,8 @@ pub struct ClientConfig {
     pub(crate) cluster_port: u16,
     /// The master names that SENTINEL answers for.
     pub(crate) sentinel_names: Vec<String>,
+    /// The keyspace notifications to publish.
+    pub(crate) notify_keyspace_events: EventClasses,
     /// Address that clients reach this node at; empty: see [`Config::client_address`].
     pub advertise: String,
     /// Databases that SELECT knows.
@@ -290,6 +294,7 @@ impl Default for ClientConfig {
             port: 6379,
             tls_port: 0,
             cluster_port: 0,
+            notify_keyspace_events: EventClasses::default(),
             sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),
             databases: 16,

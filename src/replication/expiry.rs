@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::data_plane::Plane;
+use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
 use crate::node::keyspace::eviction::drop_overdue;
 use crate::node::keyspace::expiry::{Ended, Overdue};
 use crate::node::replication::routing_table::{NodeIndex, View};
@@ -45,7 +46,10 @@ impl Plane {
             locked.stage.fan_out(false);
             drop(locked);
             match outcome {
-                Ended::Yes => ended += 1,
+                Ended::Yes => {
+                    node.keyspace.events.note(EXPIRED, one.database, &one.key);
+                    ended += 1;
+                }
                 Ended::Not => {}
                 Ended::Cold => node.load_soon(one.database, &one.key),
             }
@@ -53,6 +57,24 @@ impl Plane {
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
         ended
+    }
+
+    /// Publishes the queued keyspace notifications that are this node's to announce. True: there were some.
+    pub(crate) fn publish_events(&mut self) -> bool {
+        let (node, mut has_published) = (Arc::clone(&self.node), false);
+        let (events, view) = (&node.keyspace.events, node.view.load());
+        for event in events.take() {
+            let route = view.route(node.keyspace.partition_of(&event.key));
+            if route.seat != Some(NodeIndex::ME) && event.kind != KEY_MISS {
+                continue;
+            }
+            for message in events.messages(event.kind, event.database, &event.key) {
+                node.pubsub.deliver(message.argv());
+                self.broadcast(message.argv());
+                has_published = true;
+            }
+        }
+        has_published
     }
 }
 

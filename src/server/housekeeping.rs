@@ -260,6 +260,9 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
             worker.add_sums(stage);
             grows
         };
+        if worker.plane.borrow_mut().publish_events() {
+            worker.want_fan_out();
+        }
         if !(reaps || forgets || grows) {
             break;
         }

@@ -117,7 +117,7 @@ impl Server {
         for (address, socket) in self.bound.drain(..) {
             match socket.listen(BACKLOG) {
                 Ok(()) if config.is_tls_port(address.port()) => {
-                    self.tls_listeners.push(socket.into())
+                    self.tls_listeners.push(socket.into());
                 }
                 Ok(()) => self.listeners.push(socket.into()),
                 Err(source) => return Err(ListenError::Bind { address, source }),

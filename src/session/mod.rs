@@ -168,6 +168,8 @@ pub struct Session {
     pub(crate) is_reported: bool,
     /// The last command, if the connection is to complete its duration.
     pub(crate) timing: Option<Timing>,
+    /// The last ZADD or SMOVE only wrote members that were there already, which is no keyspace event.
+    pub(crate) only_rewrote: bool,
     /// Close after the replies so far are written.
     pub closing: bool,
 }
@@ -200,6 +202,7 @@ impl Session {
             again: false,
             is_reported: false,
             timing: None,
+            only_rewrote: false,
             closing: false,
         }
     }

@@ -4,7 +4,8 @@
 //! a slot belongs to a *partition*, and inside a partition records are ordered by *token*.
 
 mod digits;
-pub(crate) mod fetch;
+pub(crate) mod event_classes;
+mod fetch;
 mod id;
 mod key;
 pub mod planted;
@@ -12,6 +13,7 @@ mod printable;
 mod time;
 
 pub use digits::hex;
+pub(crate) use event_classes::EventClasses;
 pub use fetch::{fetch, fetch_all};
 pub use id::{Actor, ActorIndex, ClusterId, Database, NodeId, PartitionId, Slot, Token};
 pub use key::{MAX_BULK_BYTES, SLOTS, crc16, hash_tag, slot_of};

@@ -15,7 +15,6 @@ use crate::resp::Argv;
 /// What tools ask Redis for and is always so here. Another value would promise what is not kept.
 const CONSTANTS: &[(&str, &str)] = &[
     ("save", ""),
-    ("notify-keyspace-events", ""),
     ("min-replicas-to-write", "0"),
     ("min-slaves-to-write", "0"),
 ];

@@ -33,6 +33,9 @@ fn in_redis_words(allowed: &str, value: &str) -> Option<String> {
     if allowed.starts_with("true or false") {
         return Some("argument must be 'yes' or 'no'".to_owned());
     }
+    if allowed.starts_with("letters from") {
+        return Some("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned());
+    }
     let is_memory = allowed.starts_with("a number of bytes");
     is_memory.then(|| "argument must be a memory value".to_owned())
 }

@@ -112,7 +112,7 @@ pub(super) fn smove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let is_there = set.contains(member);
     context.keys.members(destination)?;
     if is_there && source != destination {
-        context.keys.change(destination, Kind::Set)?.add(member);
+        context.session.only_rewrote = !context.keys.change(destination, Kind::Set)?.add(member);
         context.keys.change(source, Kind::Set)?.remove(member);
     }
     context.reply.integer(i64::from(is_there));

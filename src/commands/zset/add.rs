@@ -163,9 +163,10 @@ pub(in crate::commands) fn put_all(
     pairs: &[(f64, &[u8])],
 ) -> Outcome {
     let mut change = context.keys.change(key, Kind::SortedSet)?;
-    let (mut counted, mut last) = (0, Put::Held);
+    let (mut counted, mut last, mut is_changed) = (0, Put::Held, false);
     for (score, member) in pairs {
         last = options.put(&mut change, member, *score)?;
+        is_changed |= matches!(last, Put::New(_) | Put::Changed(_));
         counted += match last {
             Put::New(_) => 1,
             Put::Changed(_) => i64::from(options.changed),
@@ -173,6 +174,7 @@ pub(in crate::commands) fn put_all(
         };
     }
     drop(change);
+    context.session.only_rewrote = !is_changed;
     match last {
         _ if !options.increment => context.reply.integer(counted),
         Put::Held => context.reply.null(),

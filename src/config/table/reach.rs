@@ -3,7 +3,7 @@
 use super::{PLAIN, YES_NO};
 use crate::config::settings::Setting;
 use crate::config::value::{address, advertised, bytes, number, truth, word, word_of, yes_no};
-use crate::types::Printable;
+use crate::types::{EventClasses, Printable};
 
 pub(super) const PORT: &str = "a port from 0 to 65535";
 pub(super) const ADDRESS: &str = "an IP address, localhost or *";
@@ -115,6 +115,18 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "Port for Redis Cluster clients. It uses TLS if client.tls_port is set. 0 closes it.",
         get: |c| c.client.cluster_port.to_string(),
         put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.cluster_port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.notify_keyspace_events",
+        aliases: &["notify-keyspace-events"],
+        default: "\"\"",
+        allowed: "letters from Ag$lshzxeKEtmdnv",
+        doc: "The keyspace notifications to publish. The letters are Redis's, and v is for siblings.",
+        mutable: true,
+        shared: true,
+        get: |c| c.client.notify_keyspace_events.to_string(),
+        put: |c, text| EventClasses::parse(text).map(|it| c.client.notify_keyspace_events = it),
         ..PLAIN
     },
     Setting {

@@ -178,6 +178,7 @@ impl Node {
     pub fn first_facts(&self) -> Vec<Said> {
         let config = self.config.load();
         let settings = shared().map(|setting| fact_of(setting, &config));
+        let settings = settings.filter(|(_, value)| !value.is_empty());
         let policies = self.keyspace.policies.load();
         let policies = policies
             .iter()
@@ -191,8 +192,9 @@ impl Node {
         let before = self.config.load_full();
         let mut config = (*before).clone();
         for setting in shared() {
-            let said = facts.get(setting.name.as_bytes());
-            if let Some(text) = said.and_then(|value| from_utf8(value).ok())
+            // An empty value counts too: it turns notifications off.
+            let said = facts.register(setting.name.as_bytes());
+            if let Some(text) = said.and_then(|fact| from_utf8(&fact.value).ok())
                 && let Err(reason) = setting.set(&mut config, text)
             {
                 tracing::warn!(

@@ -9,6 +9,7 @@ pub mod victims;
 use std::sync::atomic::Ordering;
 
 use super::Keyspace;
+use super::events::EVICTED;
 use super::expiry::{Overdue, forget_first};
 use super::lazy_free::free_collection;
 use super::partition::{Partition, Space};
@@ -308,6 +309,7 @@ fn drop_key(
         partition.floor = std::sync::Arc::default();
         keyspace.floors.lose();
     }
+    keyspace.events.note(EVICTED, chosen.database, &chosen.key);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

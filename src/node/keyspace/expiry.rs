@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Keyspace;
+use super::events::EXPIRED;
 use super::partition::Space;
 use crate::node::storage::batch::Stage;
 use crate::node::transaction::LedgerView;
@@ -144,6 +145,7 @@ fn reap(
         minted,
     );
     if gone {
+        keyspace.events.note(EXPIRED, at.database, at.key);
         space.keys = space.keys.saturating_sub(1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         // Among several it stays for as long as what was deleted then: all forget it at the same moment.

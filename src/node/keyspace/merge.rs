@@ -14,6 +14,7 @@ pub use export::spelled;
 
 use super::Place;
 use super::collection::slab::Collections;
+use super::events::SIBLINGS;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Known;
@@ -247,9 +248,13 @@ impl Locked<'_> {
         let me = self.keyspace.actor();
         self.recall(place, ours.history().top(me), theirs.history().top(me));
         let floor = &self.partition(place.partition).floor;
+        let siblings = ours.live_siblings(self.now).count().max(1);
         let before = super::write::dots(&ours);
         if !ours.absorb(floor, theirs, Floor::NONE, self.now) {
             return Ok(Absorbed::Known);
+        }
+        if ours.live_siblings(self.now).count() > siblings {
+            self.keyspace.events.note(SIBLINGS, self.database, key);
         }
         self.trim(place, &mut ours, &before);
         let hidden = !adds && self.stands_behind(&arrived, &ours);

@@ -9,12 +9,14 @@
 //! - `write`, `collection`, `merge`: local writes and replicated writes.
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
 //! - `scan`, `inspect`, `blocked`: iteration, metadata and wait queues.
+//! - `events`: keyspace notifications.
 //! - `hlc`, `policy`: the clock and conflict policies.
 //! - `prefetch`, `large_values`: optimisations.
 
 pub(super) mod blocked;
 pub(super) mod cold_filter;
 pub mod collection;
+pub(crate) mod events;
 pub mod eviction;
 pub mod expiry;
 #[cfg(test)]
@@ -47,6 +49,7 @@ use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 use collection::incremental_delete::Sieves;
+use events::Events;
 use eviction::victims::{Eviction, Use};
 use hlc::HybridClock;
 use long_scripts::LongScripts;
@@ -178,6 +181,8 @@ pub struct Keyspace {
     pub(crate) unconfirmed: Unconfirmed,
     /// Scripts that may hold their partitions for long.
     pub(crate) long_scripts: LongScripts,
+    /// Keyspace notifications.
+    pub(crate) events: Events,
 }
 
 impl Keyspace {
@@ -212,6 +217,7 @@ impl Keyspace {
             ledgers: LedgerKeys::default(),
             unconfirmed: Unconfirmed::default(),
             long_scripts: LongScripts::default(),
+            events: Events::default(),
         })
     }
 

@@ -47,6 +47,9 @@ impl Node {
         if config.log.level != self.config.load().log.level {
             log::set_level(&config.log.level);
         }
+        self.keyspace
+            .events
+            .configure(config.client.notify_keyspace_events);
         let limit = config.slowlog.slower_than_us;
         self.slowlog_all
             .store((0..20).contains(&limit), Ordering::Relaxed);

@@ -144,6 +144,19 @@ impl Plane {
         }
     }
 
+    /// Lets the other nodes run a command that publishes, and does not wait for them.
+    pub(in crate::replication) fn broadcast(&mut self, words: Argv<'_>) {
+        let item = CommandItem {
+            flags: LOCAL,
+            ..PLAIN
+        };
+        for to in self.whom_to_tell() {
+            if to != NodeIndex::ME {
+                self.link(to).tell(&item, words.iter());
+            }
+        }
+    }
+
     /// Something has come into a key that a connection of another node waits for.
     pub fn invite(&mut self, waiter: Waiter) {
         if let Some(to) = self.view.index_of(waiter.node) {

@@ -1,0 +1,129 @@
+#!/usr/bin/env python3
+"""Compares keyspace notifications with Redis's. On a cluster, a subscriber on each node must hear each event once."""
+
+import argparse
+import contextlib
+import os
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+
+from command_table import plain
+from resp import Connection, parse
+from servers import start_oracle, start_ours
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+from cluster import Cluster
+
+TIMEOUT_S = 120
+WRITES = """
+set a 1,set a 2 ex 900,set a 3 keepttl,set a 4 nx,setex b 900 1,psetex b 900000 1,setnx c 1,setnx c 2,getset c 3,
+mset a 1 d 2,msetnx e 1 f 2,msetnx e 1 g 2,incr a,decr a,incrby a 2,decrby a 2,incrbyfloat a 1.5,append a 1,
+setrange a 0 9,getex a ex 900,getex a persist,getex a,getdel a,expire c 900,persist c,persist c,pexpire c -1,
+expire c 5,del d e d nosuch,unlink f,setbit a 1 1,setbit a 1 1,bitfield a set u8 8 7,bitop or c a b,bitop or c x y,
+pfadd p 1,pfadd p 1,pfmerge q p,rename a c,renamenx c b,renamenx c a,copy a d,copy a d db 1,move b 1,lpush a 1,
+rpush l 1 2 3 4 5 6 7 8 9,lpush l 0,lpushx l 0,rpushx l 9,lpushx x 1,lpop l,rpop l,lset l 0 5,linsert l before 5 4,
+lrem l 1 4,lrem l 1 x,ltrim l 0 7,sort l store k,sort x store k,sort l,rpoplpush l m,lmove l m left right,
+blmove m l right left 1,blpop x l 1,brpop l 1,lmpop 2 x l right,blmpop 1 2 x m left,ltrim l 1 0,
+hset h f 1,hmset h g 1,hsetnx h f 2,hsetnx h i 2,hincrby h f 1,hincrbyfloat h f 1.5,hdel h x,hdel h f g i,
+sadd s 1 2 3,sadd s 1,srem s 3,srem s 3,sunionstore t s,smove s t 1,smove s u 2,sinterstore t t u,sdiffstore v u x,
+spop u,zadd z 1 a 2 b 3 c 4 d 5 e 6 f 7 g 8 h,zadd z 1 a,zadd z 0 a,zadd z incr 1 a,zincrby z 1 a,zadd z nx 9 a,
+zrem z a,zrem z a,zunionstore y 1 z,zrangestore w z 0 0,zdiffstore w 2 z y,zinterstore w 2 z y,zpopmin z,zpopmax z,
+bzpopmin x z 1,zmpop 2 x z max,bzmpop 1 1 z min,zremrangebyrank y 0 0,zremrangebyscore y 3 3,zremrangebyscore y 0 99,
+geoadd geo 1 1 a,geosearchstore near geo frommember a byradius 1 km,georadius geo 1 1 1 km store far,
+multi;set one 1;lpush two 1;del one;exec,multi;incr three;discard,
+eval redis.call('set',KEYS[1],1);redis.call('lpush',ARGV[1],1) 1 four five,eval redis.call('incr',KEYS[1]) 1 four,
+set brief 1 px 1
+"""
+MISSES = "get miss1,set hit 1,get hit,mget miss2 hit,exists miss3,hgetall miss4,lpush miss5 1"
+
+
+def subscribe(port):
+    subscriber = Connection(port, timeout=TIMEOUT_S)
+    subscriber.call("PSUBSCRIBE", "__key*")
+    return subscriber
+
+
+def hear(subscriber, events, count):
+    """Adds messages to the events of each key, in their order. Events of different keys have no order."""
+    for _ in range(count):
+        _, _, channel, message = plain(parse(subscriber.read(timeout=TIMEOUT_S)))
+        form, subject = channel.split(b":", 1)
+        key, event = (subject, message) if b"keyspace" in form else (message, subject)
+        events[form, key].append(event)
+    return events
+
+
+def run(ports, classes, lines):
+    clients = [Connection(port, timeout=TIMEOUT_S) for port in ports]
+    for client in clients:
+        client.call("QUORUM", "TIMEOUT", "60000")
+    clients[-1].call("CONFIG", "SET", "notify-keyspace-events", classes)
+    setting = ("CONFIG", "GET", "notify-keyspace-events")
+    while len({client.call(*setting) for client in clients}) > 1:
+        time.sleep(0.01)
+    subscribers = [subscribe(port) for port in ports]
+    for number, line in enumerate(split(lines)):
+        for command in line.split(";") if line.startswith("multi") else [line]:
+            clients[number % len(clients)].call(*command.split())
+    return clients[0], subscribers
+
+
+def split(lines):
+    """Commas inside a script do not end its command."""
+    commands = []
+    for part in lines.replace("\n", "").split(","):
+        if commands and commands[-1].count("(") > commands[-1].count(")"):
+            commands[-1] += "," + part
+        else:
+            commands.append(part)
+    return commands
+
+
+def compare(oracle_port, ports, classes, lines):
+    """Returns the number of differences."""
+    client, (subscriber,) = run([oracle_port], classes, lines)
+    time.sleep(0.01)
+    client.call("DEL", "brief")
+    client.call("PUBLISH", "__keyspace:end", "end")
+    wanted = defaultdict(list)
+    while (b"__keyspace", b"end") not in wanted:
+        hear(subscriber, wanted, 1)
+    count = sum(map(len, wanted.values())) - 1
+    client, subscribers = run(ports, classes, lines)
+    heard = [hear(one, defaultdict(list), count) for one in subscribers]
+    # An event that was sent twice would come before this message.
+    client.call("PUBLISH", "__keyspace:end", "end")
+    failed = 0
+    for one, events in zip(subscribers, heard, strict=True):
+        hear(one, events, 1)
+        for key in sorted(wanted.keys() | events.keys()):
+            if wanted[key] != events[key]:
+                failed += 1
+                print(f"DIFFERENCE: {classes} {key}\n  redis: {wanted[key]}\n  ours:  {events[key]}")
+    return failed
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--oracle", required=True, help="redis-server")
+    parser.add_argument("--binary", required=True, help="our binary")
+    parser.add_argument("--nodes", type=int, default=1)
+    options = parser.parse_args()
+    with contextlib.ExitStack() as stack:
+        oracle = stack.enter_context(contextlib.closing(start_oracle(options.oracle)))
+        if options.nodes > 1:
+            cluster = Cluster(os.path.abspath(options.binary), options.nodes, "memory").start()
+            ports = stack.enter_context(contextlib.closing(cluster)).ports
+        else:
+            ports = [stack.enter_context(contextlib.closing(start_ours(options.binary))).port]
+        rounds = [("KEAn", WRITES), ("Em", MISSES), ("Kl", "set six 1,rpush seven 1"), ("", "rpush seven 1")]
+        failed = [compare(oracle.port, ports, classes, lines) > 0 for classes, lines in rounds]
+    print(f"{failed.count(False)} passed, {failed.count(True)} failed, 0 skipped")
+    return any(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,107 @@
+//! Keyspace notifications: which are on, and the queue of those that no write of a client causes.
+//!
+//! Every replica expires, evicts and merges its own copy, and notes the event. Housekeeping publishes it only at the
+//! partition's seat, so a subscriber hears it once.
+
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use super::locked::Locked;
+use crate::resp::OwnedArgv;
+use crate::store::table::entry;
+use crate::types::{Database, EventClasses};
+
+/// Bytes of events that may wait for housekeeping, which comes ten times a second. More are dropped.
+const QUEUED_BYTES_MAX: usize = 32 << 20;
+
+/// An event's class, as its letter in `notify-keyspace-events`, and its name.
+pub(crate) type EventKind = (char, &'static str);
+
+pub(crate) const EXPIRED: EventKind = ('x', "expired");
+pub(crate) const EVICTED: EventKind = ('e', "evicted");
+pub(crate) const SIBLINGS: EventKind = ('v', "siblings");
+/// Only the node that ran the read notes this one, so it publishes it too.
+pub(crate) const KEY_MISS: EventKind = ('m', "keymiss");
+
+#[derive(Debug)]
+pub(crate) struct Event {
+    pub(crate) kind: EventKind,
+    pub(crate) database: Database,
+    pub(crate) key: Box<[u8]>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Events {
+    /// Zero while no kind of channel is chosen.
+    classes: AtomicU16,
+    /// The events, and their bytes.
+    queue: Mutex<(Vec<Event>, usize)>,
+}
+
+impl Events {
+    pub(crate) fn configure(&self, classes: EventClasses) {
+        let is_on = classes.has('K') || classes.has('E');
+        self.classes
+            .store(if is_on { classes.0 } else { 0 }, Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.classes.load(Relaxed) != 0
+    }
+
+    #[inline]
+    pub(crate) fn wants(&self, letter: char) -> bool {
+        self.is_on() && EventClasses(self.classes.load(Relaxed)).has(letter)
+    }
+
+    #[inline]
+    pub(crate) fn note(&self, kind: EventKind, database: Database, key: &[u8]) {
+        if self.wants(kind.0) && database != Database::INTERNAL {
+            let (events, bytes) = &mut *self.queue.lock();
+            *bytes += size_of::<Event>() + key.len();
+            if *bytes <= QUEUED_BYTES_MAX {
+                let key = key.into();
+                events.push(Event {
+                    kind,
+                    database,
+                    key,
+                });
+            }
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<Event> {
+        std::mem::take(&mut *self.queue.lock()).0
+    }
+
+    /// The PUBLISH commands of an event: none, one or two.
+    pub(crate) fn messages(
+        &self,
+        (class, name): EventKind,
+        database: Database,
+        key: &[u8],
+    ) -> Vec<OwnedArgv> {
+        let name = name.as_bytes();
+        let forms = [('K', "keyspace", key, name), ('E', "keyevent", name, key)];
+        let wanted = forms
+            .into_iter()
+            .filter(|(letter, ..)| self.wants(class) && self.wants(*letter));
+        let messages = wanted.map(|(_, form, subject, message)| {
+            let channel = [format!("__{form}@{}__:", database.0).as_bytes(), subject].concat();
+            OwnedArgv::from_words([b"PUBLISH", channel.as_slice(), message])
+        });
+        messages.collect()
+    }
+}
+
+impl Locked<'_> {
+    /// Has the key expired since housekeeping last looked? A write that replaces it must announce that.
+    pub(crate) fn is_unreaped(&mut self, key: &[u8]) -> bool {
+        let place = self.place(key);
+        let space = self.partition(place.partition).space(self.database);
+        let found = space.and_then(|space| space.table.get(place.token, key));
+        found.is_some_and(|it| it.is(entry::COUNTED)) && self.exists(key) == Ok(false)
+    }
+}
