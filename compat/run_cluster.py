@@ -33,6 +33,7 @@ FAULTS = [
     suite("transaction_faults.py", TIMEOUT_S, needs="python"),
     suite("cluster_clients.py", TIMEOUT_S, needs="node"),
     suite("sentinel_clients.py", TIMEOUT_S, needs="node"),
+    suite("durable_features.py", TIMEOUT_S, needs="python"),
 ]
 
 

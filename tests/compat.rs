@@ -161,6 +161,12 @@ fn keyspace_notifications_are_those_of_redis() {
     compare_on_one_and_three_nodes("notifications.py");
 }
 
+/// Lua's libraries and FUNCTION answer as in Redis.
+#[test]
+fn scripts_and_functions_are_those_of_redis() {
+    compare_on_one_and_three_nodes("scripting.py");
+}
+
 fn compare_on_one_and_three_nodes(program: &str) {
     set_up();
     for nodes in ["1", "3"] {

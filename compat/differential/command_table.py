@@ -16,6 +16,7 @@ QUORUMS = "READONLY and READWRITE choose quorums here."
 ALLOWED = {
     "eval": (SCRIPTS, "flags"), "evalsha": (SCRIPTS, "flags"),
     "eval_ro": (SCRIPTS, "flags"), "evalsha_ro": (SCRIPTS, "flags"),
+    "fcall": (SCRIPTS, "flags"), "fcall_ro": (SCRIPTS, "flags"),
     "georadius": (NO_STORE, "flags", "categories", "keys"),
     "georadiusbymember": (NO_STORE, "flags", "categories", "keys"),
     "readonly": (QUORUMS, "categories"), "readwrite": (QUORUMS, "categories"),

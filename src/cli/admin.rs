@@ -4,6 +4,7 @@
 mod backup;
 mod copies;
 mod doctor;
+mod functions;
 mod restore;
 mod url;
 mod users;

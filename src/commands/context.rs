@@ -102,6 +102,13 @@ pub enum Wait {
         /// The answer; `None`: OK.
         count: Option<i64>,
     },
+    /// FUNCTION LOAD: the library is to outlive a restart.
+    Loaded {
+        /// When it does.
+        ticket: u64,
+        /// The library's name, which is the reply.
+        name: Box<[u8]>,
+    },
     /// DEBUG SLEEP.
     Sleep(Duration),
     /// RING STAGE and the like: the control task does it.

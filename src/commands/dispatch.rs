@@ -377,7 +377,8 @@ fn run_timed(
         Err(error) => {
             let text = error.to_string();
             // A transaction reports its commands once it has committed.
-            if context.keys.stage.draft.is_none() {
+            let is_counted = std::mem::take(&mut context.session.is_error_counted);
+            if context.keys.stage.draft.is_none() && !is_counted {
                 context.node.stats.error(&text);
             }
             context.reply.truncate(before);

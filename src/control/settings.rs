@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::Control;
 use crate::commands::acl;
 use crate::membership::{Change, Input, Key, LifecycleInput};
+use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::settings::Said;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
+use crate::types::Hlc;
 
 impl Control {
     /// At the start: what the node remembers holds; a cluster that begins takes on what this node has.
@@ -40,8 +42,12 @@ impl Control {
     /// Makes these facts of the cluster.
     pub(super) fn say_facts(&mut self, facts: Vec<Said>) {
         let node = Arc::clone(&self.node);
+        let mut hlc = Hlc::default();
         self.gossip_all(facts.into_iter().map(|(name, value)| {
-            let hlc = node.keyspace.tick(node.clock.wall());
+            // The parts of a library follow its first fact, and share its timestamp.
+            if !name.starts_with(PART_PREFIX.as_bytes()) {
+                hlc = node.keyspace.tick(node.clock.wall());
+            }
             Input::Changed(Change::FactSet { name, value, hlc })
         }));
     }
@@ -53,6 +59,7 @@ impl Control {
         let facts = facts.filter(|(key, _)| matches!(key, Key::Fact(name) if is_shared(name)));
         let summary = facts.fold(0, |sum, (_, fingerprint)| sum ^ fingerprint);
         self.node.edit_users(acl::catalog()).learn(state.facts());
+        self.node.functions.learn(state.facts());
         self.node.learn(state.facts(), summary);
         let auto_join = self.node.config.load().cluster.auto_join;
         if std::mem::replace(&mut self.auto_join, auto_join) != auto_join {

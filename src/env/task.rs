@@ -11,7 +11,10 @@ pub fn thread<F>(name: &str, run: F) -> std::io::Result<JoinHandle<()>>
 where
     F: FnOnce() + Send + 'static,
 {
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+    /// Room for a script's deepest values. Untouched pages take no memory.
+    const STACK_BYTES: usize = 16 << 20;
+    let builder = std::thread::Builder::new().name(name.to_owned());
+    builder.stack_size(STACK_BYTES).spawn(run)
 }
 
 /// How much of a processor a thread takes beside another one that wants it, too.

@@ -28,6 +28,8 @@ pub(crate) enum Capability {
     AvailableReads = 2,
     /// ACL users, and forwarded scripts that carry their user's rules.
     Users = 3,
+    /// Function libraries.
+    Functions = 10,
 }
 
 impl Capability {
@@ -37,6 +39,7 @@ impl Capability {
         Self::LinkHealth,
         Self::AvailableReads,
         Self::Users,
+        Self::Functions,
     ];
 
     /// The name that operators see.
@@ -46,6 +49,7 @@ impl Capability {
             Self::LinkHealth => "link-health",
             Self::AvailableReads => "available-reads",
             Self::Users => "users",
+            Self::Functions => "functions",
         }
     }
 
@@ -157,6 +161,7 @@ mod tests {
         assert_eq!(Capabilities::decode(&[2]).to_string(), "link-health");
         assert_eq!(Capabilities::decode(&[4]).to_string(), "available-reads");
         assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
+        assert_eq!(Capabilities::decode(&[0x80, 8]).to_string(), "functions");
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);
     }

@@ -27,13 +27,16 @@ const MEMBER_FACTS: usize = 7;
 /// User records: one for each user and each node that has changed it, including deleted users.
 pub(crate) const MAX_USER_FACTS: usize = 16_384;
 
+/// Records of function libraries, including deleted ones.
+pub(crate) const MAX_FUNCTION_FACTS: usize = 2_048;
+
 /// Settings, and policies that several nodes say at once.
 const OTHER_FACTS: usize = 1024;
 
 /// Facts of a cluster, deleted ones included: room for all that may be said. A node whose progress others did not take in
 /// would be waited for without end.
 pub const MAX_FACTS: usize =
-    MAX_POLICIES + MAX_USER_FACTS + MEMBER_FACTS * MAX_MEMBERS + OTHER_FACTS;
+    MAX_POLICIES + MAX_USER_FACTS + MAX_FUNCTION_FACTS + MEMBER_FACTS * MAX_MEMBERS + OTHER_FACTS;
 
 /// Bytes of a fact's name: `policy/` and a prefix that somebody types.
 pub const MAX_NAME_BYTES: usize = 1024;

@@ -36,11 +36,11 @@ pub use detector::{
     Belief, DOWN_AFTER_MS, Detector, Effect as DetectorEffect, Input as DetectorInput,
 };
 pub use exchange::{Delta, Digest, MAX_WANTED, MESSAGE_BYTES};
-pub(crate) use facts::MAX_USER_FACTS;
 pub use facts::{
     Fact, Facts, LAYOUTS_KEPT, Layout, Layouts, MAX_FACTS, MAX_LAYOUT_BYTES, MAX_NAME_BYTES,
     MAX_POLICIES, MAX_VALUE_BYTES,
 };
+pub(crate) use facts::{MAX_FUNCTION_FACTS, MAX_USER_FACTS};
 pub use gossip::{Change, Effect, Gossip, Input, MAX_SEEDS, ROUND_MS, Reason, Start};
 pub(crate) use health::{Health, Impairment, Report, impaired, impaired_fact};
 pub use lifecycle::{

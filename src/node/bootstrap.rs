@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
+use super::clients::functions::Functions;
 use super::clients::slot_map::Handovers;
 use super::control::fault_injection::Faults;
 use super::control::heartbeats::Pulses;
@@ -160,6 +161,7 @@ impl Node {
             users: super::clients::users::Users::default(),
             guesses: Guesses::default(),
             handovers: Handovers::default(),
+            functions: Functions::default(),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),
             transactions,

@@ -154,6 +154,8 @@ pub struct Node {
     pub latency: Events,
     /// What EVALSHA knows.
     pub scripts: clients::script_cache::Scripts,
+    /// What FCALL knows.
+    pub(crate) functions: clients::functions::Functions,
     /// Locks and counters of transactions across partitions.
     pub(crate) transactions: transaction::Transactions,
     /// Set once: the node is to stop.

@@ -81,6 +81,39 @@ pub fn restore(payload: &[u8]) -> Result<Restored, RestoreError> {
     value.ok_or(RestoreError::Format)
 }
 
+/// Precedes each library in a payload of FUNCTION DUMP.
+const LIBRARY: u8 = 245;
+
+/// The payload of FUNCTION DUMP.
+pub(crate) fn dump_libraries<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut payload = Payload {
+        bytes: Vec::new(),
+        compressor: lzf::Compressor::default(),
+    };
+    for code in codes {
+        payload.bytes.push(LIBRARY);
+        payload.string(code);
+    }
+    payload.seal()
+}
+
+/// The code of each library in such a payload.
+pub(crate) fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, RestoreError> {
+    let (mut body, mut codes) = (
+        check_footer(payload).ok_or(RestoreError::Footer)?,
+        Vec::new(),
+    );
+    while !body.is_empty() {
+        body = body.strip_prefix(&[LIBRARY]).ok_or(RestoreError::Format)?;
+        codes.push(
+            string::read(&mut body)
+                .ok_or(RestoreError::Format)?
+                .into_owned(),
+        );
+    }
+    Ok(codes)
+}
+
 /// What the footer covers, if the footer is right.
 fn check_footer(payload: &[u8]) -> Option<&[u8]> {
     let (covered, checksum) = payload.split_last_chunk::<8>()?;

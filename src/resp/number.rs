@@ -382,7 +382,8 @@ pub fn format_double_14g(value: f64) -> NumberText {
     general(value, 14)
 }
 
-fn general(value: f64, digits: usize) -> NumberText {
+/// `%g` with this precision.
+pub(crate) fn general(value: f64, digits: usize) -> NumberText {
     if let Some(text) = special(value) {
         return text;
     }

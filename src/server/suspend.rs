@@ -72,6 +72,10 @@ pub(crate) async fn wait(
                 reply.count_or_ok(count);
             }
         }
+        Wait::Loaded { ticket, name } => {
+            node.facts.until_kept(ticket).await;
+            reply.bulk(&name);
+        }
         Wait::Sleep(duration) => {
             sleep(duration).await;
             reply.ok();

@@ -170,6 +170,8 @@ pub struct Session {
     pub(crate) timing: Option<Timing>,
     /// The last ZADD or SMOVE only wrote members that were there already, which is no keyspace event.
     pub(crate) only_rewrote: bool,
+    /// A script fails with the error of a command that it called, which INFO has counted already.
+    pub(crate) is_error_counted: bool,
     /// Close after the replies so far are written.
     pub closing: bool,
 }
@@ -203,6 +205,7 @@ impl Session {
             is_reported: false,
             timing: None,
             only_rewrote: false,
+            is_error_counted: false,
             closing: false,
         }
     }

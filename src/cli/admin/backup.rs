@@ -12,7 +12,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::{Access, present, users};
+use super::{Access, functions, present, users};
 use crate::cli::client::{Answer, Client};
 use crate::env::directory::create_durably;
 use crate::env::{Clock, rng};
@@ -123,6 +123,9 @@ pub(super) fn backup(
     let words = words.iter().map(String::as_bytes);
     backup.say(&BEGINS.into_iter().chain(words).collect::<Vec<_>>())?;
     backup.policies(&client.ask(&["POLICY", "LIST"])?)?;
+    for code in functions::codes(&mut client)? {
+        backup.say(&[&functions::BEGINS[..], &[&code]].concat())?;
+    }
     for user in users::entries(&client.ask(&["ACL", "LIST"])?) {
         backup.say(&user)?;
     }

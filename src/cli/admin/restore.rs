@@ -9,7 +9,7 @@ use anyhow::{bail, ensure};
 
 use super::backup::{BEGINS, ENDS, INCOMPLETE};
 use super::copies::{self, Copies};
-use super::users;
+use super::{functions, users};
 use crate::cli::client::{Answer, Client, request};
 use crate::resp::MAX_REQUEST_BYTES;
 use crate::store::disk::RealDisk;
@@ -209,6 +209,9 @@ pub(super) fn restore(
             if done.is_ok() {
                 done = match parsed(&entry) {
                     Parsed::Record(saved) => sender.put(&saved),
+                    Parsed::About(words) if words.starts_with(&functions::BEGINS) => sender
+                        .flush()
+                        .and_then(|()| functions::restore(sender.client, &words)),
                     Parsed::About(words) => sender.policy(&words),
                     Parsed::Other => Ok(()),
                 };

@@ -144,7 +144,15 @@ pub(crate) fn report_calls(
     calls: &[Call],
 ) {
     for call in calls {
-        if let Some(error) = &call.error {
+        // A script that fails with the error of its command counts once.
+        let is_passed_on = |error: &&String| {
+            let inner = calls.iter().filter(|it| it.is_from_script);
+            !call.is_from_script
+                && inner
+                    .filter_map(|it| it.error.as_ref())
+                    .any(|it| error.starts_with(it))
+        };
+        if let Some(error) = call.error.as_ref().filter(|it| !is_passed_on(it)) {
             node.stats.error(error);
         }
         if let Some(command) = Registry::get().by_number(call.command) {

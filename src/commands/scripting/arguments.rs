@@ -28,14 +28,21 @@ pub(super) fn string(lua: &Lua, argument: Argument<'_>, value: Value) -> mlua::R
     text.ok_or_else(|| mistyped(lua, argument, "string", got))
 }
 
+/// Converts a number or a numeral to a number.
+pub(super) fn number(lua: &Lua, argument: Argument<'_>, value: Value) -> mlua::Result<f64> {
+    let got = value.type_name();
+    let number = lua.coerce_number(value)?;
+    number.ok_or_else(|| mistyped(lua, argument, "number", got))
+}
+
 /// Converts a number or a numeral to an integer. Values out of range become `i64::MIN`, as in C on x86-64.
 pub(super) fn long(lua: &Lua, argument: Argument<'_>, value: Value) -> mlua::Result<i64> {
-    let got = value.type_name();
-    match lua.coerce_number(value)? {
-        Some(number) if number.abs() < i64::MAX as f64 => Ok(number as i64),
-        Some(_) => Ok(i64::MIN),
-        None => Err(mistyped(lua, argument, "number", got)),
-    }
+    let number = number(lua, argument, value)?;
+    Ok(if number.abs() < i64::MAX as f64 {
+        number as i64
+    } else {
+        i64::MIN
+    })
 }
 
 /// Converts a number or a numeral to C's `int`, which keeps the low 32 bits.

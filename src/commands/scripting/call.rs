@@ -1,26 +1,28 @@
 //! `redis.call`: a command run by a script, on the locks that the script's own command holds.
 
+mod words;
+
 use std::cell::RefCell;
 use std::time::Instant;
 
 use mlua::{Lua, MultiValue, Table, Value};
 use scoped_tls_hkt::scoped_thread_local;
 
+use self::words::{collect, looked_up};
 use super::engine::Failure;
 use super::header::Flags;
-use super::library::line_of;
+use super::library::{line_of, raised};
 use super::values;
 use super::watchdog::{Stop, Watchdog, stopped};
 use crate::commands::acl::{self, Origin};
 use crate::commands::dispatch::{self, Ended};
-use crate::commands::registry::{Command, Registry};
+use crate::commands::registry::Command;
 use crate::commands::scratch::keys_of;
-use crate::commands::spec::{Flag, KeySpec};
+use crate::commands::spec::KeySpec;
 use crate::commands::transaction::buffered::{self, Interrupt};
 use crate::commands::{CommandError, Context, sort, transaction};
 use crate::node::clients::script_cache::Name;
 use crate::node::{Locked, Node};
-use crate::resp::number::format_double;
 use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol};
 use crate::types::Database;
 
@@ -43,6 +45,10 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) has_told: bool,
     /// It runs in place and has asked for something outside its partition. From now on it runs as a transaction.
     pub(super) has_strayed: bool,
+    /// The protocol in which its commands reply.
+    pub(super) protocol: Protocol,
+    /// The error of the last command that failed. INFO has counted it.
+    pub(super) last_error: Option<String>,
 }
 
 const NOT_HERE: CommandError =
@@ -64,6 +70,7 @@ enum Function {
     Call,
     Pcall,
     AclCheckCmd,
+    SetResp,
 }
 
 type Call<'a> = dyn Fn(&Lua, &MultiValue, Function) -> mlua::Result<Value> + 'a;
@@ -76,9 +83,14 @@ pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
         ("call", Function::Call),
         ("pcall", Function::Pcall),
         ("acl_check_cmd", Function::AclCheckCmd),
+        ("setresp", Function::SetResp),
     ] {
-        let call =
-            move |lua: &Lua, words: MultiValue| CALL.with(|call| call(lua, &words, function));
+        let call = move |lua: &Lua, words: MultiValue| {
+            if !CALL.is_set() {
+                return Err(raised(lua, "a library cannot call this while it loads"));
+            }
+            CALL.with(|call| call(lua, &words, function))
+        };
         table.set(name, lua.create_function(call)?)?;
     }
     Ok(())
@@ -106,6 +118,7 @@ impl Calls<'_, '_> {
         let result = match function {
             Function::Call | Function::Pcall => self.run(lua, words, now)?,
             Function::AclCheckCmd => self.acl_check(words).map_err(|error| error.to_string()),
+            Function::SetResp => self.set_resp(words),
         };
         match result {
             Ok(value) => Ok(value),
@@ -119,6 +132,38 @@ impl Calls<'_, '_> {
                 table.raw_set("err", text)?;
                 Ok(Value::Table(table))
             }
+        }
+    }
+
+    fn set_resp(&mut self, words: &MultiValue) -> Result<Value, String> {
+        let version = words.front().filter(|_| words.len() == 1);
+        let version = version.ok_or("ERR redis.setresp() requires one argument.")?;
+        self.protocol = match version.to_string().as_deref() {
+            Ok("2") => Protocol::Resp2,
+            Ok("3") => Protocol::Resp3,
+            _ => return Err("ERR RESP version must be 2 or 3.".to_owned()),
+        };
+        Ok(Value::Nil)
+    }
+
+    /// Counts the script's reply in INFO, if it is an error of the script's own.
+    pub(super) fn count_returned_error(&self, from: usize) {
+        let error = self.context.reply.written_from(from).strip_prefix(b"-");
+        if let Some(text) = error
+            .map(values::line)
+            .filter(|text| self.last_error.as_ref() != Some(text))
+        {
+            self.count_error(&text);
+        }
+    }
+
+    /// A transaction reports its errors once it has committed, and a script that restarts has none.
+    fn count_error(&self, text: &str) {
+        if self.context.keys.stage.draft.is_none()
+            && self.cold.is_none()
+            && self.watchdog.verdict().is_none()
+        {
+            self.context.node.stats.error(text);
         }
     }
 
@@ -139,11 +184,15 @@ impl Calls<'_, '_> {
             .and_then(|()| self.command(texts.argv(), now));
         let from = match run {
             Ok(from) => from,
-            Err(error) => return Ok(Err(error.to_string())),
+            Err(error) => {
+                let text = error.to_string();
+                self.count_error(&text);
+                return Ok(Err(self.last_error.insert(text).clone()));
+            }
         };
         let reply = self.context.reply.written_from(from);
         let value = match reply.split_first() {
-            Some((b'-', text)) => Err(values::line(text)),
+            Some((b'-', text)) => Err(self.last_error.insert(values::line(text)).clone()),
             _ => Ok(values::read(lua, reply)?),
         };
         self.context.reply.truncate(from);
@@ -175,7 +224,7 @@ impl Calls<'_, '_> {
         // The words of the last command may have stood where these do.
         self.context.keys.forget_places();
         let (from, protocol) = (self.context.reply.len(), self.context.reply.protocol());
-        self.context.reply.set_protocol(Protocol::Resp2);
+        self.context.reply.set_protocol(self.protocol);
         let ended = if is_buffered {
             buffered::call(self.context, (command, argv), true).map(|(ended, _)| ended)
         } else {
@@ -317,86 +366,4 @@ fn is_coordinated_here(node: &Node, keys: &Locked<'_>, key: &[u8]) -> bool {
     let place = node.keyspace.place(key);
     let is_unseated = view.is_unseated(place.partition);
     keys.holds(place.partition) && !is_unseated && view.route(place.partition).mine
-}
-
-fn looked_up(argv: Argv<'_>) -> Result<&'static Command, CommandError> {
-    let registry = Registry::get();
-    let command = argv.get(0).and_then(|name| registry.find(name));
-    let Some(mut command) = command else {
-        return Err(CommandError::text(
-            "ERR Unknown Redis command called from script",
-        ));
-    };
-    if !command.subcommands.is_empty() {
-        let sub = argv
-            .get(1)
-            .and_then(|sub| registry.find_subcommand(command, sub));
-        command = sub.unwrap_or(command);
-    }
-    if !command.spec.fits(argv.len()) {
-        return Err(CommandError::text(
-            "ERR Wrong number of args calling Redis command from script",
-        ));
-    }
-    if command.spec.has(Flag::Noscript) {
-        return Err(CommandError::text(
-            "ERR This Redis command is not allowed from script",
-        ));
-    }
-    Ok(command)
-}
-
-const TOO_LONG: CommandError = CommandError::text("ERR the command is longer than 1 GB");
-
-/// Collects the words of a command, which may be `most` bytes long together.
-fn collect(words: &MultiValue, texts: &mut ArgvBuilder, most: usize) -> Result<(), CommandError> {
-    /// A longer command is measured before it is copied: one Lua string can stand in it thousands of times.
-    const UNMEASURED_BYTES: usize = 64 << 10;
-    if words.is_empty() {
-        return Err(CommandError::text(
-            "ERR Please specify at least one argument for this redis lib call",
-        ));
-    }
-    let (mut length, mut is_measured) = (0, false);
-    let mut push = |text: &[u8]| {
-        length += text.len();
-        if length > UNMEASURED_BYTES && !std::mem::replace(&mut is_measured, true) {
-            let strings = words.iter().filter_map(Value::as_string);
-            if strings.map(|text| text.as_bytes().len()).sum::<usize>() > most {
-                return Err(TOO_LONG);
-            }
-        }
-        if length > most {
-            return Err(TOO_LONG);
-        }
-        texts.push(text);
-        Ok(())
-    };
-    words.iter().try_for_each(|word| match word {
-        Value::String(text) => push(&text.as_bytes()),
-        Value::Integer(number) => push(itoa::Buffer::new().format(*number).as_bytes()),
-        // Both zeros are written alike.
-        Value::Number(number) => push(format_double(number + 0.0).as_bytes()),
-        _ => Err(CommandError::text(
-            "ERR Lua redis lib command arguments must be strings or integers",
-        )),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Behind 4 GB other words stood where a command's own were looked for.
-    #[test]
-    fn a_command_of_a_script_is_no_longer_than_a_clients() {
-        let take = |most| {
-            let words = MultiValue::from_vec(vec![Value::Integer(123), Value::Integer(45)]);
-            let mut texts = ArgvBuilder::default();
-            collect(&words, &mut texts, most).ok()?;
-            Some(texts.argv().span())
-        };
-        assert_eq!(take(5), Some(5));
-        assert_eq!(take(4), None);
-    }
 }

@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
 use super::call::BEGINS_AGAIN;
 use super::watchdog::{in_time, in_time_at, stopped};
-use super::{guards, library};
+use super::{guards, json_settings, library};
+use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
 use crate::resp::Argv;
 
@@ -20,14 +21,21 @@ const _: () = assert!(MEMORY < 1 << 30);
 /// The error of a script that needs more than [`MEMORY`], after its `ERR`. The words are Lua's.
 pub(super) const OUT_OF_MEMORY: &str = "not enough memory";
 
-/// The name that scripts are compiled under.
-const CHUNK_NAME: &str = "=user_script";
+/// The names that scripts and libraries are compiled under.
+pub(super) const SCRIPT_CHUNK: &str = "user_script";
+pub(super) const FUNCTION_CHUNK: &str = "user_function";
+
+/// Tables within tables in JSON, `MessagePack` and replies. It is cjson's default, and bounds the thread's stack.
+pub(super) const NESTING_MAX: usize = 1_000;
 
 /// Above this, what a script leaves is swept at once.
 const LITTER: usize = 32 << 20;
 
 /// Compiled scripts, at most; beyond, all are compiled anew.
 const COMPILED_MAX: usize = 1_024;
+
+/// The same for libraries, including replaced versions.
+const LIBRARIES_MAX: usize = 128;
 
 /// Instructions between two checks of the deadline. They are few because one of them can copy a 100 MB string.
 const INSTRUCTIONS: u32 = 1_000;
@@ -49,8 +57,12 @@ pub(super) struct Engine {
     globals: Table,
     /// Runs a script with its KEYS and ARGV.
     pub(super) run: Function,
-    /// Keeps [`CHUNK_NAME`] alive, which the parser does not do itself (CVE-2025-49844).
-    _chunk_name: LuaString,
+    /// Runs a library, and returns what it has registered.
+    load: Function,
+    /// Keeps the chunk names alive, which the parser does not do itself (CVE-2025-49844).
+    _chunk_names: [LuaString; 2],
+    /// The registries of the libraries that have been called.
+    libraries: BTreeMap<Name, Table>,
     compiled: BTreeMap<Name, Function>,
     flushes: u64,
     /// See [`BALLAST_BYTES`].
@@ -99,7 +111,11 @@ impl Engine {
             .load(include_str!("prelude.lua"))
             .set_name("=prelude")
             .into_function()?;
-        let (globals, run) = prelude.call((library::natives(&lua)?, sealed, BEGINS_AGAIN))?;
+        let register = lua.load(include_str!("register.lua")).set_name("=register");
+        let new_registry: Function = register.call(FLAGS)?;
+        let (globals, run, load) =
+            prelude.call((library::natives(&lua)?, sealed, BEGINS_AGAIN, new_registry))?;
+        let keep = |chunk| lua.create_string(format!("={chunk}"));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
         lua.set_hook(triggers, |lua, _| {
             if in_time(lua).is_ok() {
@@ -110,7 +126,9 @@ impl Engine {
             Err(stopped(lua))
         })?;
         Ok(Self {
-            _chunk_name: lua.create_string(CHUNK_NAME)?,
+            _chunk_names: [keep(SCRIPT_CHUNK)?, keep(FUNCTION_CHUNK)?],
+            libraries: BTreeMap::new(),
+            load,
             _ballast: lua.create_string(vec![0; BALLAST_BYTES])?,
             lua,
             globals,
@@ -162,20 +180,69 @@ impl Engine {
         if let Some(made) = self.compiled.get(name) {
             return Ok(made.clone());
         }
+        let made = self.compile(text, SCRIPT_CHUNK)?;
+        self.compiled.insert(*name, made.clone());
+        Ok(made)
+    }
+
+    /// Runs a library, and returns its functions by lower-case name. The error is the reply.
+    pub(super) fn register(&self, code: &[u8]) -> mlua::Result<Result<Table, String>> {
+        let library = match self.compile(code, FUNCTION_CHUNK) {
+            Err(mlua::Error::SyntaxError { message, .. }) => {
+                return Ok(Err(format!("ERR Error compiling function: {message}")));
+            }
+            library => library?,
+        };
+        json_settings::reset(&self.lua);
+        Ok(match self.load.call(library)? {
+            (true, Value::Table(registry)) => Ok(registry),
+            (_, failed) => Err(format!(
+                "ERR Error registering functions: {}",
+                library::uncaught(&failed).0
+            )),
+        })
+    }
+
+    /// A worker runs a library when it first needs one of its functions.
+    pub(super) fn function(
+        &mut self,
+        callable: &Callable,
+    ) -> mlua::Result<Result<Function, String>> {
+        if !self.libraries.contains_key(&callable.library_id) {
+            if self.libraries.len() >= LIBRARIES_MAX {
+                self.libraries.clear();
+            }
+            match self.register(&callable.library.code)? {
+                Ok(registry) => self.libraries.insert(callable.library_id, registry),
+                Err(error) => return Ok(Err(error)),
+            };
+        }
+        let (registry, name) = (
+            self.libraries.get(&callable.library_id),
+            callable.function.name.to_ascii_lowercase(),
+        );
+        match registry
+            .map(|it| it.raw_get::<Option<Table>>(name))
+            .transpose()?
+            .flatten()
+        {
+            Some(entry) => entry.raw_get("callback").map(Ok),
+            None => Ok(Err("ERR Function not found".to_owned())),
+        }
+    }
+
+    fn compile(&self, text: &[u8], chunk: &str) -> mlua::Result<Function> {
         // `#!lua flags=...` is no Lua; lines keep their numbers.
         let from = text
             .starts_with(b"#!")
             .then(|| text.iter().position(|byte| *byte == b'\n'));
         let code = text.get(from.map_or(0, |end| end.unwrap_or(text.len()))..);
-        let made = self
-            .lua
+        self.lua
             .load(code.unwrap_or_default())
-            .set_name(CHUNK_NAME)
+            .set_name(format!("={chunk}"))
             .set_mode(mlua::chunk::ChunkMode::Text)
             .set_environment(self.globals.clone())
-            .into_function()?;
-        self.compiled.insert(*name, made.clone());
-        Ok(made)
+            .into_function()
     }
 }
 

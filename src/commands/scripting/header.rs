@@ -11,6 +11,16 @@ pub(super) struct Flags {
     pub(super) allows_oom: bool,
 }
 
+impl Flags {
+    /// From the bits of [`FLAGS`](crate::node::clients::functions::FLAGS).
+    pub(super) fn of_function(bits: u8) -> Self {
+        Self {
+            only_reads: bits & 1 != 0,
+            allows_oom: bits & 2 != 0,
+        }
+    }
+}
+
 /// The flags of a script; `None`: it has no such line.
 pub(super) fn flags(text: &[u8]) -> Result<Option<Flags>, CommandError> {
     if !text.starts_with(b"#!") {

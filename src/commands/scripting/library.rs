@@ -8,9 +8,9 @@
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 use sha1::{Digest, Sha1};
 
-use super::engine::{Failure, OUT_OF_MEMORY, in_memory};
+use super::engine::{FUNCTION_CHUNK, Failure, OUT_OF_MEMORY, SCRIPT_CHUNK, in_memory};
 use super::watchdog::in_time;
-use super::{call, chance, guards, json, msgpack};
+use super::{call, chance, guards, json_settings, msgpack, structs};
 use crate::node::REDIS_VERSION;
 use crate::node::clients::script_cache::Name;
 use crate::types::Printable;
@@ -18,25 +18,58 @@ use crate::types::Printable;
 /// Bytes of a `redis.log` message that reach the log. Redis has the same limit.
 const LOGGED_MAX: usize = 1_024;
 
-/// The line that a script is at.
-pub(super) fn line_of(lua: &Lua) -> Option<usize> {
-    let line = |level| {
+/// The chunk and the line that a script is at.
+fn position(lua: &Lua) -> Option<(&'static str, usize)> {
+    let position = |level| {
         lua.inspect_stack(level, |at| {
-            let is_script = at.source().short_src.as_deref() == Some("user_script");
-            at.current_line().filter(|_| is_script)
+            let source = at.source();
+            let mut chunks = [SCRIPT_CHUNK, FUNCTION_CHUNK].into_iter();
+            chunks
+                .find(|it| source.short_src.as_deref() == Some(it))
+                .zip(at.current_line())
         })
     };
-    (0..32).map_while(line).flatten().next()
+    (0..32).map_while(position).flatten().next()
+}
+
+/// The line that a script is at.
+pub(super) fn line_of(lua: &Lua) -> Option<usize> {
+    position(lua).map(|(_, line)| line)
 }
 
 /// An error of a library, told as Lua's own ones are.
 pub(super) fn raised(lua: &Lua, text: &str) -> mlua::Error {
-    let line = line_of(lua);
-    let text = match line {
-        Some(line) => format!("user_script:{line}: {text}"),
-        None => text.to_owned(),
+    let (text, line) = match position(lua) {
+        Some((chunk, line)) => (format!("{chunk}:{line}: {text}"), Some(line)),
+        None => (text.to_owned(), None),
     };
     mlua::Error::external(Failure { text, line })
+}
+
+/// The reply's text and the line of an error that a script has not caught.
+pub(super) fn uncaught(failed: &Value) -> (String, Option<usize>) {
+    let has_position = |text: &str| {
+        text.split_once(':')
+            .is_some_and(|(chunk, _)| [SCRIPT_CHUNK, FUNCTION_CHUNK].contains(&chunk))
+    };
+    match failed {
+        Value::Error(error) => match error.downcast_ref::<Failure>() {
+            Some(failure) if has_position(&failure.text) => {
+                (format!("ERR {}", failure.text), failure.line)
+            }
+            Some(failure) => (failure.text.clone(), failure.line),
+            None => (format!("ERR {}", first_line(error)), None),
+        },
+        Value::Table(table) => {
+            let text = table.raw_get::<Option<LuaString>>("err").ok().flatten();
+            let text = text.map(|text| text.to_string_lossy());
+            let line = table.raw_get::<Option<usize>>("line").ok().flatten();
+            (text.unwrap_or_else(|| "ERR unknown error".to_owned()), line)
+        }
+        // Lua skips the error handler when it is out of memory.
+        Value::String(text) => (format!("ERR {}", text.to_string_lossy()), None),
+        other => (format!("ERR {}", other.type_name()), None),
+    }
 }
 
 /// Returns an error as a new table with its text and line. The script's own table may be shared, so it is only read.
@@ -53,8 +86,8 @@ fn located(lua: &Lua, failed: Value) -> mlua::Result<Value> {
         }
         other => {
             let text = text_in(lua, other)?.as_bytes();
-            let (head, text) = match (guards::without_position(&text), line) {
-                (Some(text), Some(line)) => (format!("ERR user_script:{line}: "), text),
+            let (head, text) = match (guards::without_position(&text), position(lua)) {
+                (Some(text), Some((chunk, line))) => (format!("ERR {chunk}:{line}: "), text),
                 (bare, _) => ("ERR ".to_owned(), bare.unwrap_or(&text)),
             };
             table.raw_set("err", lua.create_string([head.as_bytes(), text].concat())?)?;
@@ -110,7 +143,6 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     let mut part = || numbers.next().and_then(Result::ok).unwrap_or(0);
     table.set("version", REDIS_VERSION)?;
     table.set("version_number", part() << 16 | part() << 8 | part())?;
-    table.set("null", Value::NULL)?;
     let sha1hex = |lua: &Lua, texts: Variadic<LuaString>| {
         in_time(lua)?;
         match &**texts {
@@ -129,9 +161,11 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     table.set("located", lua.create_function(located)?)?;
     table.set("without_position", lua.create_function(without_position)?)?;
     table.set("log", lua.create_function(log)?)?;
-    table.set("setresp", lua.create_function(set_resp)?)?;
-    table.set("encode", lua.create_function(encode)?)?;
-    table.set("decode", lua.create_function(decode)?)?;
+    table.set("cjson", json_settings::library(lua)?)?;
+    table.set("struct", structs::library(lua)?)?;
+    let one = |lua: &Lua, (text, offset)| unpack_limit(lua, (text, 1, offset));
+    table.set("unpack_one", lua.create_function(one)?)?;
+    table.set("unpack_limit", lua.create_function(unpack_limit)?)?;
     table.set("pack", lua.create_function(pack)?)?;
     table.set("unpack", lua.create_function(unpack)?)?;
     bits(lua, &table)?;
@@ -170,34 +204,6 @@ fn log(lua: &Lua, (level, words): (i64, Variadic<LuaString>)) -> mlua::Result<()
     Ok(())
 }
 
-fn set_resp(lua: &Lua, version: i64) -> mlua::Result<()> {
-    match version {
-        2 => Ok(()),
-        3 => Err(raised(lua, "commands answer scripts in RESP2 here")),
-        _ => Err(raised(lua, "RESP version must be 2 or 3.")),
-    }
-}
-
-/// The one argument of a function of `cjson`.
-fn only_one<T: Clone>(lua: &Lua, name: &str, values: &[T]) -> mlua::Result<T> {
-    if let [value] = values {
-        return Ok(value.clone());
-    }
-    let text = format!("bad argument #1 to '{name}' (expected 1 argument)");
-    Err(raised(lua, &text))
-}
-
-fn encode(lua: &Lua, values: Variadic<Value>) -> mlua::Result<LuaString> {
-    let value = only_one(lua, "encode", &values)?;
-    lua.create_string(json::encode(lua, &value)?)
-}
-
-fn decode(lua: &Lua, texts: Variadic<LuaString>) -> mlua::Result<Value> {
-    in_time(lua)?;
-    let text = only_one(lua, "decode", &texts)?;
-    json::decode(lua, &text.as_bytes())?.map_err(|text| raised(lua, &text))
-}
-
 fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<LuaString> {
     if values.is_empty() {
         let text = "bad argument #0 to 'pack' (MessagePack pack needs input.)";
@@ -213,7 +219,39 @@ fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<LuaString> {
 /// All values that stand one behind the other.
 fn unpack(lua: &Lua, text: LuaString) -> mlua::Result<MultiValue> {
     in_time(lua)?;
-    msgpack::unpack(lua, &text.as_bytes())
+    msgpack::unpack(lua, &mut &*text.as_bytes(), usize::MAX)
+}
+
+/// The offset of the next value, or -1 at the end, and then up to `limit` values.
+fn unpack_limit(
+    lua: &Lua,
+    (text, limit, offset): (LuaString, i32, Option<i32>),
+) -> mlua::Result<MultiValue> {
+    let (bytes, offset) = (text.as_bytes(), offset.unwrap_or(0));
+    let length = bytes.len();
+    if offset < 0 || limit < 0 {
+        let text =
+            format!("Invalid request to unpack with offset of {offset} and limit of {length}.");
+        return Err(raised(lua, &text));
+    }
+    if (limit, offset) == (0, 0) {
+        return unpack(lua, text);
+    }
+    let beyond = || {
+        raised(
+            lua,
+            &format!("Start offset {offset} greater than input length {length}."),
+        )
+    };
+    let mut left = bytes.get(offset as usize..).ok_or_else(beyond)?;
+    let mut values = msgpack::unpack(lua, &mut left, limit as usize)?;
+    let next = if left.is_empty() {
+        -1.0
+    } else {
+        (length - left.len()) as f64
+    };
+    values.push_front(Value::Number(next));
+    Ok(values)
 }
 
 /// Any number as its lowest 32 bits.

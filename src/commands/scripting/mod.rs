@@ -3,17 +3,21 @@
 //! (`docs/internals/decisions/0026-scripts.md`).
 
 mod arguments;
+mod cache;
 mod call;
 mod chance;
 mod engine;
+mod functions;
 mod guards;
 mod header;
 mod json;
+mod json_settings;
 mod library;
 mod msgpack;
 mod pattern;
 mod reach;
 mod strings;
+mod structs;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,13 +27,13 @@ mod watchdog;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use mlua::{LuaString, Value};
+use mlua::Value;
 use smallvec::SmallVec;
 
 use self::call::Calls;
-use self::engine::{Engine, Failure};
+use self::engine::{Engine, FUNCTION_CHUNK, SCRIPT_CHUNK};
 use self::header::Flags;
-use self::library::first_line;
+use self::library::{first_line, uncaught};
 pub(crate) use self::reach::{Placement, end_trials, is_script, note_refusal, placement};
 pub(super) use self::reach::{locks_all, moves};
 pub(super) use self::table::COMMANDS;
@@ -38,13 +42,51 @@ use self::watchdog::{Stop, Watchdog};
 use super::args::integer;
 use super::{Command, CommandError, Context, Flow, Outcome};
 use crate::node::Node;
+use crate::node::clients::functions::Callable;
 use crate::node::clients::script_cache::{Name, Scripts};
 use crate::node::clients::script_traits::ScriptReach;
-use crate::node::keyspace::long_scripts::{Held, Kill};
-use crate::resp::Argv;
+use crate::node::keyspace::long_scripts::Held;
+use crate::resp::{Argv, Protocol};
 use crate::session::Offer;
 
 const NO_SCRIPT: CommandError = CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
+
+/// What a command runs.
+#[derive(Clone, Copy)]
+enum Program<'a> {
+    Script(&'a Name, &'a [u8]),
+    Function(&'a Callable),
+}
+
+impl<'a> Program<'a> {
+    fn id(self) -> &'a Name {
+        match self {
+            Self::Script(name, _) => name,
+            Self::Function(callable) => &callable.id,
+        }
+    }
+
+    /// `None`: it is a script without a header.
+    fn flags(self) -> Result<Option<Flags>, CommandError> {
+        match self {
+            Self::Script(_, text) => header::flags(text),
+            Self::Function(callable) => Ok(Some(Flags::of_function(callable.function.flags))),
+        }
+    }
+
+    /// Adds the program's name and the line to an error, as Redis does.
+    fn located(self, text: &str, line: Option<usize>) -> CommandError {
+        let (name, chunk) = match self {
+            Self::Script(name, _) => (String::from_utf8_lossy(name), SCRIPT_CHUNK),
+            Self::Function(callable) => (callable.function.name.as_str().into(), FUNCTION_CHUNK),
+        };
+        match line {
+            Some(line) => format!("{text} script: {name}, on @{chunk}:{line}."),
+            None => format!("{text} script: {name}, on @{chunk}."),
+        }
+        .into()
+    }
+}
 
 /// The SHA-1 of a script's text. Routing, locking and the run all need it, so each thread remembers the last one.
 fn name_of_text(text: &[u8]) -> Name {
@@ -71,6 +113,10 @@ pub(super) fn says_it_only_reads(node: &Node, command: &Command, argv: Argv<'_>)
         "eval" => header::flags(script),
         "evalsha" => match name_of(script).and_then(|name| node.scripts.get(&name)) {
             Some(text) => header::flags(&text),
+            None => return false,
+        },
+        "fcall" => match node.functions.find(script) {
+            Some(callable) => Program::Function(&callable).flags(),
             None => return false,
         },
         _ => return false,
@@ -121,14 +167,45 @@ fn by_text(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> Outco
     let keys = count_of_keys(argv)?;
     let text = argv.get(1).unwrap_or_default();
     let name = name_of_text(text);
-    run(context, (&name, text), (argv, keys), only_reads)
+    run(
+        context,
+        Program::Script(&name, text),
+        (argv, keys),
+        only_reads,
+    )
 }
 
 fn by_name(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> Outcome {
     let name = name_of(argv.get(1).unwrap_or_default()).ok_or(NO_SCRIPT)?;
     let keys = count_of_keys(argv)?;
     let text = context.node.scripts.get(&name).ok_or(NO_SCRIPT)?;
-    run(context, (&name, &text), (argv, keys), only_reads)
+    run(
+        context,
+        Program::Script(&name, &text),
+        (argv, keys),
+        only_reads,
+    )
+}
+
+fn fcall(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    by_function(context, argv, false)
+}
+
+fn fcall_ro(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    by_function(context, argv, true)
+}
+
+fn by_function(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> Outcome {
+    let callable = context.node.functions.find(argv.get(1).unwrap_or_default());
+    let callable = callable.ok_or(CommandError::text("ERR Function not found"))?;
+    integer(argv.get(2).unwrap_or_default())
+        .or(Err(CommandError::text("ERR Bad number of keys provided")))?;
+    run(
+        context,
+        Program::Function(&callable),
+        (argv, count_of_keys(argv)?),
+        only_reads,
+    )
 }
 
 fn name_of(word: &[u8]) -> Option<Name> {
@@ -152,10 +229,10 @@ fn count_of_keys(argv: Argv<'_>) -> Result<usize, CommandError> {
 /// may run then.
 fn admitted(
     context: &mut Context<'_>,
-    text: &[u8],
+    program: Program<'_>,
     only_reads: bool,
 ) -> Result<Flags, CommandError> {
-    let said = header::flags(text)?;
+    let said = program.flags()?;
     if only_reads && said.is_some_and(|said| !said.only_reads) {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Err(CommandError::text(text));
@@ -177,12 +254,13 @@ fn admitted(
 
 fn run(
     context: &mut Context<'_>,
-    (name, text): (&Name, &[u8]),
+    program: Program<'_>,
     (argv, keys): (Argv<'_>, usize),
     only_reads: bool,
 ) -> Outcome {
-    let node = context.node;
-    let flags = admitted(context, text, only_reads)?;
+    let (node, name) = (context.node, program.id());
+    let flags = admitted(context, program, only_reads)?;
+    context.keys.stage.is_in_script = true;
     let (database, in_exec) = (context.session.database, context.session.in_exec);
     // Nothing waits in a script.
     context.session.in_exec = true;
@@ -200,11 +278,14 @@ fn run(
         cold: None,
         has_told: false,
         has_strayed: false,
+        protocol: Protocol::Resp2,
+        last_error: None,
         context,
     });
-    let run = |engine: &mut Engine| execute(engine, &calls, text, argv.from(3));
+    let run = |engine: &mut Engine| execute(engine, &calls, program, argv.from(3));
     let ran = watchdog.watch(|| call::serve(&calls, || engine::with(run)));
     let calls = calls.into_inner();
+    calls.context.keys.stage.is_in_script = false;
     let session = &mut *calls.context.session;
     (session.database, session.in_exec) = (database, in_exec);
     session.script_since_us = None;
@@ -217,14 +298,15 @@ fn run(
     if verdict.is_some() {
         engine::discard();
     }
+    session.is_error_counted &= verdict.is_none() && calls.cold.is_none();
     match (verdict, calls.cold) {
         (Some((stop @ (Stop::Move | Stop::Relock), _)), _) => {
             session.script_move.is_wanted = stop == Stop::Move;
             Ok(Flow::Hold)
         }
-        (Some((Stop::Killed, line)), _) => Err(located(&Stop::Killed.text(), name, line)),
+        (Some((Stop::Killed, line)), _) => Err(program.located(&Stop::Killed.text(), line)),
         (_, Some((database, key))) => Ok(Flow::Load(database, key)),
-        (Some((Stop::Timeout, _)), None) => Err(located(&Stop::Timeout.text(), name, None)),
+        (Some((Stop::Timeout, _)), None) => Err(program.located(&Stop::Timeout.text(), None)),
         (None, None) => {
             ran.unwrap_or_else(|error| Err(format!("ERR {}", first_line(&error)).into()))
         }
@@ -241,33 +323,56 @@ fn watchdog_for<'a, 'c: 'a>(context: &Context<'c>, name: &'a Name) -> Watchdog<'
     Watchdog::new(context.node, name, context.keys.held_partitions(), may_move)
 }
 
-/// Compiles a script, runs it with these keys and arguments, and writes its reply.
+/// Compiles a program, runs it with these keys and arguments, and writes its reply.
 fn execute(
     engine: &mut Engine,
     calls: &RefCell<Calls<'_, '_>>,
-    text: &[u8],
+    program: Program<'_>,
     words: Argv<'_>,
 ) -> mlua::Result<Outcome> {
-    let (scripts, name, keys, seed) = {
+    let (scripts, keys, seed) = {
         let calls = &mut *calls.borrow_mut();
         let (node, seed) = (calls.context.node, calls.context.keys.stage.sampler.bits());
-        (&node.scripts, calls.name, calls.named.len(), seed)
+        (&node.scripts, calls.named.len(), seed)
     };
-    let script = match engine.compiled(name, text, scripts.flushes()) {
-        Ok(script) => script,
-        Err(error) => return Ok(Err(not_compiled(&error))),
+    let compiled = match program {
+        Program::Script(name, text) => {
+            let script = engine.compiled(name, text, scripts.flushes());
+            script
+                .inspect(|_| scripts.pass(*name, text))
+                .map_err(|error| not_compiled(&error))
+        }
+        Program::Function(callable) => engine.function(callable)?.map_err(CommandError::from),
     };
-    scripts.pass(*name, text);
+    let compiled = match compiled {
+        Ok(compiled) => compiled,
+        Err(error) => return Ok(Err(error)),
+    };
     chance::seed(&engine.lua, seed);
+    json_settings::reset(&engine.lua);
     let (named, others) = engine.arguments(words, keys)?;
-    let (is_done, result): (bool, Value) = engine.run.call((script, named, others))?;
-    if !is_done {
-        return Ok(Err(uncaught(&result, name)));
-    }
-    let written = values::write(&engine.lua, &mut calls.borrow_mut().context.reply, &result);
-    Ok(written
-        .map(|()| Flow::Done)
-        .map_err(|error| uncaught(&Value::Error(Box::new(error)), name)))
+    let is_function = matches!(program, Program::Function(_));
+    let (is_done, result): (bool, Value) =
+        engine.run.call((compiled, named, others, is_function))?;
+    let calls = &mut *calls.borrow_mut();
+    let from = calls.context.reply.len();
+    let failure = if is_done {
+        let written = values::write(
+            &engine.lua,
+            &mut calls.context.reply,
+            &result,
+            calls.protocol,
+        );
+        written.err().map(|error| Value::Error(Box::new(error)))
+    } else {
+        Some(result)
+    };
+    let Some((text, line)) = failure.as_ref().map(uncaught) else {
+        calls.count_returned_error(from);
+        return Ok(Ok(Flow::Done));
+    };
+    calls.context.session.is_error_counted = calls.last_error.as_ref() == Some(&text);
+    Ok(Err(program.located(&text, line)))
 }
 
 fn not_compiled(error: &mlua::Error) -> CommandError {
@@ -276,91 +381,4 @@ fn not_compiled(error: &mlua::Error) -> CommandError {
         error => first_line(error),
     };
     format!("ERR Error compiling script (new function): {text}").into()
-}
-
-/// An error as Redis tells it: its text, the script, the line.
-fn uncaught(failed: &Value, name: &Name) -> CommandError {
-    let (text, line) = match failed {
-        Value::Error(error) => match error.downcast_ref::<Failure>() {
-            Some(failure) if failure.text.starts_with("user_script:") => {
-                (format!("ERR {}", failure.text), failure.line)
-            }
-            Some(failure) => (failure.text.clone(), failure.line),
-            None => (format!("ERR {}", first_line(error)), None),
-        },
-        Value::Table(table) => {
-            let text = table.raw_get::<Option<LuaString>>("err").ok().flatten();
-            let text = text.map(|text| text.to_string_lossy());
-            let line = table.raw_get::<Option<usize>>("line").ok().flatten();
-            (text.unwrap_or_else(|| "ERR unknown error".to_owned()), line)
-        }
-        // Lua skips the error handler when it is out of memory.
-        Value::String(text) => (format!("ERR {}", text.to_string_lossy()), None),
-        other => (format!("ERR {}", other.type_name()), None),
-    };
-    located(&text, name, line)
-}
-
-fn located(text: &str, name: &Name, line: Option<usize>) -> CommandError {
-    let name = String::from_utf8_lossy(name);
-    match line {
-        Some(line) => format!("{text} script: {name}, on @user_script:{line}."),
-        None => format!("{text} script: {name}, on @user_script."),
-    }
-    .into()
-}
-
-fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let text = argv.get(2).unwrap_or_default();
-    let name = library::sha1hex(text);
-    let (node, flushes) = (context.node, context.node.scripts.flushes());
-    header::flags(text)?;
-    let compiled = engine::with(|engine| engine.compiled(&name, text, flushes));
-    compiled.map_err(|error| not_compiled(&error))?;
-    node.scripts.load(name, text);
-    context.reply.bulk(&name);
-    Ok(Flow::Done)
-}
-
-fn exists(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let names = argv.from(2);
-    context.reply.array(names.len());
-    for name in names.iter() {
-        let found = name_of(name).and_then(|name| context.node.scripts.get(&name));
-        context.reply.integer(i64::from(found.is_some()));
-    }
-    Ok(Flow::Done)
-}
-
-fn flush(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    if let Some(how) = argv.get(2)
-        && !(argv.len() == 3
-            && (how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync")))
-    {
-        let text = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
-        return Err(CommandError::text(text));
-    }
-    context.node.scripts.flush();
-    context.reply.ok();
-    Ok(Flow::Done)
-}
-
-fn kill(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
-    match context.node.keyspace.long_scripts.kill() {
-        Kill::Killed => {
-            context.reply.ok();
-            Ok(Flow::Done)
-        }
-        Kill::Unkillable => Err(CommandError::text(
-            "UNKILLABLE Sorry the script already executed write commands against the dataset. It is stopped \
-             automatically after 5 s.",
-        )),
-        Kill::NotBusy => Err(CommandError::text(
-            "NOTBUSY No scripts in execution right now.",
-        )),
-    }
-}
-
-fn help(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
-    super::help(context, "script")
 }

@@ -6,16 +6,13 @@ use std::io::ErrorKind;
 use mlua::{Lua, MultiValue, Table, Value};
 use rmpv::Value as Plain;
 
-use super::engine::in_memory;
+use super::engine::{NESTING_MAX, in_memory};
 use super::json::index_of;
 use super::library::raised;
 use super::watchdog::{in_time, in_time_at};
 
 /// Tables within tables that are packed, at most; what is deeper is nil, as in Redis.
 const DEPTH: usize = 16;
-
-/// The same of what is unpacked.
-const UNPACKED_DEPTH: usize = 128;
 
 /// Lua's `LUAI_MAXCSTACK`: no function returns more values.
 const RESULTS_MAX: usize = 8_000;
@@ -104,14 +101,14 @@ fn put_table(lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> mlua:
     Ok(())
 }
 
-/// Decodes consecutive values.
-pub(super) fn unpack(lua: &Lua, mut left: &[u8]) -> mlua::Result<MultiValue> {
+/// Decodes up to `limit` consecutive values.
+pub(super) fn unpack(lua: &Lua, left: &mut &[u8], limit: usize) -> mlua::Result<MultiValue> {
     let mut values = MultiValue::new();
-    while !left.is_empty() {
+    while !left.is_empty() && values.len() < limit {
         if values.len() >= RESULTS_MAX {
             return Err(raised(lua, "too many results to unpack"));
         }
-        values.push_back(take(lua, &mut left, UNPACKED_DEPTH)?);
+        values.push_back(take(lua, left, NESTING_MAX)?);
     }
     Ok(values)
 }

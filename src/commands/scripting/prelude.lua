@@ -1,6 +1,6 @@
 -- What scripts see: the libraries of Lua that Redis gives them, `redis`, and nothing that outlives a run.
--- Run once for each worker; returns what runs a script.
-local native, sealed, begins_again = ...
+-- Run once for each worker; returns the globals, and what runs a script and a library.
+local native, sealed, begins_again, new_registry = ...
 local error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall =
     error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack, xpcall
 local loadstring, setfenv = loadstring, setfenv
@@ -103,8 +103,14 @@ local names = {
     string = seal(string),
     table = seal(table),
     redis = seal(redis),
-    cjson = seal({ encode = native.encode, decode = native.decode, null = native.null }),
-    cmsgpack = seal({ pack = native.pack, unpack = native.unpack }),
+    cjson = seal(native.cjson),
+    struct = seal(native.struct),
+    cmsgpack = seal({
+        pack = native.pack,
+        unpack = native.unpack,
+        unpack_one = native.unpack_one,
+        unpack_limit = native.unpack_limit,
+    }),
     pcall = function(...)
         return caught(pcall(...))
     end,
@@ -141,9 +147,25 @@ names.loadstring = function(text, name)
     return made, failed
 end
 
-local function run(script, keys, arguments)
+local function run(script, keys, arguments, is_function)
+    if is_function then
+        names.KEYS, names.ARGV = nil, nil
+        return xpcall(function()
+            return script(keys, arguments)
+        end, native.located)
+    end
     names.KEYS, names.ARGV = keys, arguments
     return xpcall(script, native.located)
 end
 
-return globals, run
+-- While a library loads, it can register functions and cannot call commands.
+local function load_library(library)
+    local registry
+    registry, redis.register_function = new_registry()
+    names.KEYS, names.ARGV, redis.call, redis.pcall = nil, nil, nil, nil
+    local is_done, failed = xpcall(library, native.located)
+    redis.register_function, redis.call, redis.pcall = nil, native.call, native.pcall
+    return is_done, is_done and registry or failed
+end
+
+return globals, run, load_library

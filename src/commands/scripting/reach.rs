@@ -32,7 +32,7 @@ pub(crate) enum Placement {
     Buffered,
 }
 
-/// Is this EVAL, EVALSHA or one of their read-only forms?
+/// Is this EVAL, EVALSHA, FCALL or one of their read-only forms?
 #[inline]
 pub(crate) fn is_script(command: &Command) -> bool {
     command.spec.group == Group::Scripting && command.container.is_none()
@@ -42,9 +42,15 @@ fn is_by_name(command: &Command) -> bool {
     command.spec.name.starts_with("evalsha")
 }
 
-fn name(command: &Command, argv: Argv<'_>) -> Option<Name> {
+fn is_function(command: &Command) -> bool {
+    command.spec.name.starts_with("fcall")
+}
+
+fn name(node: &Node, command: &Command, argv: Argv<'_>) -> Option<Name> {
     let script = argv.get(1)?;
-    if is_by_name(command) {
+    if is_function(command) {
+        node.functions.find(script).map(|callable| callable.id)
+    } else if is_by_name(command) {
         name_of(script)
     } else {
         Some(name_of_text(script))
@@ -53,9 +59,11 @@ fn name(command: &Command, argv: Argv<'_>) -> Option<Name> {
 
 /// The script of a call. `None`: this node does not know it.
 fn traits(node: &Node, command: &Command, argv: Argv<'_>) -> Option<(Name, Traits)> {
-    let (name, scripts) = (name(command, argv)?, &node.scripts);
+    let (name, scripts) = (name(node, command, argv)?, &node.scripts);
     let traits = scripts.traits.get(&name).or_else(|| {
-        let scanned = if is_by_name(command) {
+        let scanned = if is_function(command) {
+            scan(&node.functions.find(argv.get(1)?)?.library.code)
+        } else if is_by_name(command) {
             scan(&scripts.get(&name)?)
         } else {
             scan(argv.get(1)?)
@@ -162,7 +170,7 @@ pub(crate) fn placement(node: &Node, command: &Command, argv: Argv<'_>) -> Place
 
 /// A seat has refused this call. It may know that the script cannot run in place.
 pub(crate) fn note_refusal(node: &Node, command: &Command, argv: Argv<'_>) {
-    let Some(name) = name(command, argv) else {
+    let Some(name) = name(node, command, argv) else {
         return;
     };
     let reach = ScriptReach::Open {

@@ -1,6 +1,7 @@
 //! Scripts: the table.
 
-use super::{eval, eval_ro, evalsha, evalsha_ro, exists, flush, help, kill, load};
+use super::cache::{exists, flush, help, kill, load};
+use super::{eval, eval_ro, evalsha, evalsha_ro, fcall, fcall_ro, functions};
 use crate::commands::spec::Run;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
@@ -15,6 +16,7 @@ const fn called(first: &'static str) -> [Arg; 4] {
 }
 
 const BY_TEXT: &[Arg] = &called("script");
+const BY_FUNCTION: &[Arg] = &called("function");
 const BY_HASH: &[Arg] = &called("sha1");
 
 const DIVERGENCE: &str = "It is stopped after 5 s. In a cluster, it cannot flush a database, and it may run more than once before it commits.";
@@ -93,6 +95,116 @@ const fn about(name: &'static str, arity: i16, summary: &'static str, run: Run) 
     }
 }
 
+const fn of_functions(
+    name: &'static str,
+    arity: i16,
+    summary: &'static str,
+    run: Run,
+) -> CommandSpec {
+    CommandSpec {
+        since: "7.0.0",
+        ..about(name, arity, summary, run)
+    }
+}
+
+const fn changes_functions(
+    name: &'static str,
+    arity: i16,
+    summary: &'static str,
+    run: Run,
+) -> CommandSpec {
+    CommandSpec {
+        flags: &[Flag::Write, Flag::Noscript],
+        tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
+        semantics: Semantics::NodeWide,
+        ..of_functions(name, arity, summary, run)
+    }
+}
+
+const ADDS: &[Flag] = &[Flag::Write, Flag::Denyoom, Flag::Noscript];
+
+const FUNCTION: &[CommandSpec] = &[
+    CommandSpec {
+        flags: ADDS,
+        args: &[
+            Arg::word("replace", "REPLACE").maybe(),
+            Arg::new("function-code", ArgKind::String),
+        ],
+        divergence: Some("See [Functions](functions.md)."),
+        ..changes_functions(
+            "load",
+            -3,
+            "Loads a library on every node.",
+            functions::load,
+        )
+    },
+    CommandSpec {
+        args: &[Arg::new("library-name", ArgKind::String)],
+        ..changes_functions("delete", 3, "Deletes a library.", functions::delete)
+    },
+    CommandSpec {
+        args: &[Arg::one_of(
+            "flush-type",
+            &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")],
+        )
+        .maybe()],
+        ..changes_functions("flush", -2, "Deletes all libraries.", functions::flush)
+    },
+    CommandSpec {
+        flags: ADDS,
+        args: &[
+            Arg::new("serialized-value", ArgKind::String),
+            Arg::one_of(
+                "policy",
+                &[
+                    Arg::word("flush", "FLUSH"),
+                    Arg::word("append", "APPEND"),
+                    Arg::word("replace", "REPLACE"),
+                ],
+            )
+            .maybe(),
+        ],
+        ..changes_functions("restore", -3, "Loads dumped libraries.", functions::restore)
+    },
+    of_functions("dump", 2, "Serializes all libraries.", functions::dump),
+    CommandSpec {
+        args: &[
+            Arg::new("library-name-pattern", ArgKind::String)
+                .with("LIBRARYNAME")
+                .maybe(),
+            Arg::word("withcode", "WITHCODE").maybe(),
+        ],
+        tips: &["nondeterministic_output_order"],
+        ..of_functions("list", -2, "Describes the libraries.", functions::list)
+    },
+    CommandSpec {
+        flags: &[Flag::Noscript, Flag::AllowBusy],
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ],
+        divergence: Some("It never shows a running function."),
+        ..of_functions(
+            "stats",
+            2,
+            "Counts libraries and functions.",
+            functions::stats,
+        )
+    },
+    CommandSpec {
+        flags: &[Flag::Noscript, Flag::AllowBusy],
+        tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
+        semantics: Semantics::NodeWide,
+        divergence: Some("The same as SCRIPT KILL. Both stop scripts and functions."),
+        ..of_functions("kill", 2, "Stops a function that has not written.", kill)
+    },
+    CommandSpec {
+        flags: &[Flag::Loading, Flag::Stale],
+        ..of_functions("help", 2, "Lists the subcommands.", functions::help)
+    },
+];
+
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     runs(("eval", BY_TEXT), "2.6.0", "Runs a Lua script.", eval),
@@ -114,6 +226,23 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         "Runs a cached read-only Lua script by its SHA-1.",
         evalsha_ro,
     )),
+    runs(("fcall", BY_FUNCTION), "7.0.0", "Runs a function.", fcall),
+    only_reads(runs(
+        ("fcall_ro", BY_FUNCTION),
+        "7.0.0",
+        "Runs a read-only function.",
+        fcall_ro,
+    )),
+    CommandSpec {
+        name: "function",
+        group: Group::Scripting,
+        since: "7.0.0",
+        arity: -2,
+        summary: "Commands about function libraries.",
+        complexity: "By subcommand",
+        subcommands: FUNCTION,
+        ..CommandSpec::DEFAULT
+    },
     CommandSpec {
         name: "script",
         group: Group::Scripting,

@@ -380,9 +380,17 @@ fn what_scripts_pack_and_write_they_read_again() {
     ] {
         assert_eq!(eval(&mut bench, script, "1 k"), reply, "{script}");
     }
-    let nested = "local t = {} for i = 1, 1e5 do t = {t} end return cjson.encode(t)";
-    let refused = "ERR user_script:1: Cannot serialise, excessive nesting (129)";
-    assert_eq!(eval(&mut bench, nested, "0"), failed(refused, nested));
+    let nested = "local t = {} for i = 1, 1e5 do t = {t} end cjson.encode_max_depth(1e6) return cjson.encode(t)";
+    let refused = "ERR user_script:1: Cannot serialise, excessive nesting (1001)";
+    let on_worker_stack = crate::env::task::thread("nested", move || {
+        assert_eq!(
+            eval(&mut Bench::new(), nested, "0"),
+            failed(refused, nested)
+        );
+    });
+    on_worker_stack.unwrap().join().unwrap();
+    eval(&mut bench, "cjson.encode_max_depth(1)", "0");
+    assert_eq!(eval(&mut bench, "return cjson.encode({{1}})", "0"), "[[1]]");
     let wrong = eval(&mut bench, "return cjson.decode('{x')", "0");
     assert!(wrong.starts_with("-ERR user_script:1: "), "{wrong}");
 }

@@ -2,13 +2,14 @@
 
 use mlua::{Lua, Table, Value};
 
+use super::engine::NESTING_MAX;
 use super::watchdog::{in_time, in_time_at};
-use crate::resp::{Reply, line_number, split_line};
+use crate::resp::{Protocol, Reply, line_number, split_line};
 
-/// Tables within tables, at most.
-const DEPTH: usize = 128;
+/// The interpreter, and the protocol that the script has chosen with `redis.setresp`.
+type Script<'a> = (&'a Lua, Protocol);
 
-/// A reply in RESP2 that is no error, as a script sees it.
+/// A reply that is no error, as a script sees it.
 pub(super) fn read(lua: &Lua, reply: &[u8]) -> mlua::Result<Value> {
     read_one(lua, &mut &*reply)
 }
@@ -42,8 +43,52 @@ fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
             }
             Ok(Value::Table(table))
         }
+        (Some(b'_'), _) => Ok(Value::Nil),
+        (Some(b'('), _) => said("big_number"),
+        (Some(b','), _) => {
+            let digits = String::from_utf8_lossy(first.get(1..).unwrap_or_default());
+            wrapped(
+                lua,
+                "double",
+                Value::Number(digits.parse().unwrap_or(f64::NAN)),
+            )
+        }
+        (Some(b'='), Ok(length)) => {
+            let (text, behind) = left.split_at_checked(length).unwrap_or((left, &[]));
+            *left = behind.get(2..).unwrap_or_default();
+            let parts = lua.create_table()?;
+            parts.raw_set(
+                "format",
+                lua.create_string(text.get(..3).unwrap_or_default())?,
+            )?;
+            parts.raw_set(
+                "string",
+                lua.create_string(text.get(4..).unwrap_or_default())?,
+            )?;
+            wrapped(lua, "verbatim_string", Value::Table(parts))
+        }
+        (Some(mark @ (b'%' | b'~')), Ok(length)) => {
+            let (table, is_map) = (lua.create_table_with_capacity(0, length)?, *mark == b'%');
+            for index in 1..=length {
+                in_time_at(lua, index)?;
+                let key = read_one(lua, left)?;
+                table.raw_set(
+                    key,
+                    if is_map {
+                        read_one(lua, left)?
+                    } else {
+                        Value::Boolean(true)
+                    },
+                )?;
+            }
+            wrapped(lua, if is_map { "map" } else { "set" }, Value::Table(table))
+        }
         _ => Ok(Value::Boolean(false)),
     }
+}
+
+fn wrapped(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
+    lua.create_table_from([(name, value)]).map(Value::Table)
 }
 
 /// The first line of a text.
@@ -53,25 +98,45 @@ pub(super) fn line(text: &[u8]) -> String {
 }
 
 /// What a script returns, as its command's reply.
-pub(super) fn write(lua: &Lua, reply: &mut Reply<'_>, value: &Value) -> mlua::Result<()> {
-    reply.try_measured(|reply| write_one(lua, reply, value, DEPTH))
+pub(super) fn write(
+    lua: &Lua,
+    reply: &mut Reply<'_>,
+    value: &Value,
+    chosen: Protocol,
+) -> mlua::Result<()> {
+    let script = (lua, chosen);
+    reply.try_measured(|reply| write_one(script, reply, value, NESTING_MAX))
 }
 
-fn write_one(lua: &Lua, reply: &mut Reply<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
+fn write_one(
+    script: Script<'_>,
+    reply: &mut Reply<'_>,
+    value: &Value,
+    depth: usize,
+) -> mlua::Result<()> {
     match value {
         Value::String(text) => reply.bulk(&text.as_bytes()),
         Value::Integer(number) => reply.integer(*number),
         Value::Number(number) => reply.integer(*number as i64),
+        Value::Boolean(value) if script.1 == Protocol::Resp3 => match reply.protocol() {
+            Protocol::Resp2 => reply.integer((*value).into()),
+            Protocol::Resp3 => reply.raw(if *value { b"#t\r\n" } else { b"#f\r\n" }),
+        },
         Value::Boolean(true) => reply.integer(1),
         Value::Table(_) if depth == 0 => reply.error_element(b"ERR reached lua stack limit"),
-        Value::Table(table) => return write_table(lua, reply, table, depth - 1),
+        Value::Table(table) => return write_table(script, reply, table, depth - 1),
         _ => reply.null(),
     }
     Ok(())
 }
 
-fn write_table(lua: &Lua, reply: &mut Reply<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
-    in_time(lua)?;
+fn write_table(
+    script: Script<'_>,
+    reply: &mut Reply<'_>,
+    table: &Table,
+    depth: usize,
+) -> mlua::Result<()> {
+    in_time(script.0)?;
     if let Value::String(text) = table.raw_get("err")? {
         reply.error_element(&text.as_bytes());
         return Ok(());
@@ -93,15 +158,15 @@ fn write_table(lua: &Lua, reply: &mut Reply<'_>, table: &Table, depth: usize) ->
         reply.map(pairs.pairs::<Value, Value>().count());
         return pairs.pairs::<Value, Value>().try_for_each(|pair| {
             let (key, value) = pair?;
-            write_one(lua, reply, &key, depth)?;
-            write_one(lua, reply, &value, depth)
+            write_one(script, reply, &key, depth)?;
+            write_one(script, reply, &value, depth)
         });
     }
     if let Value::Table(members) = table.raw_get("set")? {
         reply.set(members.pairs::<Value, Value>().count());
         return members
             .pairs::<Value, Value>()
-            .try_for_each(|pair| write_one(lua, reply, &pair?.0, depth));
+            .try_for_each(|pair| write_one(script, reply, &pair?.0, depth));
     }
     if let Value::String(digits) = table.raw_get("big_number")? {
         reply.big_number(&digits.to_string_lossy());
@@ -128,7 +193,7 @@ fn write_table(lua: &Lua, reply: &mut Reply<'_>, table: &Table, depth: usize) ->
     }
     reply.array(length);
     for index in 1..=length {
-        write_one(lua, reply, &table.raw_get(index)?, depth)?;
+        write_one(script, reply, &table.raw_get(index)?, depth)?;
     }
     Ok(())
 }

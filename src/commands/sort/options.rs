@@ -18,6 +18,8 @@ pub struct Sort<'a> {
     pub(super) limit: (i64, i64),
     pub(super) descending: bool,
     pub(super) alphabetical: bool,
+    /// A script has called it.
+    pub(super) is_in_script: bool,
     /// STORE: where to.
     pub store: Option<&'a [u8]>,
 }
@@ -119,6 +121,7 @@ impl<'a> Sort<'a> {
             limit: (0, -1),
             descending: false,
             alphabetical: false,
+            is_in_script: false,
             store: None,
         };
         while !args.is_done() {

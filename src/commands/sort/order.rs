@@ -40,8 +40,7 @@ impl Sort<'_> {
         weights: Vec<Option<Text>>,
         is_set: bool,
     ) -> Result<Vec<Text>, NotANumber> {
-        // A set has no order of its own that a stored list could have.
-        let is_forced = is_set && self.store.is_some();
+        let is_forced = is_set && self.orders_sets();
         match self.by {
             By::Nothing if is_forced => {
                 elements.sort_unstable();
@@ -79,6 +78,11 @@ impl Sort<'_> {
         Ok(self.cut(elements))
     }
 
+    /// A set has no order of its own, but a stored list and a script need the same one every time.
+    fn orders_sets(&self) -> bool {
+        self.store.is_some() || self.is_in_script
+    }
+
     fn by_weight(&self, mut weighed: Vec<(Weight, Text)>) -> Vec<Text> {
         weighed.sort_unstable_by(|(one, first), (other, second)| {
             let order = one.compare(other).then_with(|| first.cmp(second));
@@ -109,7 +113,7 @@ impl Sort<'_> {
     pub fn ranks(&self, kind: Kind, len: usize) -> Option<Range<usize>> {
         let (is_set, within) = (kind == Kind::Set, self.limited(len));
         match self.by {
-            By::Nothing if is_set => self.store.is_none().then_some(within),
+            By::Nothing if is_set => (!self.orders_sets()).then_some(within),
             By::Nothing if self.descending => Some(len - within.end..len - within.start),
             By::Nothing => Some(within),
             By::Element | By::Weight(_) => None,

@@ -4,10 +4,12 @@
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
+//! - `functions`: function libraries.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
 pub(crate) mod denial_log;
+pub(crate) mod functions;
 pub(super) mod monitor;
 pub mod script_cache;
 pub(crate) mod script_traits;

@@ -79,6 +79,8 @@ pub struct Stage {
     /// PUBLISH as the command at hand has run it on this node: EXEC and scripts run on one, and the others are
     /// to be told.
     pub published: Vec<OwnedArgv>,
+    /// A script is running. SORT then orders a set, as in Redis.
+    pub(crate) is_in_script: bool,
     /// A buffer in which packed collections are encoded.
     pub(in crate::node) packed: Vec<u8>,
     /// Who minted last, by its own name.
@@ -114,6 +116,7 @@ impl Stage {
             is_full: false,
             invited: Vec::new(),
             published: Vec::new(),
+            is_in_script: false,
             packed: Vec::new(),
             minted_by: None,
             fanout: None,

@@ -167,7 +167,7 @@ fn no_write_to_a_shared_table_reaches_the_next_script() {
 fn functions_that_reach_beyond_the_sandbox_do_not_exist() {
     let mut bench = Bench::new();
     let names = "collectgarbage coroutine debug dofile gcinfo getfenv io load loadfile module newproxy os package \
-                 print require setfenv struct";
+                 print require setfenv";
     for name in names.split(' ') {
         let reply = eval(&mut bench, &format!("return {name}"), "0");
         assert!(reply.contains("nonexistent global variable"), "{reply}");

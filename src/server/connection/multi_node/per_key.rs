@@ -126,9 +126,10 @@ impl Connection {
             _ if command.spec.has(Flag::Pubsub) => self.listeners(command, words).await,
             "ring|transfers" => self.rows(words).await,
             "script|load" | "script|flush" => self.everywhere(words).await,
-            "script|kill" => self.kill_scripts(words).await,
+            "script|kill" | "function|kill" => self.kill_scripts(words).await,
             "config|set" | "policy|set" | "policy|del" | "acl|setuser" | "acl|deluser"
-            | "acl|load" => self.for_all(words).await,
+            | "acl|load" | "function|load" | "function|delete" | "function|flush"
+            | "function|restore" => self.for_all(words).await,
             "watch" => self.watch_apart(words).await,
             _ if !self.worker.node.view.load().has_transactions() => {
                 return Box::pin(self.without_transaction(command, words)).await;

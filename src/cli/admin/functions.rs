@@ -1,0 +1,30 @@
+//! Function libraries in a backup. Each is one entry: the words of the FUNCTION LOAD that creates it.
+
+use anyhow::bail;
+
+use crate::cli::client::{Answer, Client};
+
+/// The first words of a library's entry.
+pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
+
+/// The code of each library. A node of an older release has none.
+pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
+    let libraries = match client.call(&["FUNCTION", "LIST", "WITHCODE"])? {
+        Answer::List(libraries) => libraries,
+        Answer::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
+        other => bail!("{}", other.plain()),
+    };
+    let code = |library: &Answer| match library.field("library_code") {
+        Some(Answer::Text(code)) => Ok(code.clone()),
+        _ => bail!("FUNCTION LIST has returned a library without its code"),
+    };
+    libraries.iter().map(code).collect()
+}
+
+/// Loads a library, unless the cluster has one of its name or one of its functions.
+pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<()> {
+    match client.call(entry)? {
+        Answer::Error(text) if !text.ends_with("already exists") => bail!("{text}"),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,333 @@
+//! The cluster's function libraries. They are cluster settings, so gossip spreads them and `cluster.bin` keeps them.
+//!
+//! ```text
+//!   function/NAME          version 1 | CRC-32 of the library, u32 | number of further parts, u8 | first part
+//!   function-part/NAME/N   part N, from 1
+//!   library                code | for each function: name | flags, u8 | 0, or 1 and a description
+//! ```
+//!
+//! Texts have their length first. All facts of one change get the same timestamp, so of two concurrent loads the same
+//! one wins in every part. A node keeps the old library until all parts of the new one have arrived.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sha1::{Digest, Sha1};
+
+use super::script_cache::Name;
+use crate::membership::{Capability, Fact, Facts, MAX_FUNCTION_FACTS, MAX_VALUE_BYTES};
+use crate::node::Node;
+use crate::node::control::settings::Said;
+use crate::version::wire::{Reader, put_varint};
+
+const HEAD_PREFIX: &str = "function/";
+pub(crate) const PART_PREFIX: &str = "function-part/";
+const VERSION: u8 = 1;
+
+/// Leaves room for the header in the first fact.
+const PART_BYTES: usize = MAX_VALUE_BYTES - 16;
+
+/// Every node rewrites all libraries whenever a cluster setting changes.
+const LIBRARY_BYTES_MAX: usize = 1 << 20;
+
+/// The flags of a function, by bit.
+pub(crate) const FLAGS: [&str; 5] = [
+    "no-writes",
+    "allow-oom",
+    "allow-stale",
+    "no-cluster",
+    "allow-cross-slot-keys",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Function {
+    pub(crate) name: String,
+    pub(crate) description: Option<Vec<u8>>,
+    pub(crate) flags: u8,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Library {
+    pub(crate) code: Vec<u8>,
+    pub(crate) functions: Vec<Function>,
+}
+
+/// Libraries by name.
+pub(crate) type Libraries = BTreeMap<String, Arc<Library>>;
+
+/// What FCALL needs of a function.
+#[derive(Debug)]
+pub(crate) struct Callable {
+    pub(crate) library: Arc<Library>,
+    pub(crate) function: Function,
+    /// Identifies this version of the library, for the cache of compiled code.
+    pub(crate) library_id: Name,
+    /// Identifies this version of the function, for its traits.
+    pub(crate) id: Name,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Functions {
+    state: Mutex<State>,
+    /// By lower-case name.
+    callable: ArcSwap<BTreeMap<Vec<u8>, Arc<Callable>>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    libraries: Libraries,
+    /// The first fact of each library, as last applied. Only a newer one replaces a local change.
+    applied: BTreeMap<String, Fact>,
+    /// All facts ever used, including deleted ones.
+    facts: BTreeSet<Bytes>,
+}
+
+impl Functions {
+    pub(crate) fn find(&self, name: &[u8]) -> Option<Arc<Callable>> {
+        self.callable
+            .load()
+            .get(&name.to_ascii_lowercase())
+            .cloned()
+    }
+
+    pub(crate) fn libraries(&self) -> Libraries {
+        self.state.lock().libraries.clone()
+    }
+
+    /// Changes the libraries, all or none. Returns the ticket to wait for until that is saved. The error is the reply.
+    pub(crate) fn change(
+        &self,
+        node: &Node,
+        edit: impl FnOnce(&mut Libraries) -> Result<(), String>,
+    ) -> Result<Option<u64>, String> {
+        let state = &mut *self.state.lock();
+        let (mut next, mut said) = (state.libraries.clone(), Vec::new());
+        edit(&mut next)?;
+        for name in state
+            .libraries
+            .keys()
+            .chain(next.keys())
+            .collect::<BTreeSet<_>>()
+        {
+            let library = next.get(name);
+            if library == state.libraries.get(name) {
+                continue;
+            }
+            if library.is_some() {
+                node.view.load().require(Capability::Functions)?;
+            }
+            let mut facts = facts_of(name, library.map(|it| &**it))?;
+            let unused = (facts.len()..).map(|number| part_name(name, number));
+            let unused = unused.take_while(|part| state.facts.contains(part));
+            facts.extend(unused.map(|part| (part, Bytes::new())));
+            said.append(&mut facts);
+        }
+        // The other half is for nodes that load libraries at the same time.
+        let (most, new) = (
+            MAX_FUNCTION_FACTS / 2,
+            said.iter()
+                .filter(|(fact, _)| !state.facts.contains(fact))
+                .count(),
+        );
+        if new > 0 && state.facts.len() + new > most {
+            return Err(format!(
+                "ERR the cluster has reached its limit of {most} library records, including deleted libraries"
+            ));
+        }
+        state
+            .facts
+            .extend(said.iter().map(|(fact, _)| fact.clone()));
+        state.libraries = next;
+        self.index(&state.libraries);
+        Ok(node.facts.say(said))
+    }
+
+    /// Applies the libraries that have changed in gossip.
+    pub(crate) fn learn(&self, facts: &Facts) {
+        let (state, mut has_changed) = (&mut *self.state.lock(), false);
+        for (fact_name, fact) in facts
+            .iter()
+            .filter(|(name, _)| name.starts_with(b"function"))
+        {
+            state.facts.insert(fact_name.clone());
+            let text = String::from_utf8_lossy(fact_name);
+            let name = text.strip_prefix(HEAD_PREFIX);
+            let Some(name) = name.filter(|name| state.applied.get(*name) != Some(fact)) else {
+                continue;
+            };
+            if fact.value.is_empty() {
+                state.libraries.remove(name);
+            } else if let Some(library) = assemble(name, &fact.value, facts) {
+                state.libraries.insert(name.to_owned(), Arc::new(library));
+            } else {
+                continue;
+            }
+            state.applied.insert(name.to_owned(), fact.clone());
+            has_changed = true;
+        }
+        if has_changed {
+            self.index(&state.libraries);
+        }
+    }
+
+    /// If concurrent loads have put one function name in two libraries, the first library by name has it.
+    fn index(&self, libraries: &Libraries) {
+        let mut all = BTreeMap::new();
+        for library in libraries.values().rev() {
+            let library_id = id_of(&library.code);
+            for function in &library.functions {
+                let callable = Callable {
+                    library: Arc::clone(library),
+                    function: function.clone(),
+                    library_id,
+                    id: id_of(&[&library_id, function.name.as_bytes()].concat()),
+                };
+                all.insert(
+                    function.name.to_ascii_lowercase().into_bytes(),
+                    Arc::new(callable),
+                );
+            }
+        }
+        self.callable.store(Arc::new(all));
+    }
+}
+
+/// A raw digest, so that it never equals the hexadecimal name of a script.
+fn id_of(bytes: &[u8]) -> Name {
+    let mut id = [0; 40];
+    id.iter_mut()
+        .zip(Sha1::digest(bytes))
+        .for_each(|(to, byte)| *to = byte);
+    id
+}
+
+fn part_name(library: &str, number: usize) -> Bytes {
+    format!("{PART_PREFIX}{library}/{number}").into()
+}
+
+fn facts_of(name: &str, library: Option<&Library>) -> Result<Vec<Said>, String> {
+    let head_name = Bytes::from(format!("{HEAD_PREFIX}{name}"));
+    let Some(bytes) = library.map(encode) else {
+        return Ok(vec![(head_name, Bytes::new())]);
+    };
+    if bytes.len() > LIBRARY_BYTES_MAX {
+        return Err(format!(
+            "ERR a library can have at most {LIBRARY_BYTES_MAX} bytes"
+        ));
+    }
+    let mut parts = bytes.chunks(PART_BYTES);
+    let first = parts.next().unwrap_or_default();
+    let checksum = crc32fast::hash(&bytes).to_le_bytes();
+    let head = [&[VERSION][..], &checksum, &[parts.len() as u8], first].concat();
+    let parts = (1..)
+        .zip(parts)
+        .map(|(number, part)| (part_name(name, number), Bytes::copy_from_slice(part)));
+    Ok(std::iter::once((head_name, head.into()))
+        .chain(parts)
+        .collect())
+}
+
+/// `None`: a part has not arrived yet, or the library is from a later release.
+fn assemble(name: &str, head: &[u8], facts: &Facts) -> Option<Library> {
+    let [VERSION, a, b, c, d, parts, first @ ..] = head else {
+        return None;
+    };
+    let mut bytes = first.to_vec();
+    for number in 1..=usize::from(*parts) {
+        bytes.extend_from_slice(facts.get(&part_name(name, number))?);
+    }
+    decode(&bytes).filter(|_| crc32fast::hash(&bytes).to_le_bytes() == [*a, *b, *c, *d])
+}
+
+fn encode(library: &Library) -> Vec<u8> {
+    let put = |out: &mut Vec<u8>, text: &[u8]| {
+        put_varint(out, text.len() as u64);
+        out.extend_from_slice(text);
+    };
+    let mut out = Vec::new();
+    put(&mut out, &library.code);
+    for function in &library.functions {
+        put(&mut out, function.name.as_bytes());
+        out.extend([function.flags, function.description.is_some().into()]);
+        function
+            .description
+            .iter()
+            .for_each(|text| put(&mut out, text));
+    }
+    out
+}
+
+fn decode(bytes: &[u8]) -> Option<Library> {
+    let text = |reader: &mut Reader<'_>| {
+        let length = reader.varint().ok()?;
+        reader.bytes(length).ok().map(<[u8]>::to_vec)
+    };
+    let mut reader = Reader::new(bytes);
+    let (code, mut functions) = (text(&mut reader)?, Vec::new());
+    while !reader.is_empty() {
+        functions.push(Function {
+            name: String::from_utf8(text(&mut reader)?).ok()?,
+            flags: reader.byte().ok()?,
+            description: match reader.byte().ok()? {
+                0 => None,
+                _ => Some(text(&mut reader)?),
+            },
+        });
+    }
+    Some(Library { code, functions })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Hlc, NodeId, hex};
+
+    fn library(code: Vec<u8>) -> Library {
+        let function = Function {
+            name: "f".to_owned(),
+            description: Some(b"d".to_vec()),
+            flags: 1,
+        };
+        Library {
+            code,
+            functions: vec![function],
+        }
+    }
+
+    fn merge(facts: &mut Facts, at: u64, (name, value): Said) {
+        let stamp = (Hlc(at), NodeId(1));
+        facts.merge_fact(name, Fact { stamp, value });
+    }
+
+    #[test]
+    fn the_format_is_frozen() {
+        let library = library(b"code".to_vec());
+        let head = &facts_of("a", Some(&library)).unwrap()[0].1;
+        assert_eq!(
+            hex(head),
+            include_str!("../../../tests/fixtures/function_v1.hex").trim()
+        );
+        assert_eq!(assemble("a", head, &Facts::default()), Some(library));
+    }
+
+    #[test]
+    fn a_library_is_replaced_only_when_all_its_parts_have_arrived() {
+        let (functions, mut facts) = (Functions::default(), Facts::default());
+        let first_byte = || functions.find(b"F").map(|it| it.library.code[0]);
+        for (version, before) in [(1, None), (2, Some(1))] {
+            let said = facts_of("a", Some(&library(vec![version; 40_000]))).unwrap();
+            for fact in said {
+                assert_eq!(first_byte(), before);
+                merge(&mut facts, version.into(), fact);
+                functions.learn(&facts);
+            }
+            assert_eq!(first_byte(), Some(version));
+        }
+        merge(&mut facts, 3, facts_of("a", None).unwrap().remove(0));
+        functions.learn(&facts);
+        assert_eq!(first_byte(), None);
+    }
+}
