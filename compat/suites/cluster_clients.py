@@ -39,7 +39,9 @@ def tool(program, *words):
 
 def check_slots(primaries):
     report = tool("redis-cli", "--cluster", "check", f"127.0.0.1:{CLUSTER.nodes[0].cluster_port}")
-    assert f"keys in {primaries} masters" in report and "All 16384 slots covered" in report, report
+    for line in f"keys in {primaries} masters", "All nodes agree", "All 16384 slots covered":
+        assert line in report, report
+    assert " 0 slots" not in report, report
 
 
 def detours():
@@ -94,7 +96,7 @@ def pipelines_scripts_transactions_and_replica_reads_work():
         client = RedisCluster("127.0.0.1", CLUSTER.nodes[2].cluster_port, load_balancing_strategy=strategy)
         equal(client.pipeline().set("a", 1).set("b", 2).incr("a").execute(), [True, True, 2])
         equal(client.register_script("return redis.call('incr', KEYS[1])")(["a"]), 3)
-        equal(client.pipeline(transaction=True).incr("a").set("{a}2", 1).execute(), [4, True])
+        equal(client.pipeline(transaction=True).incr("a").set("{a}2", 1).execute(), [4, b"OK"])
         verify("redis_py", RedisPy(client), "healthy")
         shards = tool("redis-cli", "-p", CLUSTER.nodes[0].cluster_port, "CLUSTER", "SHARDS")
         equal(shards.count("online"), 3)
@@ -134,7 +136,6 @@ def libraries_follow_a_join():
     joined.start()
     for name, driver in DRIVERS.items():
         write(name, driver, "joining")
-    CLUSTER.settle()
     eventually(lambda: check_slots(4))
     for name, driver in DRIVERS.items():
         eventually(lambda name=name, driver=driver: write_directly(name, driver, "joined"))

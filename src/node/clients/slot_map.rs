@@ -41,8 +41,20 @@ impl<'a> SlotMap<'a> {
     /// The seat. If clients cannot reach that, an owner or any other node, which forwards.
     pub(crate) fn primary(self, partition: PartitionId) -> NodeIndex {
         let route = self.0.route(partition);
-        let mut preferred = route.seat.iter().chain(&route.owners).copied();
-        let found = preferred.find(|index| self.serves(*index));
+        // Only owners hear of claims. Any other node predicts the seat as the owners choose it.
+        let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
+        let rank = |owner: &NodeIndex| {
+            let known = self.0.node(*owner);
+            known.map(|it| {
+                (
+                    it.condition.is_read_only,
+                    it.rests(),
+                    it.condition.impairment.is_some(),
+                )
+            })
+        };
+        let owners = route.owners.iter().copied().filter(|it| self.serves(*it));
+        let found = seat.or_else(|| owners.min_by_key(rank));
         found.unwrap_or_else(|| {
             let others = self.nodes().filter(|(_, known)| known.reachable);
             let first = others.min_by_key(|(_, known)| (!known.member, known.id));
