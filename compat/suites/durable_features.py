@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import redis
-from harness import case, equal, main, raises
+from harness import case, equal, main, raises, wait_until
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
@@ -60,7 +60,15 @@ def keys_that_are_only_on_disk_announce_their_expiry():
         pipeline.save().execute()
         heard = sorted(subscriber.get_message(timeout=120)["data"] for _ in range(41))
         equal(heard, sorted([b"hash", *(b"%d" % number for number in range(40))]))
-        print("cold reads:", client.info("dynamo")["cold_reads"])
+
+
+@case
+def writes_since_the_last_save_are_counted():
+    with Cluster(BINARY, 1) as cluster:
+        client = connect(cluster.nodes[0])
+        wait_until(lambda: client.set("k", 1) and client.info("persistence")["rdb_changes_since_last_save"] > 0, 120)
+        client.save()
+        equal(client.info("persistence")["rdb_changes_since_last_save"], 0)
 
 
 main()

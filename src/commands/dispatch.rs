@@ -286,16 +286,14 @@ impl<E: Elsewhere> Dispatch<'_, E> {
 
     /// What a transaction does is looked at only where something is held at all.
     fn held(&self, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
-        let held = |command: &Command| {
-            let Command { write, tells, .. } = *command;
-            self.node.holds(write, tells)
+        let held = |(command, argv): (&Command, Argv<'_>)| {
+            self.node.holds(command.write, command.tells)
+                && !scripting::says_it_only_reads(self.node, command, argv)
         };
-        let is_any_held = self.node.holds(true, true);
-        let mut queued = transaction::queued(session).map(|(command, _)| command);
-        is_any_held
+        self.node.holds(true, true)
             && !command.no_auth
-            && (held(command) && !scripting::says_it_only_reads(self.node, command, argv)
-                || transaction::is_exec(command) && queued.any(held))
+            && (held((command, argv))
+                || transaction::is_exec(command) && transaction::queued(session).any(held))
     }
 
     /// May a write of this length be taken: memory, disk, log?

@@ -161,6 +161,7 @@ impl Node {
             users: super::clients::users::Users::default(),
             guesses: Guesses::default(),
             handovers: Handovers::default(),
+            writes_at_flush: parking_lot::Mutex::default(),
             functions: Functions::default(),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),

@@ -146,6 +146,8 @@ pub struct Node {
     pub guesses: Guesses,
     /// ACL users.
     pub(crate) users: clients::users::Users,
+    /// The last flush that was noticed, and the write commands that had run by then.
+    pub(crate) writes_at_flush: parking_lot::Mutex<(WallMs, u64)>,
     /// Slots that have just moved to other nodes.
     pub(crate) handovers: clients::slot_map::Handovers,
     /// SLOWLOG.
@@ -183,6 +185,20 @@ impl Node {
     /// The same in microseconds.
     pub fn mono_us(&self) -> u64 {
         self.clock.now().duration_since(self.began).as_micros() as u64
+    }
+
+    /// Write commands that have run here since the last flush. Housekeeping calls this too, to notice a flush in time.
+    pub(crate) fn writes_since_flush(&self) -> u64 {
+        let writes = self.stats.sum(|worker| &worker.ran_writes);
+        let flushed = self
+            .durable
+            .as_ref()
+            .map_or(WallMs(0), |it| it.last_drain());
+        let seen = &mut *self.writes_at_flush.lock();
+        if seen.0 != flushed {
+            *seen = (flushed, writes);
+        }
+        writes.saturating_sub(seen.1)
     }
 
     /// What the cluster's data is made with: a node that joins needs it.

@@ -212,6 +212,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             lets_go = calm.let_go(&node);
         }
         node.look_at_clients();
+        node.writes_since_flush();
         node.clients.follow_lines();
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;
@@ -245,7 +246,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
 /// of the dead were old enough to be looked at, and more may be soon.
 async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     let node = &worker.node;
-    let (mut reaps, mut forgets) = (true, looks);
+    let (mut reaps, mut forgets) = (!node.is_paused(), looks);
     let mut looked = 0;
     for _ in 0..PIECES_MAX {
         let grows = {
@@ -432,10 +433,14 @@ mod tests {
                 set.expect("there is room");
             }
         }
-        assert_eq!(node.keyspace.count(Database(0)), 20_000);
         let runtime = tokio::runtime::Builder::new_current_thread().build();
-        let tidied = tidy(&worker, end, false);
-        runtime.expect("a runtime").block_on(tidied);
+        let runtime = runtime.expect("a runtime");
+        // Nothing expires during CLIENT PAUSE.
+        node.paused_until.store(u64::MAX, Ordering::Relaxed);
+        runtime.block_on(tidy(&worker, end, false));
+        assert_eq!(node.keyspace.count(Database(0)), 20_000);
+        node.paused_until.store(0, Ordering::Relaxed);
+        runtime.block_on(tidy(&worker, end, false));
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 }

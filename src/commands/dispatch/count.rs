@@ -65,6 +65,10 @@ impl<E> Dispatch<'_, E> {
 pub(crate) fn show(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
     if node.is_monitored() && !command.spec.has(Flag::SkipMonitor) && !command.spec.has(Flag::Admin)
     {
+        // Redis shows a command after it has run, when RESET has ended its own MONITOR.
+        if command.full_name == "reset" {
+            node.stop_monitoring(session.handle.id);
+        }
         let redacted = redacted(command, argv);
         node.show_to_monitors(session, redacted.as_ref().map_or(argv, OwnedArgv::argv));
     }

@@ -196,7 +196,7 @@ fn persistence(context: &mut Context<'_>, out: &mut String) {
     fields!(out, "Persistence",
         "loading" => 0,
         "async_loading" => 0,
-        "rdb_changes_since_last_save" => 0,
+        "rdb_changes_since_last_save" => node.writes_since_flush(),
         "rdb_bgsave_in_progress" => 0,
         "rdb_last_save_time" => last,
         "rdb_last_bgsave_status" => if failed { "err" } else { "ok" },

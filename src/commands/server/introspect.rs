@@ -129,13 +129,12 @@ pub(super) fn command_info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
 pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let registry = Registry::get();
     let mut args = Args::new(argv, 2);
-    let mut found: Vec<&Command> = registry.top_level().collect();
+    let mut found: Vec<&Command> = registry.all().iter().collect();
     if args.left() == 3 && args.take("FILTERBY") {
         if args.take("MODULE") {
             found.clear();
         } else if args.take("ACLCAT") {
             let category = [b"@", args.bytes()?].concat();
-            found = registry.all().iter().collect();
             found.retain(|command| {
                 categories(command)
                     .iter()
@@ -143,7 +142,6 @@ pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
             });
         } else if args.take("PATTERN") {
             let pattern = args.bytes()?;
-            found = registry.all().iter().collect();
             found.retain(|command| {
                 glob::matches_ignoring_case(pattern, command.full_name.as_bytes())
             });

@@ -443,3 +443,45 @@ fn a_number_of_keys_that_does_not_fit_has_none() {
         ("COMMAND GETKEYS ZINTERCARD 3 a b", invalid),
     ]);
 }
+
+#[test]
+fn command_list_has_subcommands_and_policies_have_any_case() {
+    let mut bench = Bench::new();
+    assert!(bench.run("COMMAND LIST").contains("client|id"));
+    bench.check(&[
+        ("CONFIG SET maxmemory-policy ALLKEYS-LRU", "+OK"),
+        (
+            "CONFIG GET maxmemory-policy",
+            "[maxmemory-policy, allkeys-lru]",
+        ),
+    ]);
+}
+
+#[test]
+fn reset_is_not_shown_to_its_own_monitor() {
+    let mut bench = Bench::new();
+    bench.check(&[("MONITOR", "+OK"), ("RESET", "+RESET")]);
+    assert!(bench.session.handle.mailbox.take().is_empty());
+}
+
+#[test]
+fn a_read_only_script_in_a_transaction_runs_while_writes_pause() {
+    let mut bench = Bench::new();
+    bench.check(&[("CLIENT PAUSE 100000 WRITE", "+OK"), ("MULTI", "+OK")]);
+    bench.run_words(&["EVAL", "#!lua flags=no-writes\nreturn 1", "0"]);
+    bench.check(&[("EXEC", "[:1]")]);
+}
+
+#[test]
+fn appendfsync_changes_on_a_running_node() {
+    let (directory, mut config) = (
+        tempfile::tempdir().unwrap(),
+        crate::config::Config::default(),
+    );
+    config.node.data_dir = directory.path().display().to_string();
+    let mut bench = Bench::of(config);
+    assert!(!bench.node.fsyncs_each_group());
+    bench.check(&[("CONFIG SET appendfsync always", "+OK")]);
+    assert!(bench.node.fsyncs_each_group());
+    bench.node.durable.as_ref().unwrap().stop();
+}

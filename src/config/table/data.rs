@@ -140,6 +140,7 @@ pub(super) const ROWS: &[Setting] = &[
         allowed: "always, everysec or os",
         doc: "When to fsync the commit log: before each acknowledgement (always), once a second (everysec), or when a \
               segment is full (os).",
+        mutable: true,
         get: |c| word_of(&c.storage.durability, DURABILITIES),
         put: |c, text| word(text, DURABILITIES).map(|found| c.storage.durability = found),
         ..PLAIN
@@ -214,9 +215,10 @@ pub(super) const ROWS: &[Setting] = &[
         shared: true,
         get: |c| c.storage.eviction.clone(),
         put: |c, text| {
+            let name = text.to_ascii_lowercase();
             EVICTIONS
-                .contains(&text)
-                .then(|| text.clone_into(&mut c.storage.eviction))
+                .contains(&name.as_str())
+                .then(|| c.storage.eviction = name)
         },
         ..PLAIN
     },

@@ -8,7 +8,6 @@ use parking_lot::MutexGuard;
 use super::batch::{Change, Stage};
 use super::commit::Committed;
 use super::{Durable, LARGE_GROUP_BYTES, Writer, meta};
-use crate::config::Durability;
 use crate::store::log::{EntryKind, LogError, append_opaque, pieces};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId};
@@ -38,7 +37,7 @@ impl Durable {
                 return Committed::No;
             }
         };
-        if self.durability != Durability::Always {
+        if !self.fsyncs_each_group() {
             return Committed::Yes;
         }
         if self.sync_through(sequence).await {

@@ -36,7 +36,10 @@ impl Node {
     pub fn apply(&self, config: Config) {
         let eviction = &self.keyspace.eviction;
         match &self.durable {
-            Some(durable) => durable.limits.set_total(config.storage.max_memory),
+            Some(durable) => {
+                durable.limits.set_total(config.storage.max_memory);
+                *durable.durability.lock() = config.storage.durability;
+            }
             None => eviction
                 .bound
                 .store(config.storage.max_memory, Ordering::Relaxed),

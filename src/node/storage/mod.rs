@@ -106,7 +106,7 @@ struct Writer {
 pub struct Durable {
     keyspace: Arc<Keyspace>,
     clock: Clock,
-    durability: Durability,
+    durability: Mutex<Durability>,
     writer: Mutex<Writer>,
     extent: Arc<Extent>,
     /// Kept for as long as the node lives.
@@ -342,7 +342,7 @@ impl Durable {
 
     /// With `always` what is committed is fsynced.
     pub fn fsyncs_each_group(&self) -> bool {
-        self.durability == Durability::Always
+        *self.durability.lock() == Durability::Always
     }
 
     /// The tree, for walks over cold keys.

@@ -226,7 +226,7 @@ pub fn open(
     let durable = Arc::new(Durable {
         keyspace: Arc::clone(&keyspace),
         clock,
-        durability: config.durability,
+        durability: config.durability.into(),
         extent: Arc::clone(log.extent()),
         writer: Mutex::new(Writer { log, counts, known }),
         _lock: lock,

@@ -73,7 +73,7 @@ impl Durable {
     }
 
     fn sync_once(&self, asked: bool, second_is_over: bool) -> Result<(), String> {
-        let mut periodic = second_is_over && self.durability != Durability::Os;
+        let mut periodic = second_is_over && *self.durability.lock() != Durability::Os;
         if second_is_over {
             self.watch_disk();
             self.watch_tree();
