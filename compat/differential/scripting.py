@@ -97,6 +97,18 @@ FUNCTION STATS,FUNCTION KILL,FUNCTION DELETE x,FUNCTION FLUSH x,FUNCTION FLUSH a
 FUNCTION RESTORE x y,FUNCTION DELETE reader,FCALL read 1 b get,FUNCTION DUMP,FLUSHALL,FCALL run 0 ping,
 SPUBLISH a m,PUBSUB SHARDCHANNELS,PUBSUB SHARDNUMSUB a,SUNSUBSCRIBE a
 """.replace("\n", "").split(",")
+# Commands that Redis 7.0 lacks, with the replies of Valkey 9.1.
+SYNTAX, WRONG_TYPE = b"-ERR syntax error", b"-WRONGTYPE Operation against a key holding the wrong kind of value"
+LATER = [
+    *[("SET x 1 IFEQ 1", b"$-1"), ("MSETEX 2 x 1 y 1 XX", b":0"), ("MSETEX 2 x 1 y 1 NX EXAT 9000000000", b":1")],
+    *[("MSETEX 2 w 1 y 2 NX", b":0"), ("EXISTS w", b":0"), ("MSETEX 2 x 2 y 2 KEEPTTL", b":1")],
+    *[("EXPIRETIME y", b":9000000000"), ("SET x 3 IFEQ 1 GET", b"$1\r\n2"), ("SET x 3 IFEQ 2", b"+OK")],
+    *[("DELIFEQ x 2", b":0"), ("DELIFEQ x 3", b":1"), ("LPUSH x 1", b":1"), ("DELIFEQ x 1", WRONG_TYPE)],
+    *[("SET x 1 IFEQ 1", WRONG_TYPE), ("SET x 1 IFEQ 1 NX", SYNTAX), ("SET x 1 XX IFEQ 1", SYNTAX)],
+    *[("MSETEX 2 x 1 y", SYNTAX), ("MSETEX 1 x 1 GET", SYNTAX), ("MSETEX 2 x 1 y 1", b":1"), ("DEL x y", b":2")],
+    ("MSETEX 0 x 1", b"-ERR invalid numkeys value or out of range"),
+    ("MSETEX 1 x 1 EX 0", b"-ERR invalid expire time in 'msetex' command"),
+]
 ERRORS = [
     "return redis.error_reply('MINE x')",
     "redis.call('nosuch')",
@@ -115,14 +127,17 @@ class Comparison:
         for node in self.nodes:
             node.call("QUORUM", "TIMEOUT", "60000")
 
-    def both(self, *words):
-        """Each command goes to the next node. Returns the reply."""
-        self.nodes.append(self.nodes.pop(0))
-        wanted, got = self.oracle.call(*words), self.nodes[0].call(*words)
+    def check(self, call, wanted, got):
         self.passed += wanted == got
         if wanted != got:
             self.failed += 1
-            print(f"DIFFERENCE: {words}\n  redis: {wanted[:300]}\n  ours:  {got[:300]}")
+            print(f"DIFFERENCE: {str(call)[:300]}\n  redis: {wanted[:300]}\n  ours:  {got[:300]}")
+
+    def both(self, *words):
+        """Each command goes to the next node. Returns the reply."""
+        self.nodes.append(self.nodes.pop(0))
+        wanted = self.oracle.call(*words)
+        self.check(words, wanted, self.nodes[0].call(*words))
         while words[0] == "FUNCTION" and len({node.call("FUNCTION", "DUMP") for node in self.nodes}) > 1:
             time.sleep(0.01)
         return wanted
@@ -143,7 +158,13 @@ class Comparison:
         self.both("FUNCTION", "FLUSH")
         self.both("FUNCTION", "LIST")
 
+    def later_commands(self):
+        for call, wanted in LATER:
+            self.nodes.append(self.nodes.pop(0))
+            self.check(call, wanted + b"\r\n", self.nodes[0].call(*call.split()))
+
     def run(self):
+        self.later_commands()
         for protocol in "2", "3":
             for connection in self.oracle, *self.nodes:
                 connection.call("HELLO", protocol)

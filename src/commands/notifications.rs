@@ -170,7 +170,7 @@ impl<'a> Write<'a> {
         Some(match self.command.spec.name {
             "set" | "setex" | "psetex" | "setnx" | "getset" | "putctx" | "mset" | "msetnx"
             | "msetex" => {
-                let is_kept = self.has_word(3, "keepttl");
+                let is_kept = self.command.spec.name != "mset" && self.has_word(3, "keepttl");
                 let written = self.keys.iter().filter(|key| key.exists);
                 let events = written.flat_map(|key| {
                     [
@@ -251,7 +251,7 @@ impl<'a> Write<'a> {
             "zadd" if options.any(|word| word.eq_ignore_ascii_case(b"incr")) => "zincr",
             "zincrby" => "zincr",
             "geoadd" => "zadd",
-            "del" | "unlink" | "delctx" => return None,
+            "del" | "unlink" | "delifeq" | "delctx" => return None,
             _ => name,
         };
         Some((class, event))

@@ -80,6 +80,11 @@ impl CommandSpec {
         self.flags.contains(&flag)
     }
 
+    /// The distance between its [counted](KeySpec::Counted) keys. MSETEX has a value after each.
+    pub(crate) fn counted_step(&self) -> usize {
+        1 + usize::from(self.name == "msetex")
+    }
+
     /// Does a call with `len` arguments, name included, fit the arity?
     pub fn fits(&self, len: usize) -> bool {
         let len = i64::try_from(len).unwrap_or(i64::MAX);

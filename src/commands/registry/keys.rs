@@ -72,7 +72,7 @@ impl Command {
             // The name, what is before the number, the number, one key.
             KeySpec::Counted { count, .. } => {
                 let least = usize::from(self.spec.arity.unsigned_abs());
-                least.saturating_sub(usize::from(count) + 2)
+                least.saturating_sub(usize::from(count) + 1 + self.spec.counted_step())
             }
             _ => 0,
         };
@@ -111,7 +111,12 @@ impl Command {
             } => {
                 let count = usize::from(count);
                 keys.destination = usize::from(destination);
-                keys.together = together(count + 1, count + counted(argv, count, behind), 1);
+                let step = self.spec.counted_step();
+                keys.together = together(
+                    count + 1,
+                    count + counted(argv, (count, step), behind),
+                    step,
+                );
             }
             KeySpec::Sorted { stores: true } => keys.stored = sort::destination(argv),
             KeySpec::Sorted { stores: false } => {}
@@ -124,10 +129,10 @@ impl Command {
     }
 }
 
-/// How many keys a call says it has; 0 when there are not so many before what stands `behind` them.
-fn counted(argv: Argv<'_>, at: usize, behind: usize) -> usize {
+/// How many words the keys of a call take; 0 when there are not so many before what stands `behind` them.
+fn counted(argv: Argv<'_>, (at, step): (usize, usize), behind: usize) -> usize {
     let said = argv.get(at).and_then(crate::resp::number::parse_i64);
-    said.and_then(|said| usize::try_from(said).ok())
+    said.and_then(|said| usize::try_from(said).ok()?.checked_mul(step))
         .filter(|said| said.saturating_add(behind) < argv.len() - at)
         .unwrap_or(0)
 }
@@ -170,6 +175,8 @@ mod tests {
             ("PING a", ""),
             ("MSET a 1 b 2", "a b"),
             ("BLPOP a b 0", "a b"),
+            ("MSETEX 2 a 1 b 2 EX 5", "a b"),
+            ("MSETEX 2 a 1 b", ""),
             ("ZUNIONSTORE to 2 a b WEIGHTS 1 2", "to a b"),
             ("SORT a LIMIT 0 1 STORE to", "a to"),
             (

@@ -81,7 +81,11 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
             begin_search(count, usage, reply);
             find_keys(
                 "keynum",
-                &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
+                &[
+                    ("keynumidx", 0),
+                    ("firstkey", 1),
+                    ("keystep", spec.counted_step() as i64),
+                ],
                 reply,
             );
         }

@@ -1,4 +1,4 @@
-//! SET and what became of its variants: SETEX PSETEX SETNX GETSET GETEX GETDEL.
+//! SET and what became of its variants: SETEX PSETEX SETNX GETSET GETEX GETDEL DELIFEQ.
 
 use super::expiry::{Until, until};
 use crate::commands::args::Args;
@@ -6,23 +6,39 @@ use crate::commands::collection::looked_up;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Deadline;
 use crate::resp::Argv;
+use crate::types::WallMs;
 
 #[derive(Default)]
-struct Options<'a> {
-    only_new: bool,
-    only_existing: bool,
-    get: bool,
+pub(super) struct Options<'a> {
+    pub(super) only_new: bool,
+    pub(super) only_existing: bool,
+    /// IFEQ.
+    pub(super) expected: Option<&'a [u8]>,
+    pub(super) get: bool,
     keep: bool,
     until: Option<(Until, &'a [u8])>,
 }
 
-fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
+impl Options<'_> {
+    pub(super) fn deadline(&self, now: WallMs, command: &str) -> Result<Deadline, CommandError> {
+        Ok(match self.until {
+            _ if self.keep => Deadline::Keep,
+            None => Deadline::Unset,
+            Some((unit, amount)) => Deadline::At(until(unit, amount, now, command)?),
+        })
+    }
+}
+
+pub(super) fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
     let mut options = Options::default();
     while !args.is_done() {
-        if !options.only_existing && args.take("NX") {
+        let is_conditional = options.only_new || options.only_existing;
+        if !options.only_existing && options.expected.is_none() && args.take("NX") {
             options.only_new = true;
-        } else if !options.only_new && args.take("XX") {
+        } else if !options.only_new && options.expected.is_none() && args.take("XX") {
             options.only_existing = true;
+        } else if !is_conditional && options.expected.is_none() && args.take("IFEQ") {
+            options.expected = Some(args.bytes()?);
         } else if args.take("GET") {
             options.get = true;
         } else if options.until.is_none() && args.take("KEEPTTL") {
@@ -48,11 +64,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     }
     let options = options(args)?;
-    let deadline = match options.until {
-        _ if options.keep => Deadline::Keep,
-        None => Deadline::Unset,
-        Some((unit, amount)) => Deadline::At(until(unit, amount, context.keys.now, "set")?),
-    };
+    let deadline = options.deadline(context.keys.now, "set")?;
     // The old value is the reply, so it is written before it is replaced.
     let replied = context.reply.len();
     if options.get {
@@ -63,14 +75,19 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             None => context.reply.null(),
         }
     }
-    if options.only_new || options.only_existing {
+    let is_refused = if let Some(expected) = options.expected {
+        !holds(context, key, expected)?
+    } else if options.only_new || options.only_existing {
         context.keys.check(key)?;
-        if context.keys.exists(key)? == options.only_new {
-            if !options.get {
-                context.reply.null();
-            }
-            return Ok(Flow::Done);
+        context.keys.exists(key)? == options.only_new
+    } else {
+        false
+    };
+    if is_refused {
+        if !options.get {
+            context.reply.null();
         }
+        return Ok(Flow::Done);
     }
     put(context, key, value, deadline)?;
     if context.reply.len() == replied {
@@ -79,8 +96,23 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
+fn holds(context: &mut Context<'_>, key: &[u8], expected: &[u8]) -> Result<bool, CommandError> {
+    Ok(context
+        .keys
+        .get(key)?
+        .is_some_and(|it| it.value == expected))
+}
+
+pub(super) fn delifeq(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let mut args = Args::new(argv, 1);
+    let (key, expected) = (args.bytes()?, args.bytes()?);
+    let is_deleted = holds(context, key, expected)? && context.keys.delete(key)?;
+    context.reply.integer(is_deleted.into());
+    Ok(Flow::Done)
+}
+
 /// A deadline that has passed deletes, as in Redis.
-fn put(
+pub(super) fn put(
     context: &mut Context<'_>,
     key: &[u8],
     value: &[u8],

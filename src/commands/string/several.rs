@@ -1,5 +1,7 @@
-//! MSET and MSETNX: all partitions of the keys are locked, so both are atomic on one node.
+//! MSET, MSETNX and MSETEX: all partitions of the keys are locked, so they are atomic on one node.
 
+use super::set::{options, put};
+use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Deadline;
 use crate::resp::Argv;
@@ -36,6 +38,39 @@ pub(super) fn msetnx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
     }
     set_all(context, argv)?;
+    context.reply.integer(1);
+    Ok(Flow::Done)
+}
+
+pub(super) fn msetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let count = Args::new(argv, 1).integer().ok();
+    let count = count.filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+    let words = 2 * count.ok_or(CommandError::text(
+        "ERR invalid numkeys value or out of range",
+    ))? as usize;
+    if 2 + words > argv.len() {
+        return Err(CommandError::Syntax);
+    }
+    let (pairs, options) = (
+        argv.from(2).first(words),
+        options(Args::new(argv, 2 + words))?,
+    );
+    if options.get || options.expected.is_some() {
+        return Err(CommandError::Syntax);
+    }
+    let deadline = options.deadline(context.keys.now, "msetex")?;
+    let is_conditional = options.only_new || options.only_existing;
+    for key in pairs.iter().step_by(2).filter(|_| is_conditional) {
+        context.keys.check(key)?;
+        if context.keys.exists(key)? == options.only_new {
+            context.reply.integer(0);
+            return Ok(Flow::Done);
+        }
+    }
+    let mut pairs = pairs.iter();
+    while let (Some(key), Some(value)) = (pairs.next(), pairs.next()) {
+        put(context, key, value, deadline)?;
+    }
     context.reply.integer(1);
     Ok(Flow::Done)
 }

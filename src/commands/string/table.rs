@@ -21,9 +21,18 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             Arg::key("key"),
             Arg::new("value", ArgKind::String),
-            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")])
-                .maybe()
-                .since("2.6.12"),
+            Arg::one_of(
+                "condition",
+                &[
+                    Arg::word("nx", "NX"),
+                    Arg::word("xx", "XX"),
+                    Arg::new("comparison-value", ArgKind::String)
+                        .with("IFEQ")
+                        .since("8.1.0"),
+                ],
+            )
+            .maybe()
+            .since("2.6.12"),
             Arg::word("get", "GET").maybe().since("6.2.0"),
             Arg::one_of(
                 "expiration",
@@ -410,6 +419,63 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         semantics: Semantics::ReadModifyWrite,
         run: several::msetnx,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "msetex",
+        group: Group::String,
+        since: "8.4.0",
+        arity: -4,
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
+        keys: KeySpec::Counted {
+            destination: 0,
+            count: 1,
+            usage: &["OW", "update"],
+        },
+        acl: &[Acl::String],
+        summary: "Sets several strings with one expiry, all or none.",
+        complexity: "O(N), N keys",
+        args: &[
+            Arg::new("numkeys", ArgKind::Integer),
+            Arg::block(
+                "data",
+                &[Arg::key("key"), Arg::new("value", ArgKind::String)],
+            )
+            .many(),
+            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")]).maybe(),
+            Arg::one_of(
+                "expiration",
+                &[
+                    Arg::new("seconds", ArgKind::Integer).with("EX"),
+                    Arg::new("milliseconds", ArgKind::Integer).with("PX"),
+                    Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
+                    Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
+                    Arg::word("keepttl", "KEEPTTL"),
+                ],
+            )
+            .maybe(),
+        ],
+        semantics: Semantics::ReadModifyWrite,
+        run: several::msetex,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "delifeq",
+        group: Group::String,
+        since: "9.0.0",
+        arity: 3,
+        flags: &[Flag::Write, Flag::Fast],
+        keys: KeySpec::Range {
+            first: 1,
+            last: 1,
+            step: 1,
+            usage: &["RM", "delete"],
+        },
+        acl: &[Acl::String],
+        summary: "Deletes a string if it has this value. It comes from Valkey.",
+        args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
+        semantics: Semantics::ReadModifyWrite,
+        run: set::delifeq,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {
