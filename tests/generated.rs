@@ -14,6 +14,13 @@ fn the_page_of_commands_is_current() {
 }
 
 #[test]
+fn the_page_of_redis_commands_is_current_and_explains_each_absence() {
+    let page = docs::compatibility::markdown();
+    is_current("docs/compatibility.md", &page);
+    assert_eq!(page.lines().find(|it| it.ends_with("| absent |  |")), None);
+}
+
+#[test]
 fn the_shipped_file_and_the_page_of_settings_are_current() {
     is_current("dynamo.toml", &document::shipped_file());
     is_current("docs/configuration.md", &document::markdown());

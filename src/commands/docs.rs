@@ -1,5 +1,7 @@
 //! Generates `docs/commands.md` from the command table and from the texts in `docs/` beside this file.
 
+pub mod compatibility;
+
 use std::fmt::Write as _;
 
 use super::registry::{Command, Registry};
@@ -29,7 +31,8 @@ const INTRODUCTION: &str = "\
 
 [dynamo's own commands](#dynamo) come first, with syntax, reply and an example, and then the rules of [ACL](#acl).
 The Redis commands follow, by group. They have the syntax and replies of Redis 7.2, except where a note says otherwise.
-[Limits](limits.md) lists the size limits and the missing commands, and [Data types](types.md) says how concurrent
+[Limits](limits.md) lists the size limits, [Compatibility](compatibility.md) the missing commands,
+and [Data types](types.md) says how concurrent
 writes merge.
 
 ";
