@@ -37,7 +37,7 @@ struct.unpack('c0', 'a')
 struct.unpack('b', 'a', 0)
 struct.unpack('b', 'a', -5)
 return {cjson.encode_max_depth(), cjson.encode_keep_buffer(), cjson._NAME, cjson.encode_sparse_array()}
-local c = cjson.new() c.encode_sparse_array(true) return {c.encode({[20] = 1}), pcall(cjson.encode, {[20] = 1})}
+local c = cjson.new() c.encode_sparse_array(true) return {c.encode({[20] = 1}), cjson.encode_sparse_array()}
 local c = cjson.new() c.encode_sparse_array(false, 0) return c.encode({[12] = 1})
 local c = cjson.new() c.encode_number_precision(3) return c.encode({3.14159, 12345})
 local c = cjson.new() c.encode_invalid_numbers(true) return c.encode({1/0, -1/0})

@@ -102,7 +102,7 @@ def pipelines_scripts_transactions_and_replica_reads_work():
         equal(shards.count("online"), 3)
 
     eventually(check)
-    raises(redis.ResponseError, "cluster support disabled", redis.Redis(port=CLUSTER.nodes[0].port).asking)
+    raises(redis.ResponseError, "cluster support disabled", redis.Redis(port=CLUSTER.nodes[0].port).cluster, "SLOTS")
 
 
 @case

@@ -7,6 +7,7 @@ mod files;
 mod idle;
 pub(crate) mod load;
 mod memory;
+mod policy;
 mod rewrite;
 mod rules;
 pub mod settings;
@@ -18,6 +19,7 @@ mod window;
 pub use idle::{IDLE, Idle};
 pub use load::{LoadError, Loaded, load};
 pub(crate) use memory::machine_memory;
+pub use policy::PolicyConfig;
 pub use rewrite::{RewriteError, rewrite};
 pub use rules::{problems, quorum_problems, warnings};
 pub use tls::TlsConfig;
@@ -254,25 +256,6 @@ pub struct SlowlogConfig {
 pub struct LogConfig {
     /// What is written to standard error.
     pub level: String,
-}
-
-/// `[policy."prefix"]`: what holds for the keys under one prefix, when the data is made.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PolicyConfig {
-    /// The prefix.
-    pub prefix: String,
-    /// Concurrent versions are the application's to reconcile, not masked by the last writer.
-    pub siblings: bool,
-    /// Read quorum, when it differs from the cluster's.
-    pub r: Option<u8>,
-    /// Write quorum, when it differs from the cluster's.
-    pub w: Option<u8>,
-    /// How many of the W copies are on disk, when it differs from the cluster's.
-    pub dw: Option<u8>,
-    /// Seconds to live for writes that name no expiry.
-    pub ttl_seconds: Option<u64>,
-    /// Whether a read that cannot reach R copies answers from fewer.
-    pub(crate) available_reads: Option<bool>,
 }
 
 impl Default for NodeConfig {

@@ -102,7 +102,14 @@ fn broken_links_are_found() {
 #[test]
 fn the_readme_and_the_guides_stay_short() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let reference = ["commands", "configuration", "metrics", "info", "types"];
+    let reference = [
+        "commands",
+        "compatibility",
+        "configuration",
+        "metrics",
+        "info",
+        "types",
+    ];
     let pages = fs::read_dir(root.join("docs")).expect("is a directory");
     let bytes: u64 = pages
         .map(|entry| entry.expect("is readable").path())

@@ -202,6 +202,9 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let is_replaced =
             |name: &String| policy == b"replace" && compiled.iter().any(|(new, _)| new == name);
         all.retain(|name, _| policy != b"flush" && !is_replaced(name));
+        if let Some((name, _)) = compiled.iter().find(|(name, _)| all.contains_key(name)) {
+            return Err(format!("ERR Library {name} already exists"));
+        }
         compiled
             .into_iter()
             .try_for_each(|library| add(all, library, false))

@@ -130,7 +130,7 @@ const FUNCTION: &[CommandSpec] = &[
             Arg::word("replace", "REPLACE").maybe(),
             Arg::new("function-code", ArgKind::String),
         ],
-        divergence: Some("See [Functions](functions.md)."),
+        divergence: Some("See [Functions](commands.md#functions)."),
         ..changes_functions(
             "load",
             -3,

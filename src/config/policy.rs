@@ -1,0 +1,20 @@
+//! The `[policy."prefix"]` sections.
+
+/// `[policy."prefix"]`: what holds for the keys under one prefix, when the data is made.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PolicyConfig {
+    /// The prefix.
+    pub prefix: String,
+    /// Concurrent versions are the application's to reconcile, not masked by the last writer.
+    pub siblings: bool,
+    /// Read quorum, when it differs from the cluster's.
+    pub r: Option<u8>,
+    /// Write quorum, when it differs from the cluster's.
+    pub w: Option<u8>,
+    /// How many of the W copies are on disk, when it differs from the cluster's.
+    pub dw: Option<u8>,
+    /// Seconds to live for writes that name no expiry.
+    pub ttl_seconds: Option<u64>,
+    /// Whether a read that cannot reach R copies answers from fewer.
+    pub(crate) available_reads: Option<bool>,
+}
