@@ -74,7 +74,7 @@ redis.call('sadd', 's', 'd', 'b', 'c', 'e') return redis.call('sort', 's', 'by',
     NESTED % 300 + "return t",
 ]
 HEAD = "#!lua name=lib\n"
-LIBRARY = HEAD + "local one = 1\nredis.register_function('run', function(_, words) return redis.call(unpack(words)) end)"
+LIBRARY = HEAD + "local one = 1\nredis.register_function('run', function(_, args) return redis.call(unpack(args)) end)"
 READER = """#!lua name=reader
 redis.register_function{function_name = 'Read', description = 'd', flags = {'no-writes', 'allow-oom'},
   callback = function(keys, words) return redis.call(words[1], keys[1]) end}"""
