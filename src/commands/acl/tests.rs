@@ -134,16 +134,17 @@ fn commands_over_all_keys_and_channels_are_accounted_for() {
     let is_admin = |command: &Command| command.spec.has(Flag::Admin);
     assert_eq!(
         names(&|it| it.spec.keys == KeySpec::All && !is_admin(it)),
-        "dbsize flushall flushdb info keys memory|stats randomkey scan"
+        "cluster|countkeysinslot cluster|getkeysinslot dbsize flushall flushdb info keys memory|stats randomkey scan"
     );
     assert_eq!(
         names(&|it| it.write && it.spec.keys == KeySpec::None && !is_admin(it)),
-        ""
+        "function|delete function|flush function|load function|restore"
     );
     let words = OwnedArgv::from_words([b"x".as_slice()]);
     assert_eq!(
         names(&|it| it.spec.has(Flag::Pubsub) && channels(it, words.argv()).is_none()),
-        "pubsub|channels pubsub|numpat pubsub|numsub punsubscribe unsubscribe"
+        "pubsub|channels pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe \
+         sunsubscribe unsubscribe"
     );
 }
 

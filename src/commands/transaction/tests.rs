@@ -66,7 +66,8 @@ fn who_monitors_touches_no_key() {
     ]);
     // All that it is shown comes before the answer.
     let reply = bench.run_bytes(&[b"RESET"]);
-    assert!(reply.ends_with(b"] \"RESET\"\r\n+RESET\r\n"));
+    assert!(reply.ends_with(b"+RESET\r\n"));
+    assert!(!String::from_utf8_lossy(&reply).contains("\"RESET\""));
     bench.check(&[("GET a", "nil")]);
 }
 
