@@ -134,6 +134,31 @@ def collections(lab: Lab) -> Iterator[Result]:
                 yield Result("HSET of 5 fields", "Valkey", RATE, versus(fresh, systems, ["HSET", KEY, *FIELDS]), 1.1)
 
 
+def consume(lab: Lab, system: System, entries: int) -> float:
+    """Entries per second that a new group reads and acknowledges one by one, in one pipeline."""
+    system.call("XGROUP", "CREATE", "jobs", "group", 0)
+    read = ["XREADGROUP", "GROUP", "group", "consumer", "COUNT", "1", "STREAMS", "jobs", ">"]
+    commands = (one for number in range(entries) for one in (read, ["XACK", "jobs", "group", f"1-{number}"]))
+    seconds = lab.load(system, commands)
+    if system.call("XPENDING", "jobs", "group", "-", "+", 1):
+        raise RuntimeError("an entry was not acknowledged")
+    system.call("XGROUP", "DESTROY", "jobs", "group")
+    return entries / seconds
+
+
+def streams(lab: Lab) -> Iterator[Result]:
+    systems, entries, grown = [lab.dynamo("memory"), lab.valkey()], lab.options.keys, []
+    with lab.requests(["XADD", "jobs", f"1-{number}", *FIELDS] for number in range(entries)) as send:
+        for system in systems:
+            before = system.servers[0].rss_bytes()
+            send(system)
+            grown.append((system.servers[0].rss_bytes() - before) / entries)
+    yield Result("Stream entry of 5 fields", "Valkey", MEMORY, [(grown[0], grown[1])], 2.0)
+    pairs = [(consume(lab, systems[0], entries), consume(lab, systems[1], entries)) for _ in range(lab.options.rounds)]
+    yield Result("XREADGROUP with XACK", "Valkey", RATE, pairs, 0.8)
+    yield Result("XADD of 5 fields", "Valkey", RATE, versus(lab, systems, ["XADD", "events", "*", *FIELDS]), 0.8)
+
+
 def replicated(lab: Lab) -> Iterator[Result]:
     systems, peer = [lab.three_nodes("memory"), lab.valkey(replicas=2)], "Valkey, 2 replicas"
     bytes_per_key(lab, systems, COLLECTIONS["hash"])
@@ -198,6 +223,7 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "logged": logged,
     "tls": tls,
     "collections": collections,
+    "streams": streams,
     "replicated": replicated,
     "scripts": scripts,
     "cold": larger_than_memory,

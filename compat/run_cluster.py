@@ -22,12 +22,16 @@ SHARED = [
     suite("transaction_effects.py", TIMEOUT_S, needs="python"),
     suite("serializability.py", TIMEOUT_S, needs="python"),
     suite("app_bull.mjs", TIMEOUT_S, needs="node"),
+    suite("app_bullmq.mjs", TIMEOUT_S, needs="node"),
+    suite("app_rq.py", TIMEOUT_S, needs="python"),
     suite("app_bottleneck.mjs", TIMEOUT_S, needs="node"),
     suite("app_dramatiq.py", TIMEOUT_S, needs="python"),
     suite("app_channels.py", TIMEOUT_S, needs="python"),
     suite("app_celery.py", TIMEOUT_S, needs="python"),
     suite("app_sidekiq.py", TIMEOUT_S, needs="sidekiq"),
 ]
+# Their long transactions queue for the same keys. In a debug build on a busy machine, that can take over a second.
+PATIENT = {"app_bullmq", "app_rq"}
 # These suites start their own clusters, because they kill nodes. They need at least three.
 FAULTS = [
     suite("transaction_faults.py", TIMEOUT_S, needs="python"),
@@ -47,7 +51,12 @@ def run_suites(root, suites, ports, kind, tally):
             tally.record(where, "skipped", "(suite)", reason)
             continue
         ask(ports[0], "FLUSHALL")
+        is_patient = kind == "dynamo" and one.name in PATIENT
+        if is_patient:
+            ask(ports[0], "CONFIG", "SET", "cluster.request_timeout_ms", "10000")
         run_suite(root, one, "127.0.0.1", ports[0], kind, "", tally, where)
+        if is_patient:
+            ask(ports[0], "CONFIG", "SET", "cluster.request_timeout_ms", "1000")
     return tally.failed == failed_before
 
 

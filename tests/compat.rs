@@ -167,6 +167,21 @@ fn scripts_and_functions_are_those_of_redis() {
     compare_on_one_and_three_nodes("scripting.py");
 }
 
+/// Random stream commands, blocking reads and DUMP payloads agree with Redis, on one node and on three.
+#[test]
+fn streams_behave_as_in_redis() {
+    set_up();
+    for (nodes, sequences) in [("1", "60"), ("3", "15")] {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join("streams.py"))
+            .arg("--oracle")
+            .arg(root().join("target/compat/bin/redis-server"))
+            .arg("--binary")
+            .arg(common::server::binary())
+            .args(["--nodes", nodes, "--sequences", sequences]));
+    }
+}
+
 fn compare_on_one_and_three_nodes(program: &str) {
     set_up();
     for nodes in ["1", "3"] {

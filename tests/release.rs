@@ -18,6 +18,8 @@ mod common;
 mod data;
 #[path = "release/interface.rs"]
 mod interface;
+#[path = "release/streams.rs"]
+mod streams;
 #[path = "release/upgrade.rs"]
 mod upgrade;
 #[path = "release/users.rs"]

@@ -34,6 +34,8 @@ mod quorums;
 mod serializability;
 #[path = "simulation/sessions.rs"]
 mod sessions;
+#[path = "simulation/streams.rs"]
+mod streams;
 #[path = "simulation/transactions.rs"]
 mod transactions;
 

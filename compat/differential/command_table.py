@@ -99,6 +99,20 @@ sunionstore d a b
 touch a b
 unlink a b
 watch a b
+xack a g 1
+xadd a 1 f v
+xautoclaim a g c 0 0
+xclaim a g c 0 1
+xdel a 1
+xgroup create a g 0
+xgroup destroy a g
+xinfo stream a
+xlen a
+xpending a g
+xrange a - +
+xread count 1 streams a b 0 0
+xreadgroup group streams c streams a b > >
+xtrim a maxlen 1
 zadd z 1 a
 zdiff 2 a b
 zdiffstore d 2 a b

@@ -22,10 +22,10 @@ export function firstError(emitters) {
 }
 
 // `runs` has one `{ worker, job }` for each time that a job ran.
-export function checkEachJobRanOnce(runs) {
-  const counts = Array(JOBS).fill(0);
+export function checkEachJobRanOnce(runs, jobs = JOBS) {
+  const counts = Array(jobs).fill(0);
   for (const { job } of runs) counts[job] += 1;
-  const wrong = range(JOBS).filter((job) => counts[job] !== 1);
+  const wrong = range(jobs).filter((job) => counts[job] !== 1);
   assert.deepEqual(wrong.map((job) => `job ${job} ran ${counts[job]} times`), []);
   assert.equal(new Set(runs.map(({ worker }) => worker)).size, WORKERS, 'workers that ran jobs');
 }

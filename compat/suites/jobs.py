@@ -95,12 +95,12 @@ class Workers:
                 raise AssertionError(f"only {now} of {wanted} {what}")
             time.sleep(0.05)
 
-    def check_each_job_ran_once(self, unfinished):
+    def check_each_job_ran_once(self, unfinished, jobs=JOBS):
         """`unfinished()` counts the jobs that the application still holds. At 0, none can run a second time."""
-        self.wait_for(lambda: len({job for _, job in self.runs()}), JOBS, STALL_TIMEOUT_S, "jobs ran")
-        self.wait_for(lambda: JOBS - unfinished(), JOBS, STALL_TIMEOUT_S, "jobs left the queue")
+        self.wait_for(lambda: len({job for _, job in self.runs()}), jobs, STALL_TIMEOUT_S, "jobs ran")
+        self.wait_for(lambda: jobs - unfinished(), jobs, STALL_TIMEOUT_S, "jobs left the queue")
         runs = self.runs()
         counts = collections.Counter(job for _, job in runs)
-        equal({job: counts[job] for job in range(JOBS) if counts[job] != 1}, {}, "jobs that did not run once")
+        equal({job: counts[job] for job in range(jobs) if counts[job] != 1}, {}, "jobs that did not run once")
         # Dramatiq's workers poll with a backoff, so one of them may get no job.
         assert len({worker for worker, _ in runs}) > 1, "one worker ran all jobs"

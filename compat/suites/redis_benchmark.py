@@ -102,6 +102,13 @@ def resp3_random_keys_and_larger_values():
 
 
 @case
+def the_stream_test_of_valkey_benchmark():
+    output = bench("-n", 2000, "-c", 20, "-q", "XADD", "mystream", "*", "myfield", "xxx")
+    if "requests per second" not in output:
+        raise AssertionError(output)
+
+
+@case
 def two_threads():
     output = bench("--threads", 2, "-t", "set,get", "-n", 4000, "-c", 10, "-q")
     if output.count("requests per second") < 2:

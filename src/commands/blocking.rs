@@ -7,6 +7,7 @@ use super::context::Context;
 use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Group, KeySpec};
+use super::stream::read::Request;
 use crate::node::Waiter;
 use crate::record::Kind;
 use crate::resp::Argv;
@@ -54,8 +55,18 @@ pub struct Awaited {
 }
 
 impl Awaited {
-    /// Checks the arguments of a blocking command.
+    /// Checks the arguments of a blocking command. A stream read without BLOCK is an error too: it waits for nothing.
     pub fn of(command: &Command, argv: Argv<'_>, now: WallMs) -> Result<Self, CommandError> {
+        if command.spec.group == Group::Stream {
+            let block_ms = Request::parse(argv, now)?
+                .block_ms
+                .ok_or(CommandError::Syntax)?;
+            return Ok(Self {
+                keys: command.keys(argv).map(Box::from).collect(),
+                kind: Kind::Stream,
+                timeout: (block_ms > 0).then(|| Duration::from_millis(block_ms)),
+            });
+        }
         super::list::blocking::check_options(command.spec.name, argv)?;
         super::zset::pop::check_options(command.spec.name, argv)?;
         let at = match command.spec.keys {
@@ -77,6 +88,14 @@ impl Awaited {
     }
 }
 
+/// May this call block? XREAD and XREADGROUP do only with BLOCK.
+#[inline]
+pub(crate) fn may_block(command: &Command, argv: Argv<'_>) -> bool {
+    let has_timeout =
+        || Request::parse(argv, WallMs(0)).is_ok_and(|request| request.block_ms.is_some());
+    command.waits && (command.spec.group != Group::Stream || has_timeout())
+}
+
 /// Does it take from its first key and put into its second?
 pub fn moves(command: &Command) -> bool {
     matches!(command.spec.keys, KeySpec::Range { last: 2, .. })
@@ -88,9 +107,11 @@ pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
     let (from, count) = match command.spec.keys {
         KeySpec::Counted { count, .. } => (usize::from(count), Some(&b"1"[..])),
         KeySpec::Range { first, .. } => (usize::from(first), None),
-        KeySpec::None | KeySpec::All | KeySpec::Sorted { .. } | KeySpec::Storing { .. } => {
-            (argv.len(), None)
-        }
+        KeySpec::None
+        | KeySpec::All
+        | KeySpec::Streams { .. }
+        | KeySpec::Sorted { .. }
+        | KeySpec::Storing { .. } => (argv.len(), None),
     };
     let behind = from + usize::from(count.is_some()) + keys.len();
     let one = |key: &&'a [u8]| {

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use super::registry::{Command, Registry};
 use super::spec::{CommandSpec, Group};
 
-const GROUPS: [Group; 14] = [
+const GROUPS: [Group; 15] = [
     Group::String,
     Group::Bitmap,
     Group::Hash,
@@ -16,6 +16,7 @@ const GROUPS: [Group; 14] = [
     Group::SortedSet,
     Group::Geo,
     Group::HyperLogLog,
+    Group::Stream,
     Group::Generic,
     Group::Transactions,
     Group::Scripting,

@@ -33,6 +33,7 @@ mod sentinel;
 mod server;
 mod set;
 pub mod sort;
+mod stream;
 mod string;
 #[cfg(test)]
 mod testing;
@@ -49,6 +50,7 @@ pub(crate) use scripting::{
     Placement, begin_worker, end_trials, is_script, note_refusal, placement, preload_script,
 };
 pub use spec::{Acl, Arg, ArgKind, Asking, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{Complete, Executed, Job, Trial, Workspace};
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};
 pub(crate) use transaction::resolve;
@@ -73,6 +75,8 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     geo::COMMANDS,
     geo::RADIUS,
     hyperloglog::COMMANDS,
+    stream::COMMANDS,
+    stream::GROUPS,
     generic::KEYS,
     generic::EXPIRY,
     generic::VALUES,

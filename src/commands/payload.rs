@@ -1,10 +1,41 @@
 //! Whole values in Redis's serialized form: what DUMP shows and RESTORE puts, and what a command on keys
 //! of several nodes carries from one to another.
 
-use crate::node::{Deadline, Locked, Refusal};
-use crate::rdb::{self, Restored};
-use crate::record::Kind;
+use super::stream;
+use crate::node::{Change, Deadline, Locked, Refusal};
+use crate::rdb::{self, RestoreError, Restored};
+use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
+
+/// The value in a payload. [`Restored`] is public, so it cannot get a variant for streams.
+pub(super) enum Value {
+    Stream(rdb::stream::Stream),
+    Other(Restored),
+}
+
+impl Value {
+    pub(super) fn read(payload: &[u8]) -> Result<Self, RestoreError> {
+        if rdb::stream::is_stream(payload) {
+            return rdb::stream::restore(payload).map(Self::Stream);
+        }
+        rdb::restore(payload).map(Self::Other)
+    }
+
+    /// As [`put`].
+    pub(super) fn put(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        expiry: Option<WallMs>,
+    ) -> Result<(), Refusal> {
+        match self {
+            Self::Stream(value) => replace(keys, (key, Kind::Stream), expiry, |change| {
+                stream::payload::restore(change, value);
+            }),
+            Self::Other(value) => put(keys, key, value, expiry),
+        }
+    }
+}
 
 /// What a key holds; `None`: there is no such key.
 pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
@@ -16,6 +47,10 @@ pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>,
         Some(Kind::SortedSet) => keys
             .sorted_set(key)?
             .map(|set| rdb::dump_sorted_set(set.iter())),
+        Some(Kind::Stream) => {
+            let dumped = keys.stream(key)?.map(stream::payload::dump).transpose();
+            dumped.map_err(|_| CodecError::Unreadable)?
+        }
         Some(Kind::String | Kind::HyperLogLog | Kind::Deadline) => {
             keys.get(key)?.map(|shown| rdb::dump_string(shown.value))
         }
@@ -38,10 +73,7 @@ pub(super) fn put(
         Restored::Hash(_) => Kind::Hash,
         Restored::SortedSet(..) => Kind::SortedSet,
     };
-    keys.delete(key)?;
-    let is_told = expiry.is_some() || keys.policy_expiry(key).is_some();
-    let mut change = keys.change(key, kind)?;
-    match value {
+    replace(keys, (key, kind), expiry, |change| match value {
         Restored::String(_) => {}
         Restored::List(elements) => elements.iter().for_each(|one| change.push_back(one)),
         Restored::Set(members) => members.iter().for_each(|one| {
@@ -55,7 +87,19 @@ pub(super) fn put(
                 change.put_score(member, *score);
             }
         }
-    }
+    })
+}
+
+fn replace(
+    keys: &mut Locked<'_>,
+    (key, kind): (&[u8], Kind),
+    expiry: Option<WallMs>,
+    fill: impl FnOnce(&mut Change<'_, '_>),
+) -> Result<(), Refusal> {
+    keys.delete(key)?;
+    let is_told = expiry.is_some() || keys.policy_expiry(key).is_some();
+    let mut change = keys.change(key, kind)?;
+    fill(&mut change);
     if is_told {
         change.set_deadline(expiry);
     }

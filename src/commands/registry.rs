@@ -193,9 +193,9 @@ fn looked_up(name: &str) -> (usize, usize) {
         "bitcount" | "bitpos" | "dump" | "expiretime" | "getbit" | "getdel" | "getex"
         | "getrange" | "getset" | "lcs" | "lindex" | "llen" | "lpos" | "lrange"
         | "object|encoding" | "object|freq" | "object|idletime" | "object|refcount"
-        | "pexpiretime" | "pttl" | "strlen" | "substr" | "touch" | "ttl" | "type" => {
-            (0, usize::MAX)
-        }
+        | "pexpiretime" | "pttl" | "strlen" | "substr" | "touch" | "ttl" | "type"
+        | "xinfo|consumers" | "xinfo|groups" | "xinfo|stream" | "xlen" | "xpending" | "xrange"
+        | "xread" | "xrevrange" => (0, usize::MAX),
         "bitop" | "sdiffstore" | "sinterstore" | "sunionstore" => (1, usize::MAX),
         "copy" => (0, 1),
         _ => (0, 0),

@@ -19,7 +19,6 @@ use super::{generic, payload};
 use crate::env::rng::Sampler;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Founding, Keyspace, Locked, Node, Stage};
-use crate::rdb;
 use crate::record::collection::excerpt::is_excerpt;
 use crate::resp::{Argv, OwnedArgv, Reply};
 use crate::session::Session;
@@ -218,8 +217,8 @@ fn fill(
         let put = if is_excerpt(held) {
             keys.put_excerpt(&one.key, (held, serial), expiry)
         } else {
-            let value = rdb::restore(held).map_err(|error| error.to_string())?;
-            payload::put(&mut keys, &one.key, &value, expiry)
+            let value = payload::Value::read(held).map_err(|error| error.to_string())?;
+            value.put(&mut keys, &one.key, expiry)
         };
         put.map_err(|error| error.to_string())?;
     }

@@ -116,6 +116,8 @@ pub enum Group {
     Geo,
     /// Counts of distinct elements.
     HyperLogLog,
+    /// Streams and their consumer groups.
+    Stream,
     /// Keys of any type.
     Generic,
     /// The connection itself.
@@ -144,6 +146,7 @@ impl Group {
             Self::SortedSet => "sorted-set",
             Self::Geo => "geo",
             Self::HyperLogLog => "hyperloglog",
+            Self::Stream => "stream",
             Self::Generic => "generic",
             Self::Connection => "connection",
             Self::Server => "server",
@@ -260,6 +263,11 @@ pub enum KeySpec {
         /// The words.
         words: &'static [&'static str],
         /// The first argument that may be one of them.
+        from: u8,
+    },
+    /// XREAD: the first half of the arguments behind STREAMS.
+    Streams {
+        /// The first argument that may be that word.
         from: u8,
     },
     /// The whole keyspace (SCAN, FLUSHALL, ...): it locks what it visits by itself.

@@ -22,6 +22,8 @@ pub enum Encoding {
     Hashtable,
     /// Any other sorted set.
     Skiplist,
+    /// Any stream.
+    Stream,
 }
 
 const EMBEDDED_MAX: usize = 44;
@@ -51,6 +53,7 @@ impl Encoding {
             Self::Intset => "intset",
             Self::Hashtable => "hashtable",
             Self::Skiplist => "skiplist",
+            Self::Stream => "stream",
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) enum Capability {
     AvailableReads = 2,
     /// ACL users, and forwarded scripts that carry their user's rules.
     Users = 3,
+    /// Records of streams, and their copies in transactions.
+    Streams = 8,
     /// Function libraries.
     Functions = 10,
 }
@@ -39,6 +41,7 @@ impl Capability {
         Self::LinkHealth,
         Self::AvailableReads,
         Self::Users,
+        Self::Streams,
         Self::Functions,
     ];
 
@@ -49,6 +52,7 @@ impl Capability {
             Self::LinkHealth => "link-health",
             Self::AvailableReads => "available-reads",
             Self::Users => "users",
+            Self::Streams => "streams",
             Self::Functions => "functions",
         }
     }
@@ -161,6 +165,7 @@ mod tests {
         assert_eq!(Capabilities::decode(&[2]).to_string(), "link-health");
         assert_eq!(Capabilities::decode(&[4]).to_string(), "available-reads");
         assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
+        assert_eq!(Capabilities::decode(&[0x80, 2]).to_string(), "streams");
         assert_eq!(Capabilities::decode(&[0x80, 8]).to_string(), "functions");
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);

@@ -20,6 +20,7 @@ pub mod intset;
 pub mod length;
 pub mod listpack;
 pub mod lzf;
+pub(crate) mod stream;
 pub mod string;
 mod texts;
 pub mod ziplist;

@@ -18,6 +18,7 @@ mod flush;
 mod hyperloglog;
 pub(crate) mod merge;
 mod patch;
+pub(crate) mod stream;
 mod view;
 mod write;
 
@@ -60,6 +61,8 @@ pub enum Kind {
     HyperLogLog = 5,
     /// No type: when a collection expires. Its one cell's versions have that as their expiry.
     Deadline = 6,
+    /// A stream; the elements are its entries, and the state of its writers and groups.
+    Stream = 7,
 }
 
 impl Kind {
@@ -72,6 +75,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Deadline => "none",
+            Self::Stream => "stream",
         }
     }
 
@@ -85,6 +89,7 @@ impl Kind {
             4 => Self::SortedSet,
             5 => Self::HyperLogLog,
             6 => Self::Deadline,
+            7 => Self::Stream,
             _ => return None,
         })
     }

@@ -27,6 +27,7 @@ use super::codec::{PASSED_ON, UNIT, as_user};
 use super::data_plane::Plane;
 use super::pipeline::{Asked, Pass, Span, Waits};
 use super::quorum::read_before_write::Consulted;
+use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
 use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
@@ -288,7 +289,7 @@ impl Elsewhere for Hook<'_> {
             return Routed::Here;
         }
         // One that waits: the connection tries, stands in line, and tries again.
-        if names_others(command, argv) || command.waits && session.may_wait() {
+        if names_others(command, argv) || may_block(command, argv) && session.may_wait() {
             return Routed::Split;
         }
         let places = match self.place_command(session, command, argv) {

@@ -87,6 +87,13 @@ wrong! {
     RecoveryAborts "recovery aborts a transaction whatever was decided"
     ReceiptsAreIgnored "an increment counts twice if two seats have applied its intent"
     CommandsIgnoreLocks "a plain command does not wait for a transaction's locks"
+    EntriesAreNamedById "concurrent stream entries with one ID are the same element"
+    EntriesGoByLocalActor "stream entries with one ID are ordered by this node's numbers for their writers"
+    LateEntriesAreSkipped "a group delivers only entries behind its last delivered ID"
+    GapsAreIgnored "a group takes a copy with a missing write for complete"
+    LaterGroupWins "of concurrent states of a group the later one replaces the other"
+    ClaimOutlivesAck "an acknowledged entry stays pending if it was claimed concurrently"
+    DeliveryRewritesEntry "a group's read writes the entry that it delivers"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -6,7 +6,7 @@ use crate::common::wire::Wire;
 use crate::release_binary;
 
 /// Waits until a command's reply contains a text.
-fn until(port: u16, command: &str, text: &str) {
+pub(crate) fn until(port: u16, command: &str, text: &str) {
     wait_until(|| {
         let reply = format!("{:?}", Wire::connect(port).unwrap().ask(command).unwrap());
         reply.contains(text).then_some(()).ok_or(reply)

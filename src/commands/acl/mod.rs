@@ -33,11 +33,10 @@ pub(crate) fn catalog() -> &'static Catalog {
             name: command.full_name.clone(),
             categories: categories(command).into_iter().map(Acl::name).collect(),
         });
-        // There are no streams, but rules that were written for Redis may name the category.
         let names = Acl::ALL.iter().map(|category| category.name());
         Catalog {
             commands: commands.collect(),
-            categories: names.chain(["@stream"]).collect(),
+            categories: names.collect(),
         }
     });
     &CATALOG

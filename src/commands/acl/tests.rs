@@ -111,8 +111,8 @@ fn every_key_of_every_command_in_the_table_is_checked() {
         }
         let has_keys = !matches!(spec.keys, KeySpec::None | KeySpec::All);
         assert_eq!(keys.count() > 0, has_keys, "{words:?}");
-        // BITFIELD writes only with SET or INCRBY.
-        if has_keys && command.write && spec.name != "bitfield" {
+        // BITFIELD writes only with SET or INCRBY. As in Redis, XREADGROUP needs only the right to read.
+        if has_keys && command.write && !["bitfield", "xreadgroup"].contains(&spec.name) {
             assert_denied(&mut reader, command, &words, "access a key");
         }
         if spec.group == crate::commands::Group::Dynamo && has_keys && !command.write {

@@ -126,6 +126,7 @@ fn takes(command: &Command, kind: Kind) -> bool {
         Group::Hash => kind == Kind::Hash,
         Group::List => kind == Kind::List,
         Group::Set => kind == Kind::Set,
+        Group::Stream => kind == Kind::Stream,
         Group::SortedSet | Group::Geo => kind == Kind::SortedSet || combines && kind == Kind::Set,
         _ => true,
     }

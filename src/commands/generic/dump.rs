@@ -1,8 +1,7 @@
 //! DUMP and RESTORE, in Redis's own format.
 
 use crate::commands::args::{Args, integer};
-use crate::commands::{CommandError, Context, Flow, Outcome, payload};
-use crate::rdb;
+use crate::commands::{CommandError, Context, Flow, Outcome, check_stream_capability, payload};
 use crate::resp::Argv;
 use crate::types::WallMs;
 
@@ -47,7 +46,10 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if ttl < 0 {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = rdb::restore(serialized).map_err(|error| CommandError::from(error.to_string()))?;
+    let value = payload::Value::read(serialized).map_err(|error| error.to_string())?;
+    if matches!(value, payload::Value::Stream(_)) {
+        check_stream_capability(context.node)?;
+    }
     let deadline = if ttl == 0 {
         None
     } else {
@@ -59,7 +61,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if deadline.is_some_and(|at| at <= context.keys.now) {
         context.keys.delete(key)?;
     } else {
-        payload::put(&mut context.keys, key, &value, deadline)?;
+        value.put(&mut context.keys, key, deadline)?;
         context.keys.set_usage(key, idle, frequency);
     }
     context.reply.ok();

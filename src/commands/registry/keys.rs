@@ -1,8 +1,8 @@
 //! Which arguments of a call are keys, by its command's key spec.
 
 use super::Command;
-use crate::commands::sort;
 use crate::commands::spec::KeySpec;
+use crate::commands::{sort, stream};
 use crate::resp::Argv;
 
 /// The keys of a call, in the order of its fields. 0, where the name stands, means none.
@@ -122,6 +122,10 @@ impl Command {
             KeySpec::Sorted { stores: false } => {}
             KeySpec::Storing { words, from } => {
                 (keys.words, keys.looked) = (words, (from.into(), from.into()));
+            }
+            KeySpec::Streams { .. } => {
+                let positions = stream::read::key_positions(argv);
+                keys.together = (positions.start, positions.end, 1);
             }
             KeySpec::None | KeySpec::All => keys.together = (0, 0, 1),
         }

@@ -85,7 +85,9 @@ impl Again {
             .map_or((0, 0), |of| (of.len_here(), of.len()));
         let lacked = self.lacked.entry((keys.database, key)).or_default();
         if let Lack::Cells(cells) = &mut lack
-            && let Some((kind, _)) = cells.first().filter(|(kind, _)| *kind != Kind::List)
+            && let Some((kind, _)) = cells
+                .first()
+                .filter(|(kind, _)| !matches!(kind, Kind::List | Kind::Stream))
         {
             // Who asks for one name after the other mostly goes through his arguments.
             lacked.by_name += 1;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::commands::Registry;
 use crate::commands::testing::Bench;
+use crate::rdb;
 
 fn held(key: &str, value: Option<&str>, deadline_ms: u64) -> Held {
     Held {

@@ -52,7 +52,9 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
             (destination, destination as i8, 1)
         }
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } => (1, 1, 1),
-        KeySpec::Counted { .. } | KeySpec::None | KeySpec::All => (0, 0, 0),
+        KeySpec::Counted { .. } | KeySpec::Streams { .. } | KeySpec::None | KeySpec::All => {
+            (0, 0, 0)
+        }
     };
     reply.integer(i64::from(first));
     reply.integer(i64::from(last));

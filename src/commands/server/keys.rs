@@ -46,9 +46,18 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
             reply.set(1 + words.len());
             key_range(1, 1, 1, READ, reply);
             for word in words {
-                begin_search_behind(word, from, reply);
+                begin_search_behind((word, from), DESTINATION, reply);
                 find_keys("range", &ONE_KEY, reply);
             }
+        }
+        KeySpec::Streams { from } => {
+            reply.set(1);
+            begin_search_behind(("STREAMS", from), READ, reply);
+            find_keys(
+                "range",
+                &[("lastkey", -1), ("keystep", 1), ("limit", 2)],
+                reply,
+            );
         }
         KeySpec::Range {
             first,
@@ -130,9 +139,9 @@ fn begin_search(index: u8, usage: &[&str], reply: &mut Reply<'_>) {
     reply.integer(i64::from(index));
 }
 
-/// The search for a key that is written behind a word.
-fn begin_search_behind(word: &str, from: u8, reply: &mut Reply<'_>) {
-    begin(DESTINATION, "keyword", reply);
+/// The search for keys behind a word.
+fn begin_search_behind((word, from): (&str, u8), usage: &[&str], reply: &mut Reply<'_>) {
+    begin(usage, "keyword", reply);
     reply.map(2);
     reply.bulk(b"keyword");
     reply.bulk(word.as_bytes());
@@ -184,10 +193,12 @@ fn keys_of(argv: Argv<'_>) -> Result<(&'static Command, Vec<&[u8]>), CommandErro
     }
     let keys: Vec<&[u8]> = command.said_keys(argv).collect();
     // A number of keys that does not fit.
-    if let KeySpec::Counted { destination, .. } = command.spec.keys
-        && !command.spec.has(Flag::NoMandatoryKeys)
-        && keys.len() <= usize::from(destination > 0)
-    {
+    let is_short = match command.spec.keys {
+        KeySpec::Counted { destination, .. } => keys.len() <= usize::from(destination > 0),
+        KeySpec::Streams { .. } => keys.is_empty(),
+        _ => false,
+    };
+    if is_short && !command.spec.has(Flag::NoMandatoryKeys) {
         return Err(CommandError::text(
             "ERR Invalid arguments specified for command",
         ));
@@ -237,6 +248,7 @@ pub(in crate::commands) fn usage_of(
             }
         }
         KeySpec::Range { usage, .. } => usage,
+        KeySpec::Streams { .. } => READ,
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } if number == 0 => READ,
         KeySpec::Counted {
             destination, usage, ..

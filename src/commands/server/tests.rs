@@ -40,7 +40,7 @@ fn every_promised_command_is_there_and_listed() {
     }
     let count = Registry::get().top_level().count();
     assert_eq!(bench.run("COMMAND COUNT"), format!(":{count}"));
-    for absent in ["PSYNC ? -1", "XADD k * f v"] {
+    for absent in ["PSYNC ? -1", "REPLICAOF NO ONE"] {
         let reply = bench.run(absent);
         assert!(reply.starts_with("-ERR unknown command '"), "{reply}");
     }

@@ -72,7 +72,7 @@ fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> 
     let mut sort = Sort::read(argv, stores).ok()?;
     sort.is_in_script = keys.stage.is_in_script;
     let reach = |collection: &Collection| match collection.kinds().next() {
-        None | Some(Kind::Hash) => Reach::Head,
+        None | Some(Kind::Hash | Kind::Stream) => Reach::Head,
         Some(kind) => match sort.ranks(kind, collection.count(kind)) {
             None => Reach::All,
             Some(ranks) if kind == Kind::Set => Reach::First(kind, ranks.end),

@@ -4,11 +4,12 @@
 //! written or deleted since stays so; or, where an operator wants back what is gone, written anew.
 
 use super::portable::Portable;
+use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::write::Deadline;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, Stage};
-use crate::record::Version;
+use crate::record::{Kind, Version};
 use crate::types::{ActorIndex, Database, Hlc};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
@@ -35,6 +36,7 @@ impl Node {
         saved: &[u8],
     ) -> Result<Restored, String> {
         let portable = self.checked(saved)?;
+        self.check_capabilities(&portable)?;
         let kept = portable.actors.iter();
         let kept = kept.map(|actor| self.intern_actor(*actor));
         let actors: Vec<ActorIndex> = kept.collect::<Result<_, _>>()?;
@@ -70,6 +72,7 @@ impl Node {
         let copies = copies.iter().copied().map(parsed);
         let copies: Vec<Portable<'_>> = copies.collect::<Result<_, _>>()?;
         for copy in &copies {
+            self.check_capabilities(copy)?;
             // What is written now is later than they were, unless a clock was far ahead. They get other names anyway.
             let _ = self.come_to(copy.latest());
         }
@@ -78,6 +81,16 @@ impl Node {
             return Ok(Restored::Known);
         }
         put_shown(keys, key, &copies).map_err(text)
+    }
+
+    /// Can every member store this record?
+    fn check_capabilities(&self, portable: &Portable<'_>) -> Result<(), String> {
+        match portable.decoded.cells().last() {
+            Some(cell) if cell.kind == Kind::Stream => {
+                self.view.load().require(Capability::Streams)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {

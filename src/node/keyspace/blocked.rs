@@ -5,12 +5,13 @@
 //!
 //! What is always true: whoever waits longest is invited first, one at a time; the next one when it has
 //! left the line, if anything is left for it. An invitation promises nothing: whoever comes and finds
-//! nothing keeps its place.
+//! nothing keeps its place. The readers of a stream are all invited at once, because one entry can be for all of them.
 
 use std::collections::BTreeMap;
 
 use super::Keyspace;
 use super::locked::Locked;
+use crate::record::stream::Stream;
 use crate::record::{Collection, Kind};
 use crate::types::{NodeId, WallMs};
 
@@ -20,7 +21,7 @@ const VOID_MS: u64 = 1_000;
 /// Connections of other nodes say every few seconds that they still wait. Silent for so long, they do not.
 const SILENT_MS: u64 = 30_000;
 
-/// The types of which something can be waited for.
+/// The types whose elements go to one client each.
 const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
 /// A connection that waits.
@@ -50,6 +51,10 @@ struct Line {
     /// By number: whoever waits longest has the smallest.
     places: BTreeMap<u64, Standing>,
     numbers: BTreeMap<(Waiter, Kind), u64>,
+    /// The [signal](Stream::signal) of the key's stream when its readers were last invited.
+    signal: Option<u64>,
+    /// A reader of a stream has entered. A write to a list need not look through the line.
+    has_readers: bool,
 }
 
 impl Line {
@@ -65,11 +70,12 @@ impl Line {
             heard,
         };
         self.places.insert(number, standing);
+        self.has_readers |= kind == Kind::Stream;
     }
 
     /// What it has waited for, if it did.
     fn leave(&mut self, waiter: Waiter) -> Option<Kind> {
-        let mut kinds = AWAITED.into_iter();
+        let mut kinds = AWAITED.into_iter().chain([Kind::Stream]);
         let number = kinds.find_map(|kind| self.numbers.remove(&(waiter, kind)))?;
         self.places.remove(&number).map(|gone| gone.kind)
     }
@@ -105,6 +111,29 @@ impl Waiting {
         for kind in AWAITED {
             if collection.count(kind) > 0 {
                 invited.extend(self.invite(key, kind, now));
+            }
+        }
+        self.stream_changed(key, || Stream(collection).signal(), invited);
+    }
+
+    /// Invites all readers of a stream if its signal has changed. That of a deleted stream is 0.
+    pub(in crate::node) fn stream_changed(
+        &mut self,
+        key: &[u8],
+        signal: impl FnOnce() -> u64,
+        invited: &mut Vec<Waiter>,
+    ) {
+        let Some(line) = self.0.get_mut(key).filter(|line| line.has_readers) else {
+            return;
+        };
+        let signal = Some(signal());
+        if std::mem::replace(&mut line.signal, signal) == signal {
+            return;
+        }
+        for one in line.places.values_mut() {
+            // A reader enters again before it reads, so one invitation is enough until then.
+            if one.kind == Kind::Stream && one.invited.replace(WallMs(0)).is_none() {
+                invited.push(one.waiter);
             }
         }
     }
@@ -211,7 +240,8 @@ impl Locked<'_> {
 
     /// Gives a place up, whether something was taken or not. What is left is for the next one.
     pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
-        let Some(kind) = self.line_of(key).leave(key, waiter) else {
+        let left = self.line_of(key).leave(key, waiter);
+        let Some(kind) = left.filter(|kind| AWAITED.contains(kind)) else {
             return;
         };
         // A key that has left the table meanwhile may have something: whoever comes loads it.

@@ -81,6 +81,7 @@ impl Locked<'_> {
                 Kind::Set if collection.is_small() => Encoding::of_set(SetView(&collection).iter()),
                 _ if collection.is_small() => Encoding::Listpack,
                 Kind::List => Encoding::Quicklist,
+                Kind::Stream => Encoding::Stream,
                 Kind::SortedSet => Encoding::Skiplist,
                 _ => Encoding::Hashtable,
             }))

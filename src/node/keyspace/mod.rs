@@ -179,6 +179,8 @@ pub struct Keyspace {
     pub(in crate::node) ledgers: LedgerKeys,
     /// Intents that a later seat could apply again.
     pub(crate) unconfirmed: Unconfirmed,
+    /// How often the keys of an undecided intent were unlocked.
+    pub(crate) opened_intents: AtomicU64,
     /// Scripts that may hold their partitions for long.
     pub(crate) long_scripts: LongScripts,
     /// Keyspace notifications.
@@ -216,6 +218,7 @@ impl Keyspace {
             sieves: Sieves::default(),
             ledgers: LedgerKeys::default(),
             unconfirmed: Unconfirmed::default(),
+            opened_intents: AtomicU64::new(0),
             long_scripts: LongScripts::default(),
             events: Events::default(),
         })

@@ -6,12 +6,12 @@
 
 use super::snapshot;
 use crate::datatypes::string::parse_integer;
-use crate::node::{Deadline, Locked, Node, Refusal};
+use crate::node::{Change, Deadline, Locked, Node, Refusal};
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::protocol::transaction::ledger::Intent;
-use crate::record::collection::{Element, Value};
+use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::Receipt;
-use crate::record::{Kind, Version};
+use crate::record::{Kind, Version, stream};
 use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
@@ -157,11 +157,25 @@ impl Applier {
     ) -> Result<(), Refusal> {
         let mut change = keys.change(key, kind)?;
         for (name, value) in elements {
-            if self.late.is_none() || !self.is_newer(change.collection().element(kind, name)) {
+            if let Some(joined) = self.joined(&change, name, value) {
+                change.put_encoded(name, joined);
+            } else if self.late.is_none() || !self.is_newer(change.collection().element(kind, name))
+            {
                 change.put(name, Value::from_bytes(kind, value));
             }
         }
         Ok(())
+    }
+
+    /// A late write to the state of a stream is joined with what is there, as a concurrent one would be.
+    fn joined(&self, change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
+        self.late.as_ref()?;
+        let current = change
+            .collection()
+            .element(Kind::Stream, name)?
+            .value()
+            .bytes();
+        stream::join(name, [current, value].into_iter())
     }
 
     fn add_to_element(

@@ -13,6 +13,7 @@ use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::protocol::transaction::message::{Content, Snapshot};
 use crate::record::collection::{Element, Value};
+use crate::record::stream::{self, Writer};
 use crate::record::{CodecError, Kind};
 use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, Hlc, WallMs};
@@ -70,6 +71,8 @@ struct Tracked {
     /// After its last effect.
     base: State,
     marks: Marks,
+    /// What a write to its stream may assume.
+    writer: Option<Writer>,
 }
 
 /// What one run on copies has done so far. It lives in that run's [`Stage`].
@@ -136,6 +139,12 @@ impl Draft {
         marks.entry((kind, element.into())).or_insert(Some(before));
     }
 
+    /// What a write to the stream of a key may assume.
+    pub(in crate::node) fn writer(&mut self, database: Database, name: &[u8]) -> &mut Writer {
+        let tracked = self.keys.entry(Key::new(database, name)).or_default();
+        tracked.writer.get_or_insert(Writer::UNOWNED)
+    }
+
     /// A command is about to use a key.
     pub(crate) fn uses(&mut self, key: Key) {
         if !self.keys.contains_key(&key) {
@@ -187,10 +196,16 @@ impl Copies<'_, '_> {
             let name = select(keys, key);
             match &snapshot.content {
                 Content::Missing => {}
-                Content::Excerpt { bytes, expiry } => {
+                Content::Excerpt { bytes, expiry }
+                | Content::Stream {
+                    bytes,
+                    expiry,
+                    is_excerpt: true,
+                    ..
+                } => {
                     keys.put_excerpt(name, (bytes, serial), *expiry)?;
                 }
-                Content::Record { bytes } => {
+                Content::Record { bytes } | Content::Stream { bytes, .. } => {
                     let actors = &keys.keyspace().actors;
                     let record =
                         snapshot::decode(bytes, |actor| Some(actors.lock().intern(actor).0));
@@ -203,6 +218,10 @@ impl Copies<'_, '_> {
                 loaded,
                 base: loaded,
                 marks: Marks::default(),
+                writer: match snapshot.content {
+                    Content::Stream { writer, .. } => Some(writer),
+                    _ => None,
+                },
             };
             draft.keys.insert(key.clone(), tracked);
         }
@@ -341,7 +360,8 @@ fn element_operations(
     elements.sort_by_cached_key(|((kind, name), before)| {
         let field = ordered.and_then(|all| all.element(*kind, name));
         let field = field.filter(|_| *kind == Kind::Hash);
-        (field.map(Element::created), before.is_some())
+        let is_summary = *kind == Kind::Stream && stream::name::is_summary(name);
+        (field.map(Element::created), before.is_some(), is_summary)
     });
     for ((kind, name), before) in elements {
         let value = match kind {

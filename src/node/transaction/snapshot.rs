@@ -16,6 +16,12 @@ use crate::types::{Actor, ActorIndex};
 /// Elements from each end of a large list that every excerpt has. A queue then needs no second round.
 const LIST_END_CELLS: usize = 32;
 
+/// A stream with more elements travels as an excerpt. Scripts mostly append to one, and need none of its entries.
+const STREAM_WHOLE_CELLS: usize = 32;
+
+/// Elements from the front that every excerpt of a stream has: its header, its runs, and a little of what follows.
+const STREAM_FRONT_CELLS: usize = 4;
+
 /// Encoding a longer record takes too long to hold the table of actors meanwhile.
 const QUICK_BYTES: usize = 4_096;
 
@@ -43,14 +49,19 @@ pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snap
         return Ok(None);
     }
     let expiry = keys.expiry_of(name)?.flatten();
-    let content = match keys.shown_collection(name)?.zip(excerpt) {
-        Some((collection, (kind, lacks))) => Content::Excerpt {
-            bytes: collection.excerpt(kind, &lacks).into(),
+    let (bytes, is_excerpt) = match keys.shown_collection(name)?.zip(excerpt) {
+        Some((collection, (kind, lacks))) => (collection.excerpt(kind, &lacks).into(), true),
+        None => (record_of(keys, name).ok_or(CodecError::Unreadable)?, false),
+    };
+    let content = match keys.stream_writer(name) {
+        Some(writer) => Content::Stream {
+            bytes,
+            is_excerpt,
             expiry,
+            writer,
         },
-        None => Content::Record {
-            bytes: record_of(keys, name).ok_or(CodecError::Unreadable)?,
-        },
+        None if is_excerpt => Content::Excerpt { bytes, expiry },
+        None => Content::Record { bytes },
     };
     Ok(Some(Snapshot {
         fingerprint,
@@ -60,6 +71,16 @@ pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snap
 
 /// The kind and the parts of an excerpt. `None`: the collection is sent whole.
 fn excerpt_of(collection: &Collection, mut lacks: Vec<Lack>) -> Option<(Kind, Vec<Lack>)> {
+    let (kind, count) = (Kind::Stream, collection.count(Kind::Stream));
+    if count > STREAM_WHOLE_CELLS && count == collection.len() && collection.has_elements_alone() {
+        lacks.push(Lack::Stretch(Lacking {
+            kind,
+            place: 0,
+            is_back: false,
+            cells: STREAM_FRONT_CELLS,
+        }));
+        return Some((kind, lacks));
+    }
     if collection.large_kind()? == Kind::List {
         lacks.extend([(0, false), (u64::MAX, true)].map(|(place, is_back)| {
             Lack::Stretch(Lacking {

@@ -6,6 +6,7 @@ use super::codec::{wire_enum, wire_struct};
 use super::effect::{Effect, Text};
 use super::ledger::{Decision, Participants};
 use super::{Key, Owner, Verdict};
+use crate::record::stream::Writer;
 use crate::types::{PartitionId, WallMs};
 
 /// What all steps of a request share.
@@ -62,12 +63,26 @@ pub(crate) enum Content {
         bytes: Text,
         expiry: Option<WallMs>,
     },
+    /// A stream in either form, and what a write to it may assume. Needs the capability `streams`.
+    Stream {
+        bytes: Text,
+        is_excerpt: bool,
+        expiry: Option<WallMs>,
+        writer: Writer,
+    },
 }
+
+wire_struct!(Writer {
+    owner,
+    run,
+    is_gapless
+});
 
 wire_enum!(Content {
     0 => Missing {},
     1 => Record { bytes },
     2 => Excerpt { bytes, expiry },
+    3 => Stream { bytes, is_excerpt, expiry, writer },
 });
 
 /// A key as its seat had it under the lock.

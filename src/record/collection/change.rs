@@ -97,7 +97,7 @@ impl Collection {
         let Some(part) = part.filter(|_| self.rest.is_none()) else {
             return Err(value);
         };
-        let spot = if is_last || kind == Kind::List {
+        let spot = if is_last || matches!(kind, Kind::List | Kind::Stream) {
             part.elements.spot_at_end(prefix, name)
         } else {
             part.elements.spot(prefix, name)

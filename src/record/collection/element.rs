@@ -10,7 +10,7 @@ use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item;
 use crate::record::codec::general;
 use crate::record::counter::{Run, added_up, winner};
-use crate::record::{Counts, Kind, Version};
+use crate::record::{Counts, Kind, Version, stream};
 use crate::types::{Hlc, WallMs};
 use crate::version::wire::put_varint;
 use crate::version::{ActorTable, Dot};
@@ -76,6 +76,8 @@ enum Extra {
     Siblings(Box<Siblings>),
     /// What is shown is a sum. All versions, by dot.
     Counted(Box<[Version]>),
+    /// What is shown is the join of concurrent values of a stream's element. All versions, by dot.
+    Joined(Box<[Version]>),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -114,9 +116,12 @@ impl Item for Element {
     }
 }
 
-/// Where an element stands: by its hash, and in a list by its position.
+/// Where an element stands: by its hash, in a list by its position, and in a stream by its name.
 #[inline]
 pub(super) fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
+    if kind == Kind::Stream {
+        return stream::name::place(name);
+    }
     if kind != Kind::List {
         return SipHasher13::new_with_key(key).hash(name);
     }
@@ -178,7 +183,18 @@ impl Element {
         let sums = is_counted.then(|| added_up(kind, &versions, actors));
         let shown = winner(sums.as_ref().unwrap_or(&versions), actors)?;
         let value = Value::from_bytes(kind, shown.value.as_deref().unwrap_or_default());
-        let element = Self::new(prefix, name.into(), shown.dot, value);
+        let mut element = Self::new(prefix, name.into(), shown.dot, value);
+        let values = versions
+            .iter()
+            .filter_map(|version| version.value.as_deref());
+        if kind == Kind::Stream
+            && versions.len() > 1
+            && let Some(joined) = stream::join(name, values)
+        {
+            element.value = Value::Bytes(joined);
+            element.extra = Some(Box::new(Extra::Joined(versions.into_vec().into())));
+            return Some(element);
+        }
         Some(element.with_versions(kind, versions))
     }
 
@@ -223,7 +239,9 @@ impl Element {
             None => self.dot.hlc,
             Some(Extra::Created(created)) => *created,
             Some(Extra::Run(run)) => run.began,
-            Some(Extra::Counted(all)) => order::created(all).unwrap_or(self.dot.hlc),
+            Some(Extra::Counted(all) | Extra::Joined(all)) => {
+                order::created(all).unwrap_or(self.dot.hlc)
+            }
             Some(Extra::Siblings(_)) => order::created(&self.versions()).unwrap_or(self.dot.hlc),
         }
     }
@@ -257,7 +275,7 @@ impl Element {
     fn siblings(&self) -> Option<&Siblings> {
         match self.extra.as_deref()? {
             Extra::Siblings(siblings) => Some(siblings),
-            Extra::Created(_) | Extra::Run(_) | Extra::Counted(_) => None,
+            Extra::Created(_) | Extra::Run(_) | Extra::Counted(_) | Extra::Joined(_) => None,
         }
     }
 
@@ -277,7 +295,7 @@ impl Element {
 
     /// All versions, by dot.
     pub fn versions(&self) -> SmallVec<[Version; 1]> {
-        if let Some(Extra::Counted(all)) = self.extra.as_deref() {
+        if let Some(Extra::Counted(all) | Extra::Joined(all)) = self.extra.as_deref() {
             return all.iter().cloned().collect();
         }
         let (run, expiry) = match self.extra.as_deref() {
@@ -346,7 +364,7 @@ impl Element {
         let (shown, others): (_, &[Version]) = match self.extra.as_deref() {
             None | Some(Extra::Created(_) | Extra::Run(_)) => (Some(self.dot), &[]),
             Some(Extra::Siblings(siblings)) => (Some(self.dot), &siblings.others),
-            Some(Extra::Counted(all)) => (None, all),
+            Some(Extra::Counted(all) | Extra::Joined(all)) => (None, all),
         };
         let others = others.iter().map(|version| version.dot);
         shown.into_iter().chain(others)
@@ -372,7 +390,9 @@ impl Element {
                 let others = siblings.others.iter().map(of).sum::<usize>();
                 size_of::<Extra>() + size_of::<Siblings>() + others
             }
-            Some(Extra::Counted(all)) => size_of::<Extra>() + all.iter().map(of).sum::<usize>(),
+            Some(Extra::Counted(all) | Extra::Joined(all)) => {
+                size_of::<Extra>() + all.iter().map(of).sum::<usize>()
+            }
         };
         SLOT + self.name.apart_bytes() + value + extra
     }

@@ -83,9 +83,9 @@ impl Collection {
         Ok(collection)
     }
 
-    /// Lets a collection without elements begin in the packed form.
+    /// Lets a collection without elements begin in the packed form. A stream is never packed.
     pub(crate) fn begin_packed(&mut self, kind: Kind) {
-        if self.is_plain() {
+        if self.is_plain() && kind != Kind::Stream {
             self.small = Some(Packed::new(kind).into());
         }
     }
@@ -193,6 +193,7 @@ impl Collection {
 fn fits(part: &Part) -> bool {
     let mut elements = part.elements.iter();
     let encoding = match part.kind {
+        Kind::Stream => return false,
         Kind::List if part.elements.len() > LIST_ELEMENTS_MAX => return false,
         Kind::List => Encoding::of_list(elements.clone().map(|one| one.value().bytes())),
         Kind::Hash => Encoding::of_hash(elements.clone().map(Element::pair)),

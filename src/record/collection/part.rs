@@ -75,7 +75,10 @@ impl Part {
     pub(super) fn insert(&mut self, element: Element, is_last: bool) -> Option<Element> {
         match self.kind {
             Kind::SortedSet => self.insert_scored(element, is_last),
-            kind => self.put(element, is_last || kind == Kind::List),
+            kind => self.put(
+                element,
+                is_last || matches!(kind, Kind::List | Kind::Stream),
+            ),
         }
     }
 

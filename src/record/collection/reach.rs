@@ -225,12 +225,15 @@ impl Collection {
         Ok(())
     }
 
+    /// The stretch around a place in which all cells are known.
+    #[inline]
+    pub(crate) fn known_around(&self, kind: Kind, place: u64) -> Option<Places> {
+        let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0);
+        rest.map_or(Some((0, u64::MAX)), |rest| rest.known.around(kind, place))
+    }
+
     /// The last place up to which all cells from this one on are known.
     pub fn known_until(&self, kind: Kind, place: u64) -> u64 {
-        let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0);
-        rest.map_or(u64::MAX, |rest| {
-            let around = rest.known.around(kind, place);
-            around.map_or(place, |(_, to)| to)
-        })
+        self.known_around(kind, place).map_or(place, |(_, to)| to)
     }
 }

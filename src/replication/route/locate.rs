@@ -5,7 +5,9 @@ use smallvec::SmallVec;
 use super::Hook;
 use super::atomicity::{is_per_key, placement_of};
 use crate::commands::elsewhere::Routed;
-use crate::commands::{Command, CommandError, Placement, is_script};
+use crate::commands::{
+    Command, CommandError, Group, Placement, check_stream_capability, is_script,
+};
 use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::replication::Plane;
 use crate::resp::Argv;
@@ -107,6 +109,10 @@ impl Hook<'_> {
         argv: Argv<'_>,
     ) -> Result<Places, CommandError> {
         let plane = &*self.plane;
+        // An older seat would answer that it does not know the command.
+        if command.write && command.spec.group == Group::Stream {
+            check_stream_capability(&plane.node)?;
+        }
         if !plane.view.has_transactions() {
             return self.place_all(!session.watched.is_empty(), command, command.keys(argv));
         }

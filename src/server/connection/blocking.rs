@@ -7,6 +7,8 @@
 //! What is always true: between two tries nothing is taken for it, so that one that goes away loses
 //! nothing; when it leaves, whoever is next is invited to what is left.
 
+mod streams;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
@@ -20,7 +22,7 @@ use super::await_quorum::request_of;
 use super::multi_node::replies::Told;
 use crate::commands::blocking::Awaited;
 use crate::commands::context::Nothing;
-use crate::commands::{Command, acl};
+use crate::commands::{Command, Group, acl};
 use crate::env::clock::sleep;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
@@ -104,7 +106,11 @@ impl Connection {
         handle.unblock.store(0, Ordering::Relaxed);
         handle.await_invitation();
         self.rest();
-        let reply = self.stand(&awaited, deadline, words).await;
+        let reply = if command.spec.group == Group::Stream {
+            self.follow(&awaited, deadline, words).await
+        } else {
+            self.stand(&awaited, deadline, words).await
+        };
         self.wait_for_scripts(&awaited).await;
         self.leave(&awaited);
         handle.blocked.store(false, Ordering::Release);
@@ -173,16 +179,7 @@ impl Connection {
                 match self.woken(deadline, renewed).await {
                     Woken::Due if !refused => continue,
                     Woken::Invited | Woken::Due => {}
-                    Woken::TimedOut => return self.reply(|reply| Nothing::NullArray.write(reply)),
-                    Woken::Unblocked => {
-                        return self.reply(|reply| {
-                            reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
-                        });
-                    }
-                    Woken::Gone => {
-                        self.gone = true;
-                        return Vec::new();
-                    }
+                    ended => return self.give_up(&ended),
                 }
             }
             let reply = self.attempt(words).await;
@@ -200,6 +197,16 @@ impl Connection {
                 return reply;
             }
         }
+    }
+
+    /// The reply to a wait that has ended without a result.
+    fn give_up(&mut self, ended: &Woken) -> Vec<u8> {
+        self.gone |= matches!(ended, Woken::Gone);
+        self.reply(|reply| match ended {
+            Woken::Gone => {}
+            Woken::Unblocked => reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+            _ => Nothing::NullArray.write(reply),
+        })
     }
 
     /// Takes a place in each line, or keeps it.

@@ -71,6 +71,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
                     partition = id.0.0,
                     "a transaction's decision is unreachable; unlocking its keys"
                 );
+                node.keyspace.opened_intents.fetch_add(1, Relaxed);
                 transactions.locks.open((id.0, id.1));
                 continue;
             }

@@ -3,6 +3,7 @@
 
 mod excerpts;
 mod little;
+mod streams;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,7 @@
 //! Commands on copies, with their effects applied, must do what they do in place.
 
+mod streams;
+
 use proptest::prelude::*;
 
 use super::*;

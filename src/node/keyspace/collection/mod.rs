@@ -1,4 +1,4 @@
-//! Hashes, sets, sorted sets and lists in the keyspace.
+//! Hashes, sets, sorted sets, lists and streams in the keyspace.
 //!
 //! - `slab`: in-memory storage.
 //! - `views`: typed views for commands.

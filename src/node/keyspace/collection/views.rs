@@ -11,6 +11,7 @@ mod bounds;
 mod change;
 mod list;
 mod sorted_set;
+mod stream;
 mod whole;
 
 use std::ops::Range;

@@ -10,6 +10,7 @@
 mod begin;
 mod deadline;
 mod delta;
+mod stream;
 
 use smallvec::SmallVec;
 
@@ -100,6 +101,10 @@ impl Change<'_, '_> {
     #[inline]
     fn mint(&mut self) -> crate::version::Mint {
         let keyspace = self.locked.keyspace;
+        if self.kind == Kind::Stream && self.first.is_none() {
+            // Later deltas can name every dot of this one. An unused time leaves a gap at a replica that lacks it.
+            self.locked.tick();
+        }
         let hlc = if is_planted(Wrong::CellsShareADot) && self.last > Hlc(0) {
             self.last
         } else {

@@ -69,6 +69,9 @@ impl Write<'_> {
                     &mut space.hashes,
                 );
                 drop_collection(beside, &mut space.stale, (found, token), stage);
+                space
+                    .waiting
+                    .stream_changed(self.key, || 0, &mut stage.invited);
             } else {
                 space.hashes.toggle(token, found.record());
             }

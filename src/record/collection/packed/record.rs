@@ -82,7 +82,8 @@ fn begin(reader: &mut Reader<'_>) -> Result<(Kind, u8, Option<WallMs>), CodecErr
     if format != PACKED {
         return Err(CodecError::UnknownFormat(format));
     }
-    let kind = Kind::from_code(kind).filter(|kind| !is_single(*kind) && flags < 2 * DIGEST);
+    let kind = Kind::from_code(kind).filter(|kind| *kind != Kind::Stream);
+    let kind = kind.filter(|kind| !is_single(*kind) && flags < 2 * DIGEST);
     let deadline = (flags & DEADLINE != 0).then(|| reader.varint().map(WallMs));
     Ok((
         kind.ok_or(CodecError::Unknown)?,

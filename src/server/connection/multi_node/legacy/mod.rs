@@ -33,6 +33,7 @@ impl Connection {
                 self.told(&told)
             }
             "lmpop" | "zmpop" => self.one_by_one(command, words).await,
+            "xread" | "xreadgroup" => self.scratch(command, words).await,
             _ if command.waits => self.one_by_one(command, words).await,
             _ => self.scratch(command, words).await,
         }

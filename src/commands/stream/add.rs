@@ -1,0 +1,356 @@
+//! Commands that add and remove entries: XADD, XTRIM, XDEL and XSETID.
+
+use super::group::moved;
+use super::ids::{self, NewId};
+use super::{change, check_capability, reach};
+use crate::commands::args::Args;
+use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
+use crate::datatypes::stream::Id;
+use crate::node::Change;
+use crate::rdb::stream::NODE_ENTRIES;
+use crate::record::Kind;
+use crate::record::collection::Reach;
+use crate::record::stream::{Entry, EntryKey, Header, Read, Run, Stream, name};
+use crate::resp::Argv;
+
+/// Redis's default LIMIT.
+const APPROXIMATE_LIMIT: usize = 100 * NODE_ENTRIES;
+
+#[derive(Clone, Copy, Debug)]
+enum Threshold {
+    MaxLength(usize),
+    MinId(Id),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Trim {
+    threshold: Threshold,
+    /// `~`: it removes whole blocks, as many as Redis's nodes hold.
+    is_approximate: bool,
+    limit: usize,
+}
+
+/// The arguments of XADD or XTRIM.
+struct Options {
+    trim: Option<Trim>,
+    creates: bool,
+    id: NewId,
+    /// Where the fields begin.
+    fields: usize,
+}
+
+fn not_negative(number: i64, error: &'static str) -> Result<usize, CommandError> {
+    usize::try_from(number).map_err(|_| CommandError::text(error))
+}
+
+impl Options {
+    fn parse(argv: Argv<'_>, adds: bool) -> Result<Self, CommandError> {
+        let (mut args, mut id) = (Args::new(argv, 2), NewId::Generated);
+        let (mut threshold, mut limit, mut is_approximate, mut creates) = (None, None, false, true);
+        while !args.is_done() {
+            let has_value = args.left() > 1;
+            let by_length = has_value && args.take("MAXLEN");
+            if by_length || has_value && args.take("MINID") {
+                if threshold.is_some() {
+                    return Err(CommandError::text(
+                        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+                    ));
+                }
+                if args.left() > 1 && !args.take("=") {
+                    is_approximate = args.take("~");
+                }
+                threshold = Some(if by_length {
+                    let error = "ERR The MAXLEN argument must be >= 0.";
+                    Threshold::MaxLength(not_negative(args.integer()?, error)?)
+                } else {
+                    Threshold::MinId(ids::exact(args.bytes()?)?)
+                });
+            } else if has_value && args.take("LIMIT") {
+                limit = Some(not_negative(
+                    args.integer()?,
+                    "ERR The LIMIT argument must be >= 0.",
+                )?);
+            } else if !adds {
+                return Err(CommandError::Syntax);
+            } else if args.take("NOMKSTREAM") {
+                creates = false;
+            } else {
+                id = NewId::parse(args.bytes()?)?;
+                break;
+            }
+        }
+        let limit = match (threshold, limit) {
+            (None, Some(1..)) => Err("LIMIT cannot be used without specifying a trimming strategy"),
+            (None, _) if !adds => Err("XTRIM must be called with a trimming strategy"),
+            (_, Some(_)) if !is_approximate => {
+                Err("LIMIT cannot be used without the special ~ option")
+            }
+            (_, Some(limit @ 1..)) => Ok(limit),
+            (_, None) if is_approximate => Ok(APPROXIMATE_LIMIT),
+            _ => Ok(usize::MAX),
+        };
+        let limit = limit.map_err(|reason| format!("ERR syntax error, {reason}"))?;
+        Ok(Self {
+            trim: threshold.map(|threshold| Trim {
+                threshold,
+                is_approximate,
+                limit,
+            }),
+            creates,
+            id,
+            fields: argv.len() - args.left(),
+        })
+    }
+}
+
+impl Trim {
+    /// The entries to remove, once `coming` more have been added.
+    fn doomed(self, stream: Stream<'_>, coming: usize) -> Read<Vec<Entry>> {
+        let length = stream.length()? + coming;
+        let rounded = |excess: usize| match excess.min(self.limit) {
+            count if self.is_approximate && count < length => count - count % NODE_ENTRIES,
+            count => count,
+        };
+        match self.threshold {
+            Threshold::MaxLength(most) => stream.entries(
+                (Id::ZERO, Id::MAX),
+                false,
+                rounded(length.saturating_sub(most)),
+            ),
+            Threshold::MinId(least) => {
+                let last = least.previous().unwrap_or_default();
+                let mut entries = stream.entries((Id::ZERO, last), false, self.limit)?;
+                entries.truncate(rounded(entries.len()));
+                Ok(entries)
+            }
+        }
+    }
+
+    /// Returns how many entries it has removed.
+    fn apply(self, change: &mut Change<'_, '_>) -> Read<usize> {
+        let doomed = self.doomed(change.stream(), 0)?;
+        for entry in &doomed {
+            change.remove(&name::entry(entry.key));
+        }
+        if let Some(last) = doomed.last() {
+            drop_runs_before(change, last.key.id)?;
+        }
+        Ok(doomed.len())
+    }
+}
+
+/// Removes the runs that end before an ID up to which the stream was trimmed. The header keeps their counts.
+fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
+    let runs = change.stream().runs()?.filter(|(_, run)| run.last < id);
+    let runs: Vec<(u64, Run)> = runs.collect();
+    // An entry that is still to arrive needs its run, or no group would look for it.
+    if runs.is_empty() || !change.writer().is_gapless {
+        return Ok(());
+    }
+    let mut header = change.stream().header()?;
+    for (number, run) in runs {
+        header.added = header.added.saturating_add(run.added);
+        header.last = header.last.max(run.last);
+        change.remove(&name::run(number));
+    }
+    change.put_encoded(&name::header(), header.encode());
+    Ok(())
+}
+
+pub(super) fn reach_of_xadd(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    match Options::parse(asking.argv, true)?.trim {
+        Some(trim) => reach(asking, |stream| trim.doomed(stream, 1)),
+        None => reach(asking, Stream::totals),
+    }
+}
+
+pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (key, options) = (Args::new(argv, 1).bytes()?, Options::parse(argv, true)?);
+    let words = argv.from(options.fields);
+    if words.is_empty() || words.len() % 2 == 1 {
+        return Err(CommandError::Arity("xadd".into()));
+    }
+    if options.id == NewId::Given(Id::ZERO) {
+        return Err(CommandError::text(
+            "ERR The ID specified in XADD must be greater than 0-0",
+        ));
+    }
+    check_capability(context.node)?;
+    if !options.creates && context.keys.stream(key)?.is_none() {
+        context.reply.null();
+        return Ok(Flow::Done);
+    }
+    let now_ms = context.keys.now.0;
+    // Every valid ID fits a new stream, so no error leaves an empty one behind.
+    let mut change = context.keys.change(key, Kind::Stream)?;
+    if change.is_empty() {
+        change.put_encoded(&name::header(), Header::default().encode());
+    }
+    let id = options.id.behind(change.stream().totals()?.last, now_ms)?;
+    let writer = change.writer();
+    let is_own =
+        |(run, state): &(u64, Run)| Some(*run) == writer.run && state.owner == writer.owner;
+    let own = change.stream().runs()?.find(is_own);
+    let (run, mut state) = own.unwrap_or_else(|| {
+        let (owner, first) = (writer.owner, id);
+        (
+            change.begin_run(),
+            Run {
+                owner,
+                first,
+                ..Run::default()
+            },
+        )
+    });
+    let value = Entry::encode(id, state.last, words.iter());
+    change.put_encoded(&name::entry(EntryKey { id, run }), value);
+    (state.last, state.added) = (id, state.added.saturating_add(1));
+    change.put_encoded(&name::run(run), state.encode());
+    if let Some(trim) = options.trim {
+        trim.apply(&mut change)?;
+    }
+    context.reply.bulk(&id.text());
+    Ok(Flow::Done)
+}
+
+pub(super) fn reach_of_xtrim(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let trim = Options::parse(asking.argv, false)?
+        .trim
+        .ok_or(CommandError::Syntax)?;
+    reach(asking, |stream| trim.doomed(stream, 0))
+}
+
+pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let trim = Options::parse(argv, false)?
+        .trim
+        .ok_or(CommandError::Syntax)?;
+    let removed = match change(context, Args::new(argv, 1).bytes()?)? {
+        Some(mut change) => trim.apply(&mut change)?,
+        None => 0,
+    };
+    context.reply.integer(removed as i64);
+    Ok(Flow::Done)
+}
+
+pub(super) fn reach_of_xdel(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    let mut ids = asking
+        .argv
+        .from(2)
+        .iter()
+        .filter_map(|id| ids::exact(id).ok());
+    reach(asking, |stream| {
+        stream.header()?;
+        ids.try_for_each(|id| stream.with_id(id).map(drop))
+    })
+}
+
+pub(super) fn xdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let mut removed = 0;
+    if let Some(mut change) = change(context, Args::new(argv, 1).bytes()?)? {
+        let ids: Vec<Id> = argv
+            .from(2)
+            .iter()
+            .map(ids::exact)
+            .collect::<Result<_, _>>()?;
+        let mut header = change.stream().header()?;
+        for id in ids {
+            let entries = change.stream().with_id(id)?;
+            for entry in &entries {
+                change.remove(&name::entry(entry.key));
+                header.max_deleted = header.max_deleted.max(id);
+            }
+            removed += i64::from(!entries.is_empty());
+        }
+        if removed > 0 {
+            change.put_encoded(&name::header(), header.encode());
+        }
+    }
+    context.reply.integer(removed);
+    Ok(Flow::Done)
+}
+
+pub(super) fn reach_of_xsetid(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, |stream| {
+        stream.length().and_then(|_| stream.end(true))
+    })
+}
+
+pub(super) fn xsetid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let smaller =
+        |than: &str| Err(format!("ERR The ID specified in XSETID is smaller than {than}").into());
+    let mut args = Args::new(argv, 1);
+    let (key, last) = (args.bytes()?, ids::exact(args.bytes()?)?);
+    let (mut added, mut max_deleted) = (None, Id::ZERO);
+    while !args.is_done() {
+        if args.left() > 1 && args.take("ENTRIESADDED") {
+            added = Some(not_negative(
+                args.integer()?,
+                "ERR entries_added must be positive",
+            )?);
+        } else if args.left() > 1 && args.take("MAXDELETEDID") {
+            max_deleted = ids::exact(args.bytes()?)?;
+            if last < max_deleted {
+                return smaller("the provided max_deleted_entry_id");
+            }
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let mut change = change(context, key)?.ok_or(CommandError::NoSuchKey)?;
+    let (stream, totals) = (change.stream(), change.stream().totals()?);
+    if last < totals.max_deleted {
+        return smaller("current max_deleted_entry_id");
+    }
+    if stream.end(true)?.is_some_and(|top| last < top.key.id) {
+        return smaller("the target stream top item");
+    }
+    let length = stream.length()?;
+    if added.is_some_and(|added| added < length) {
+        return Err(CommandError::text(
+            "ERR The entries_added specified in XSETID is smaller than the target stream length",
+        ));
+    }
+    let header = Header {
+        last,
+        added: added.map_or(totals.added, |added| added as u64),
+        max_deleted: if max_deleted == Id::ZERO {
+            totals.max_deleted
+        } else {
+            max_deleted
+        },
+    };
+    replace_totals(&mut change, header)?;
+    drop(change);
+    context.reply.ok();
+    Ok(Flow::Done)
+}
+
+fn replace_totals(change: &mut Change<'_, '_>, header: Header) -> Read<()> {
+    let runs: Vec<(u64, Run)> = change.stream().runs()?.collect();
+    // IDs may now repeat those that a group has passed. Such entries are not late, and Redis does not deliver them.
+    let ahead = change
+        .stream()
+        .groups()?
+        .into_iter()
+        .filter(|(_, group)| group.last_delivered > header.last);
+    let ahead: Vec<_> = ahead.map(|(name, group)| (name.to_vec(), group)).collect();
+    for (name, group) in ahead {
+        let group = moved(
+            change,
+            (&name, &group),
+            group.last_delivered,
+            group.entries_read,
+        );
+        change.put_encoded(&name::group(&name), group.encode());
+    }
+    for (number, mut run) in runs {
+        // The IDs of a run must increase, so one that is cut back ends.
+        if run.last > header.last {
+            (run.last, run.owner) = (header.last, Run::ENDED);
+        }
+        run.added = 0;
+        change.put_encoded(&name::run(number), run.encode());
+    }
+    change.put_encoded(&name::header(), header.encode());
+    Ok(())
+}

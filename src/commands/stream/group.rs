@@ -1,0 +1,179 @@
+//! XGROUP: creates, moves and removes groups and consumers.
+
+use super::pending::OpenGroup;
+use super::{change, check_capability, ids, no_group, touch};
+use crate::commands::args::Args;
+use crate::commands::dispatch::wrong_subcommand;
+use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::datatypes::stream::Id;
+use crate::node::Change;
+use crate::record::Kind;
+use crate::record::stream::{Group, Header, name};
+use crate::resp::Argv;
+
+const NO_KEY: CommandError = CommandError::text(
+    "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
+     to create an empty stream automatically.",
+);
+
+fn wrong_arguments(argv: Argv<'_>) -> CommandError {
+    wrong_subcommand("XGROUP", argv.get(1).unwrap_or_default())
+}
+
+/// The key, the group, and the argument behind them.
+fn names(argv: Argv<'_>) -> [&[u8]; 3] {
+    [2, 3, 4].map(|at| argv.get(at).unwrap_or_default())
+}
+
+/// MKSTREAM and ENTRIESREAD.
+fn options(argv: Argv<'_>, creates: bool) -> Result<(bool, Option<u64>), CommandError> {
+    let (mut args, mut makes_stream, mut entries_read) = (Args::new(argv, 5), false, None);
+    while !args.is_done() {
+        if creates && args.take("MKSTREAM") {
+            makes_stream = true;
+        } else if args.left() > 1 && args.take("ENTRIESREAD") {
+            entries_read = match args.integer()? {
+                ..-1 => {
+                    return Err(CommandError::text(
+                        "ERR value for ENTRIESREAD must be positive or -1",
+                    ));
+                }
+                read => u64::try_from(read).ok(),
+            };
+        } else {
+            return Err(wrong_arguments(argv));
+        }
+    }
+    Ok((makes_stream, entries_read))
+}
+
+/// Removes the consumers and pending entries of a group.
+fn clear(change: &mut Change<'_, '_>, group: &[u8]) {
+    let stream = change.stream();
+    let consumers = stream
+        .consumers(group)
+        .map(|(consumer, _)| name::consumer(group, consumer));
+    let pending = stream
+        .stored_pending(group, Id::ZERO)
+        .map(|(key, _)| name::pending(group, key));
+    for name in consumers.chain(pending).collect::<Vec<_>>() {
+        change.remove(&name);
+    }
+}
+
+/// A new position drops what the group knows of acknowledgements, so the entries that those hide must go first.
+pub(super) fn moved(
+    change: &mut Change<'_, '_>,
+    (name, group): (&[u8], &Group),
+    start: Id,
+    entries_read: Option<u64>,
+) -> Group {
+    let stored = change
+        .stream()
+        .stored_pending(name, Id::ZERO)
+        .map(|(key, _)| key);
+    for key in stored
+        .filter(|key| group.has_acknowledged(*key))
+        .collect::<Vec<_>>()
+    {
+        change.remove(&name::pending(name, key));
+    }
+    group.moved(start, entries_read)
+}
+
+pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let ([key, name, id], (makes_stream, entries_read)) = (names(argv), options(argv, true)?);
+    if context.keys.stream(key)?.is_none() && !makes_stream {
+        return Err(NO_KEY);
+    }
+    if argv.len() > 8 {
+        return Err(wrong_arguments(argv));
+    }
+    let start = (id != b"$").then(|| ids::exact(id)).transpose()?;
+    check_capability(context.node)?;
+    let mut change = context.keys.change(key, Kind::Stream)?;
+    if change.stream().group(name)?.is_some() {
+        return Err(CommandError::text(
+            "BUSYGROUP Consumer Group name already exists",
+        ));
+    }
+    let start = start.unwrap_or(change.stream().totals()?.last);
+    if change.is_empty() {
+        change.put_encoded(&name::header(), Header::default().encode());
+    }
+    // A claim that was concurrent with XGROUP DESTROY may have left some. In a copy with a gap, they may instead belong
+    // to a group that is still to arrive.
+    if change.writer().is_gapless {
+        clear(&mut change, name);
+    }
+    change.put_encoded(&name::group(name), Group::new(start, entries_read).encode());
+    context.reply.ok();
+    Ok(Flow::Done)
+}
+
+pub(super) fn setid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let ([key, name, id], (_, entries_read)) = (names(argv), options(argv, false)?);
+    let mut change = change(context, key)?.ok_or(NO_KEY)?;
+    let group = change
+        .stream()
+        .group(name)?
+        .ok_or_else(|| no_group(key, name))?;
+    let start = match id {
+        _ if argv.len() > 7 => return Err(wrong_arguments(argv)),
+        b"$" => change.stream().totals()?.last,
+        _ => ids::bound(id, 0)?,
+    };
+    let group = moved(&mut change, (name, &group), start, entries_read);
+    change.put_encoded(&name::group(name), group.encode());
+    drop(change);
+    context.reply.ok();
+    Ok(Flow::Done)
+}
+
+pub(super) fn destroy(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let [key, name, _] = names(argv);
+    let mut change = change(context, key)?.ok_or(NO_KEY)?;
+    let exists = change.stream().has_group(name)?;
+    clear(&mut change, name);
+    change.remove(&name::group(name));
+    drop(change);
+    context.reply.integer(exists.into());
+    Ok(Flow::Done)
+}
+
+pub(super) fn create_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let ([key, name, consumer], now_ms) = (names(argv), context.keys.now.0);
+    let mut change = change(context, key)?.ok_or(NO_KEY)?;
+    if !change.stream().has_group(name)? {
+        return Err(no_group(key, name));
+    }
+    let is_new = change.stream().consumer(name, consumer).is_none();
+    if is_new {
+        touch(&mut change, (name, consumer), now_ms, false);
+    }
+    drop(change);
+    context.reply.integer(is_new.into());
+    Ok(Flow::Done)
+}
+
+pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let [key, name, consumer] = names(argv);
+    let mut change = change(context, key)?.ok_or(NO_KEY)?;
+    let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
+    let pending = change.stream().pending((name, &group.state), Id::ZERO);
+    let own: Vec<_> = pending
+        .filter(|(_, one)| *one.consumer == *consumer)
+        .collect();
+    for (key, pending) in &own {
+        group.settle(&mut change, *key, pending);
+    }
+    change.remove(&name::consumer(name, consumer));
+    group.close(&mut change);
+    drop(change);
+    context.reply.integer(own.len() as i64);
+    Ok(Flow::Done)
+}
+
+pub(super) fn help(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    crate::commands::help(context, "xgroup")
+}

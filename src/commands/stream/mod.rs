@@ -1,0 +1,126 @@
+//! Streams and consumer groups.
+//!
+//! Each command reads all that it needs before it writes. Its `reach` function makes the same reads, to find out what
+//! must be loaded of a stream that is on disk.
+
+mod add;
+mod claim;
+mod group;
+mod ids;
+mod info;
+pub(super) mod payload;
+mod pending;
+mod range;
+pub(super) mod read;
+mod table;
+mod table_groups;
+
+pub(super) use table::COMMANDS;
+pub(super) use table_groups::GROUPS;
+
+use super::dispatch::printed;
+use super::{Asking, CommandError, Context};
+use crate::membership::Capability;
+use crate::node::{Change, Node};
+use crate::record::Kind;
+use crate::record::collection::{Lack, Reach};
+use crate::record::stream::{Consumer, Entry, EntryKey, Pending, Read, Stream, name};
+use crate::resp::Reply;
+
+/// A command has read more than its `reach` function. That is a bug.
+impl From<Lack> for CommandError {
+    fn from(_: Lack) -> Self {
+        Self::text("ERR internal error: a part of the stream was not loaded")
+    }
+}
+
+/// A pending entry, with its entry unless that was deleted.
+type Delivery = ((EntryKey, Pending), Option<Entry>);
+
+/// What the reads of a command lack.
+fn reach<'a, T>(
+    asking: Asking<'a>,
+    reads: impl FnOnce(Stream<'a>) -> Read<T>,
+) -> Result<Reach, CommandError> {
+    Ok(reach_of(reads(Stream(asking.collection))))
+}
+
+fn reach_of<T>(read: Read<T>) -> Reach {
+    read.err()
+        .map_or(Reach::Head, |lack| Reach::Lacked(vec![lack]))
+}
+
+/// The reach of a command that needs the length or the groups, and no entry.
+fn reach_of_state(asking: Asking<'_>) -> Result<Reach, CommandError> {
+    reach(asking, Stream::length)
+}
+
+/// An older node cannot store a stream, so none is written while the cluster has such a member.
+pub(crate) fn check_capability(node: &Node) -> Result<(), CommandError> {
+    Ok(node.view.load().require(Capability::Streams)?)
+}
+
+/// Opens a stream for writing; `None`: there is no such key.
+fn change<'c, 'a>(
+    context: &'c mut Context<'a>,
+    key: &'c [u8],
+) -> Result<Option<Change<'c, 'a>>, CommandError> {
+    check_capability(context.node)?;
+    Ok(context.keys.change_there(key, Kind::Stream)?)
+}
+
+/// Records that a consumer was seen, and creates it if it is new. `is_active`: it has got entries.
+fn touch(
+    change: &mut Change<'_, '_>,
+    (group, consumer): (&[u8], &[u8]),
+    now_ms: u64,
+    is_active: bool,
+) {
+    let before = change.stream().consumer(group, consumer);
+    let active_ms = before.map_or(0, |before| before.active_ms);
+    let after = Consumer {
+        seen_ms: now_ms,
+        active_ms: if is_active { now_ms } else { active_ms },
+    };
+    if before != Some(after) {
+        change.put_encoded(&name::consumer(group, consumer), after.encode());
+    }
+}
+
+/// An error whose text alternates between fixed parts and arguments.
+fn quoting(parts: [&str; 3], first: &[u8], second: &[u8]) -> CommandError {
+    let [before, between, behind] = parts.map(str::as_bytes);
+    let [first, second] = [first, second].map(|word| printed(word, usize::MAX));
+    CommandError::Quoted([before, first, between, second, behind].concat())
+}
+
+fn no_key_or_group(key: &[u8], group: &[u8]) -> CommandError {
+    quoting(
+        ["NOGROUP No such key '", "' or consumer group '", "'"],
+        key,
+        group,
+    )
+}
+
+fn no_group(key: &[u8], group: &[u8]) -> CommandError {
+    quoting(
+        ["NOGROUP No such consumer group '", "' for key name '", "'"],
+        group,
+        key,
+    )
+}
+
+fn write_entry(reply: &mut Reply<'_>, entry: &Entry) {
+    reply.array(2);
+    reply.bulk(&entry.key.id.text());
+    reply.array(entry.words().count());
+    entry.words().for_each(|word| reply.bulk(word));
+}
+
+fn write_entries(reply: &mut Reply<'_>, entries: &[Entry]) {
+    reply.array(entries.len());
+    entries.iter().for_each(|entry| write_entry(reply, entry));
+}
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,121 @@
+//! Converts between a stream's elements and its DUMP payload.
+
+use crate::datatypes::stream::Id;
+use crate::node::Change;
+use crate::rdb::stream as rdb;
+use crate::record::stream::{
+    Consumer, Entry, EntryKey, Group, Header, Pending, Read, Run, Stream, name,
+};
+
+/// The payload of a stream that is in memory.
+pub(in crate::commands) fn dump(stream: Stream<'_>) -> Read<Vec<u8>> {
+    let (totals, entries) = (
+        stream.totals()?,
+        stream.entries((Id::ZERO, Id::MAX), false, usize::MAX)?,
+    );
+    let mut dumped = rdb::Stream {
+        last: totals
+            .last
+            .max(entries.last().map_or(Id::ZERO, |entry| entry.key.id)),
+        entries: entries
+            .iter()
+            .map(|entry| (entry.key.id, entry.words().collect()))
+            .collect(),
+        max_deleted: totals.max_deleted,
+        added: totals.added,
+        groups: [].into(),
+    };
+    for (name, group) in stream.groups()? {
+        let saved = dumped.groups.entry(name.to_vec()).or_default();
+        (saved.last_delivered, saved.entries_read) = (group.last_delivered, group.entries_read);
+        for (name, Consumer { seen_ms, active_ms }) in stream.consumers(name) {
+            let saved = saved.consumers.entry(name.to_vec()).or_default();
+            (saved.seen_ms, saved.active_ms) = (seen_ms, active_ms);
+        }
+        for (key, pending) in stream.pending((name, &group), Id::ZERO) {
+            // The format has one pending entry for an ID.
+            if saved
+                .pending
+                .insert(key.id, (pending.delivered_ms, pending.deliveries))
+                .is_none()
+            {
+                let consumer = saved
+                    .consumers
+                    .entry(pending.consumer.to_vec())
+                    .or_default();
+                consumer.pending.push(key.id);
+            }
+        }
+    }
+    Ok(rdb::dump(&dumped))
+}
+
+/// Fills a new stream.
+pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::Stream) {
+    let header = Header {
+        last: stream.last,
+        max_deleted: stream.max_deleted,
+        added: stream.added,
+    };
+    change.put_encoded(&name::header(), header.encode());
+    // The IDs of a run increase, so entries with the same ID go into different runs.
+    let (owner, mut runs) = (change.writer().owner, Vec::<(u64, Run)>::new());
+    for same in stream.entries.chunk_by(|one, next| one.0 == next.0) {
+        for (first, _) in same.iter().skip(runs.len()) {
+            let (first, last) = (*first, Id::ZERO);
+            runs.push((
+                change.begin_run(),
+                Run {
+                    owner,
+                    first,
+                    last,
+                    added: 0,
+                },
+            ));
+        }
+        runs.sort_by_key(|(number, _)| *number);
+        for ((id, words), (run, state)) in same.iter().zip(&mut runs) {
+            let (id, run) = (*id, *run);
+            change.put_encoded(
+                &name::entry(EntryKey { id, run }),
+                Entry::encode(id, state.last, words.iter()),
+            );
+            (state.first, state.last) = (state.first.min(id), id);
+        }
+    }
+    for (name, group) in &stream.groups {
+        restore_group(change, name, group);
+    }
+    for (run, state) in runs {
+        change.put_encoded(&name::run(run), state.encode());
+    }
+}
+
+fn restore_group(change: &mut Change<'_, '_>, name: &[u8], group: &rdb::Group) {
+    for (consumer, saved) in &group.consumers {
+        let (seen_ms, active_ms) = (saved.seen_ms, saved.active_ms);
+        change.put_encoded(
+            &name::consumer(name, consumer),
+            Consumer { seen_ms, active_ms }.encode(),
+        );
+        for &id in &saved.pending {
+            let (delivered_ms, deliveries) = group.pending.get(&id).copied().unwrap_or_default();
+            let pending = Pending {
+                delivered_ms,
+                deliveries,
+                previous: id.previous().unwrap_or_default(),
+                consumer: consumer.as_slice().into(),
+            };
+            // The payload does not say which of several entries with this ID is pending, so all are.
+            let entries = change.stream().with_id(id).unwrap_or_default();
+            let deleted = entries.is_empty().then(|| EntryKey::first(id));
+            for key in entries.iter().map(|entry| entry.key).chain(deleted) {
+                change.put_encoded(&name::pending(name, key), pending.encode());
+            }
+        }
+    }
+    change.put_encoded(
+        &name::group(name),
+        Group::new(group.last_delivered, group.entries_read).encode(),
+    );
+}

@@ -1,0 +1,199 @@
+//! XACK and XPENDING.
+
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
+
+use super::{change, ids, no_key_or_group};
+use crate::commands::args::Args;
+use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::datatypes::brief::Brief;
+use crate::datatypes::stream::Id;
+use crate::node::Change;
+use crate::record::stream::{EntryKey, Group, Pending, Read, Run, name};
+use crate::resp::{Argv, Reply};
+
+/// A group whose pending entries a command changes.
+pub(super) struct OpenGroup<'n> {
+    pub(super) name: &'n [u8],
+    pub(super) state: Group,
+    stored: Group,
+    is_gapless: bool,
+}
+
+impl<'n> OpenGroup<'n> {
+    /// `None`: there is no such group.
+    pub(super) fn open(change: &mut Change<'_, '_>, name: &'n [u8]) -> Read<Option<Self>> {
+        let is_gapless = change.writer().is_gapless;
+        Ok(change.stream().group(name)?.map(|stored| Self {
+            name,
+            state: stored.clone(),
+            stored,
+            is_gapless,
+        }))
+    }
+
+    /// The pending entries with this ID: at most one, unless nodes chose it concurrently.
+    pub(super) fn with_id(
+        &self,
+        change: &Change<'_, '_>,
+        id: Id,
+    ) -> SmallVec<[(EntryKey, Pending); 1]> {
+        let stored = change.stream().stored_pending(self.name, id);
+        let stored = stored.take_while(|(key, _)| key.id == id);
+        stored
+            .filter(|(key, _)| !self.state.has_acknowledged(*key))
+            .collect()
+    }
+
+    /// Was the missing entry of a pending entry deleted? If not, it may still arrive.
+    pub(super) fn is_deleted(&self, change: &Change<'_, '_>, key: EntryKey) -> Read<bool> {
+        let stream = change.stream();
+        let last = match stream.runs()?.find(|(run, _)| *run == key.run) {
+            Some((_, run)) if run.owner != Run::ENDED => run.last,
+            Some(_) => Id::MAX,
+            None => stream.header()?.last,
+        };
+        Ok(self.is_gapless && key.id <= last)
+    }
+
+    /// Removes a pending entry for good, also from a concurrent delivery or claim.
+    pub(super) fn settle(&mut self, change: &mut Change<'_, '_>, key: EntryKey, pending: &Pending) {
+        change.remove(&name::pending(self.name, key));
+        let beside = loop {
+            let beside = change.stream().pending_beside(self.name, key);
+            // A merge can leave entries that were acknowledged elsewhere.
+            let Some(stale) = beside
+                .into_iter()
+                .flatten()
+                .find(|it| self.state.has_acknowledged(*it))
+            else {
+                break beside;
+            };
+            change.remove(&name::pending(self.name, stale));
+        };
+        self.state
+            .acknowledge(key, pending.previous, self.is_gapless.then_some(beside));
+    }
+
+    /// Stores the group if it has changed.
+    pub(super) fn close(self, change: &mut Change<'_, '_>) {
+        if self.state != self.stored {
+            change.put_encoded(&name::group(self.name), self.state.encode());
+        }
+    }
+}
+
+pub(super) fn xack(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (mut args, mut acknowledged) = (Args::new(argv, 1), 0);
+    if let Some(mut change) = change(context, args.bytes()?)?
+        && let Some(mut group) = OpenGroup::open(&mut change, args.bytes()?)?
+    {
+        let ids: SmallVec<[Id; 4]> = argv
+            .from(3)
+            .iter()
+            .map(ids::exact)
+            .collect::<Result<_, _>>()?;
+        for id in ids {
+            let found = group.with_id(&change, id);
+            for (key, pending) in &found {
+                group.settle(&mut change, *key, pending);
+            }
+            acknowledged += i64::from(!found.is_empty());
+        }
+        group.close(&mut change);
+    }
+    context.reply.integer(acknowledged);
+    Ok(Flow::Done)
+}
+
+/// The arguments of XPENDING's extended form.
+struct Filter<'a> {
+    idle_ms: i64,
+    range: (Id, Id),
+    count: usize,
+    consumer: Option<&'a [u8]>,
+}
+
+impl<'a> Filter<'a> {
+    fn parse(argv: Argv<'a>) -> Result<Self, CommandError> {
+        let mut args = Args::new(argv, 3);
+        if !(3..=6).contains(&args.left()) {
+            return Err(CommandError::Syntax);
+        }
+        let idle_ms = if args.take("IDLE") {
+            args.integer()?
+        } else {
+            0
+        };
+        let (start, end, count) = (args.bytes()?, args.bytes()?, args.integer()?);
+        Ok(Self {
+            idle_ms,
+            range: (ids::start(start)?, ids::end(end)?),
+            count: count.max(0) as usize,
+            consumer: args.peek(),
+        })
+    }
+}
+
+/// Milliseconds since a time, which another node's clock may have put in the future.
+pub(super) fn since(now_ms: u64, then_ms: u64) -> i64 {
+    now_ms.saturating_sub(then_ms) as i64
+}
+
+pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let filter = (argv.len() > 3).then(|| Filter::parse(argv)).transpose()?;
+    let (mut args, now_ms) = (Args::new(argv, 1), context.keys.now.0);
+    let (key, name) = (args.bytes()?, args.bytes()?);
+    let missing = || no_key_or_group(key, name);
+    let stream = context.keys.stream(key)?.ok_or_else(missing)?;
+    let (group, reply) = (stream.group(name)?.ok_or_else(missing)?, &mut context.reply);
+    let Some(filter) = filter else {
+        write_summary(reply, stream.pending((name, &group), Id::ZERO));
+        return Ok(Flow::Done);
+    };
+    let all = stream.pending((name, &group), filter.range.0);
+    let wanted = all
+        .take_while(|(key, _)| key.id <= filter.range.1)
+        .filter(|(_, one)| {
+            since(now_ms, one.delivered_ms) >= filter.idle_ms
+                && filter
+                    .consumer
+                    .is_none_or(|consumer| *one.consumer == *consumer)
+        });
+    let wanted: Vec<_> = wanted.take(filter.count).collect();
+    reply.array(wanted.len());
+    for (key, one) in wanted {
+        reply.array(4);
+        reply.bulk(&key.id.text());
+        reply.bulk(&one.consumer);
+        reply.integer(since(now_ms, one.delivered_ms));
+        reply.integer(one.deliveries as i64);
+    }
+    Ok(Flow::Done)
+}
+
+fn write_summary(reply: &mut Reply<'_>, pending: impl Iterator<Item = (EntryKey, Pending)>) {
+    let (mut counts, mut ends) = (BTreeMap::<Brief, i64>::new(), [None, None]);
+    for (key, one) in pending {
+        *counts.entry(one.consumer).or_default() += 1;
+        ends = [ends[0].or(Some(key.id)), Some(key.id)];
+    }
+    reply.array(4);
+    reply.integer(counts.values().sum());
+    for end in ends {
+        match end {
+            Some(id) => reply.bulk(&id.text()),
+            None => reply.null(),
+        }
+    }
+    if counts.is_empty() {
+        return reply.null_array();
+    }
+    reply.array(counts.len());
+    for (consumer, count) in counts {
+        reply.array(2);
+        reply.bulk(&consumer);
+        reply.bulk(itoa::Buffer::new().format(count).as_bytes());
+    }
+}

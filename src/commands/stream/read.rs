@@ -1,0 +1,350 @@
+//! XREAD and XREADGROUP. If there is nothing to read and BLOCK is given, the connection waits and runs them again.
+
+use std::ops::Range;
+
+use super::{
+    Delivery, check_capability, ids, quoting, reach_of, touch, write_entries, write_entry,
+};
+use crate::commands::args::Args;
+use crate::commands::blocking::timeout_ms;
+use crate::commands::context::Nothing;
+use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
+use crate::datatypes::stream::Id;
+use crate::node::{Change, Locked};
+use crate::record::Kind;
+use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
+use crate::resp::{Argv, Protocol, REPLY_TOO_LONG, Reply};
+use crate::types::WallMs;
+use crate::types::planted::{Wrong, is_planted};
+
+/// A blocked consumer that is woken for nothing records that it was seen at most this often. That is a replicated
+/// write.
+const SEEN_INTERVAL_MS: u64 = 1_000;
+
+/// Where the keys of a call stand. There are none if its options are wrong.
+pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
+    let mut at = 1;
+    while let Some(word) = argv.get(at) {
+        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        let left = argv.len() - at - 1;
+        at += match word {
+            _ if is("STREAMS") && left.is_multiple_of(2) => return at + 1..at + 1 + left / 2,
+            _ if is("GROUP") => 3,
+            _ if is("COUNT") || is("BLOCK") => 2,
+            _ if is("NOACK") => 1,
+            _ => break,
+        };
+    }
+    0..0
+}
+
+/// The arguments of a call.
+pub(in crate::commands) struct Request<'a> {
+    /// The group and the consumer.
+    reader: Option<(&'a [u8], &'a [u8])>,
+    count: usize,
+    /// 0: for ever.
+    pub(in crate::commands) block_ms: Option<u64>,
+    is_acknowledged: bool,
+    /// The keys, and then as many IDs.
+    streams: Argv<'a>,
+}
+
+/// Where the read of one stream begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Position {
+    /// `$`.
+    End,
+    /// `>`.
+    Undelivered,
+    Behind(Id),
+}
+
+impl<'a> Request<'a> {
+    pub(in crate::commands) fn parse(argv: Argv<'a>, now: WallMs) -> Result<Self, CommandError> {
+        let is_group = argv
+            .get(0)
+            .is_some_and(|name| name.eq_ignore_ascii_case(b"xreadgroup"));
+        let group_only = |option: &str| {
+            Err(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            )
+            .into())
+        };
+        let mut args = Args::new(argv, 1);
+        let (mut reader, mut count, mut block_ms, mut is_acknowledged) =
+            (None, usize::MAX, None, true);
+        while !(args.left() > 1 && args.take("STREAMS")) {
+            if args.left() > 1 && args.take("BLOCK") {
+                block_ms = Some(timeout_ms(args.bytes()?, now)?);
+            } else if args.left() > 1 && args.take("COUNT") {
+                let given = usize::try_from(args.integer()?).ok();
+                count = given.filter(|count| *count > 0).unwrap_or(usize::MAX);
+            } else if args.left() > 2 && args.take("GROUP") {
+                if !is_group {
+                    return group_only("GROUP");
+                }
+                reader = Some((args.bytes()?, args.bytes()?));
+            } else if args.take("NOACK") {
+                if !is_group {
+                    return group_only("NOACK");
+                }
+                is_acknowledged = false;
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        if args.left() % 2 == 1 {
+            let (name, word) = if is_group {
+                ("xreadgroup", '>')
+            } else {
+                ("xread", '$')
+            };
+            return Err(format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{word}' must be specified."
+            )
+            .into());
+        }
+        if is_group && reader.is_none() {
+            return Err(CommandError::text(
+                "ERR Missing GROUP option for XREADGROUP",
+            ));
+        }
+        let streams = argv.from(argv.len() - args.left());
+        Ok(Self {
+            reader,
+            count,
+            block_ms,
+            is_acknowledged,
+            streams,
+        })
+    }
+
+    /// Each key with its ID argument.
+    fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        self.streams
+            .iter()
+            .zip(self.streams.from(self.streams.len() / 2).iter())
+    }
+
+    fn position(&self, id: &[u8]) -> Result<Position, CommandError> {
+        match (id, self.reader) {
+            (b"$", None) => Ok(Position::End),
+            (b"$", Some(_)) => Err(CommandError::text(
+                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
+                 consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return \
+                 an empty result set.",
+            )),
+            (b">", None) => Err(CommandError::text(
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            )),
+            (b">", Some(_)) => Ok(Position::Undelivered),
+            (_, reader) => Ok(match ids::exact(id)? {
+                // Redis represents `>` by this ID.
+                Id::MAX if reader.is_some() => Position::Undelivered,
+                id => Position::Behind(id),
+            }),
+        }
+    }
+
+    /// Checks one key, its group and its ID, in Redis's order.
+    fn check(&self, keys: &mut Locked<'_>, (key, id): (&[u8], &[u8])) -> Result<(), CommandError> {
+        let stream = keys.stream(key)?;
+        if let Some((group, _)) = self.reader
+            && !stream.map_or(Ok(false), |stream| stream.has_group(group))?
+        {
+            let parts = [
+                "NOGROUP No such key '",
+                "' or consumer group '",
+                "' in XREADGROUP with GROUP option",
+            ];
+            return Err(quoting(parts, key, group));
+        }
+        self.position(id).map(drop)
+    }
+
+    /// Makes the reads for one stream, with this count.
+    fn probe(&self, stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<()> {
+        let Some((name, consumer)) = self.reader else {
+            return behind(stream, position, count).map(drop);
+        };
+        match (stream.group(name)?, position) {
+            (Some(group), Some(Position::Undelivered)) => {
+                stream.first_id()?;
+                group.undelivered(stream, count).map(drop)
+            }
+            (Some(group), Some(Position::Behind(id))) => {
+                history(stream, (name, &group), (consumer, id), count).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What XREAD returns.
+fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<Vec<Entry>> {
+    match position {
+        Some(Position::Behind(id)) if id < Id::MAX => {
+            stream.entries((Id(id.0 + 1), Id::MAX), false, count)
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// The pending entries of a consumer behind an ID, each with its entry unless that was deleted.
+fn history(
+    stream: Stream<'_>,
+    group: (&[u8], &Group),
+    (consumer, id): (&[u8], Id),
+    count: usize,
+) -> Read<Vec<Delivery>> {
+    let all = stream.pending(group, id.next().unwrap_or(id));
+    let own: Vec<_> = all
+        .filter(|(_, one)| *one.consumer == *consumer)
+        .take(count)
+        .collect();
+    let entries = stream.find(own.iter().map(|(key, _)| *key))?;
+    Ok(own.into_iter().zip(entries).collect())
+}
+
+/// A key that must be loaded further.
+pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
+    let request = Request::parse(argv, keys.now).ok()?;
+    let cold = request.streams().find(|(key, id)| {
+        keys.lacks_reach(key, |collection| {
+            // A key that is named again continues behind what the call has delivered so far.
+            let times = request.streams().filter(|(other, _)| other == key).count();
+            let count = request.count.saturating_mul(times);
+            reach_of(request.probe(Stream(collection), request.position(id).ok(), count))
+        })
+    });
+    cold.map(|(key, _)| key)
+}
+
+pub(super) fn read(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (now_ms, request) = (context.keys.now.0, Request::parse(argv, context.keys.now)?);
+    for stream in request.streams() {
+        request.check(&mut context.keys, stream)?;
+    }
+    if request.reader.is_some() {
+        check_capability(context.node)?;
+    }
+    let (protocol, mut body, mut served) = (context.reply.protocol(), Vec::with_capacity(256), 0);
+    let mut reply = Reply::new(&mut body, protocol);
+    for (key, id) in request.streams() {
+        let (position, from) = (request.position(id)?, reply.len());
+        if protocol == Protocol::Resp2 {
+            reply.array(2);
+        }
+        reply.bulk(key);
+        let is_served = if let Some(reader) = request.reader {
+            let change = &mut context.keys.change(key, Kind::Stream)?;
+            let mut read = GroupRead {
+                change,
+                request: &request,
+                reader,
+                now_ms,
+            };
+            match position {
+                Position::Behind(id) => read.again(id, &mut reply).map(|()| true)?,
+                _ => read.next(context.session.again, &mut reply)?,
+            }
+        } else {
+            let stream = context.keys.stream(key)?;
+            let entries = stream.map(|stream| behind(stream, Some(position), request.count));
+            let entries = entries.transpose()?.unwrap_or_default();
+            write_entries(&mut reply, &entries);
+            !entries.is_empty()
+        };
+        if reply.is_too_long() {
+            return Err(CommandError::text(REPLY_TOO_LONG));
+        }
+        served += usize::from(is_served);
+        if !is_served {
+            reply.truncate(from);
+        }
+    }
+    drop(reply);
+    match (served, protocol) {
+        (0, _) if request.block_ms.is_some() => {
+            return Ok(Flow::Wait(Wait::Keys(Nothing::NullArray)));
+        }
+        (0, _) => context.reply.null_array(),
+        (_, Protocol::Resp2) => context.reply.array(served),
+        (_, Protocol::Resp3) => context.reply.map(served),
+    }
+    context.reply.raw(&body);
+    Ok(Flow::Done)
+}
+
+/// XREADGROUP on one stream, whose group exists.
+struct GroupRead<'r, 'c, 'a> {
+    change: &'r mut Change<'c, 'a>,
+    request: &'r Request<'r>,
+    reader: (&'r [u8], &'r [u8]),
+    now_ms: u64,
+}
+
+impl GroupRead<'_, '_, '_> {
+    /// Delivers new entries. False: there are none. `is_retry`: a blocked client runs the command again.
+    fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
+        let ((name, consumer), count) = (self.reader, self.request.count);
+        let is_gapless = self.change.writer().is_gapless;
+        let stream = self.change.stream();
+        let before = stream.group(name)?.unwrap_or_default();
+        let (entries, mut group) = (before.undelivered(stream, count)?, before.clone());
+        group.deliver(stream, (&entries, count), is_gapless)?;
+        let is_fresh = |seen_ms: u64| self.now_ms < seen_ms.saturating_add(SEEN_INTERVAL_MS);
+        let is_quiet = is_retry
+            && entries.is_empty()
+            && stream
+                .consumer(name, consumer)
+                .is_some_and(|it| is_fresh(it.seen_ms));
+        let is_active = self.request.is_acknowledged && !entries.is_empty();
+        if !is_quiet {
+            touch(self.change, self.reader, self.now_ms, is_active);
+        }
+        for entry in entries.iter().filter(|_| is_active) {
+            let pending = Pending {
+                delivered_ms: self.now_ms,
+                deliveries: 1,
+                previous: entry.previous(),
+                consumer: consumer.into(),
+            };
+            self.change
+                .put_encoded(&name::pending(name, entry.key), pending.encode());
+            if is_planted(Wrong::DeliveryRewritesEntry) {
+                let value = Entry::encode(entry.key.id, entry.previous(), entry.words());
+                self.change.put_encoded(&name::entry(entry.key), value);
+            }
+        }
+        if group != before {
+            self.change.put_encoded(&name::group(name), group.encode());
+        }
+        write_entries(reply, &entries);
+        Ok(!entries.is_empty())
+    }
+
+    /// Delivers the consumer's pending entries again.
+    fn again(&mut self, id: Id, reply: &mut Reply<'_>) -> Read<()> {
+        let ((name, consumer), stream) = (self.reader, self.change.stream());
+        let group = stream.group(name)?.unwrap_or_default();
+        let history = history(stream, (name, &group), (consumer, id), self.request.count)?;
+        touch(self.change, self.reader, self.now_ms, false);
+        reply.array(history.len());
+        for ((key, mut pending), entry) in history {
+            let Some(entry) = entry else {
+                reply.array(2);
+                reply.bulk(&key.id.text());
+                reply.null_array();
+                continue;
+            };
+            write_entry(reply, &entry);
+            (pending.delivered_ms, pending.deliveries) =
+                (self.now_ms, pending.deliveries.saturating_add(1));
+            self.change
+                .put_encoded(&name::pending(name, key), pending.encode());
+        }
+        Ok(())
+    }
+}

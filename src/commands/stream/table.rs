@@ -1,0 +1,184 @@
+//! Streams: the table of the commands on entries.
+
+use super::{add, range, reach_of_state, read};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+
+pub(super) const KEY: Arg = Arg::key("key");
+pub(super) const ID: Arg = Arg::new("id", ArgKind::String);
+pub(super) const COUNT: Arg = Arg::new("count", ArgKind::Integer).with("COUNT").maybe();
+pub(super) const BLOCK: Arg = Arg::new("milliseconds", ArgKind::Integer)
+    .with("BLOCK")
+    .maybe();
+pub(super) const STREAMS: Arg = Arg::block("streams", &[KEY.many(), ID.many()]).with("STREAMS");
+pub(super) const START: Arg = Arg::new("start", ArgKind::String);
+pub(super) const END: Arg = Arg::new("end", ArgKind::String);
+
+const STRATEGIES: &[Arg] = &[
+    Arg::word("maxlen", "MAXLEN"),
+    Arg::word("minid", "MINID").since("6.2.0"),
+];
+const OPERATORS: &[Arg] = &[Arg::word("equal", "="), Arg::word("approximately", "~")];
+const TRIM: Arg = Arg::block(
+    "trim",
+    &[
+        Arg::one_of("strategy", STRATEGIES),
+        Arg::one_of("operator", OPERATORS).maybe(),
+        Arg::new("threshold", ArgKind::String),
+        Arg::new("count", ArgKind::Integer)
+            .with("LIMIT")
+            .maybe()
+            .since("6.2.0"),
+    ],
+);
+const DATA: &[Arg] = &[
+    Arg::new("field", ArgKind::String),
+    Arg::new("value", ArgKind::String),
+];
+
+const BLOCKS: &str = "`~` removes entries in blocks of 100, whatever their size.";
+
+pub(super) const VARIES: &[&str] = &["nondeterministic_output"];
+
+/// One key, at this position.
+pub(super) const fn key_at(position: u8, usage: &'static [&'static str]) -> KeySpec {
+    KeySpec::Range {
+        first: position,
+        last: position as i8,
+        step: 1,
+        usage,
+    }
+}
+
+/// What the commands that only read share.
+pub(super) const READ: CommandSpec = CommandSpec {
+    group: Group::Stream,
+    since: "5.0.0",
+    flags: &[Flag::Readonly],
+    keys: key_at(1, &["RO", "access"]),
+    cells: Cells::Reach(reach_of_state),
+    acl: &[Acl::Stream],
+    semantics: Semantics::QuorumRead,
+    ..CommandSpec::DEFAULT
+};
+
+/// What the commands that write share.
+pub(super) const WRITE: CommandSpec = CommandSpec {
+    flags: &[Flag::Write, Flag::Fast],
+    keys: key_at(1, &["RW", "update"]),
+    semantics: Semantics::ReadModifyWrite,
+    ..READ
+};
+
+/// The table.
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "xadd",
+        arity: -5,
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
+        cells: Cells::Reach(add::reach_of_xadd),
+        summary: "Appends an entry to a stream, and returns its ID.",
+        complexity: "O(log(N)) to add the entry, and the same for each entry that is trimmed.",
+        args: &[
+            KEY,
+            Arg::word("nomkstream", "NOMKSTREAM").maybe().since("6.2.0"),
+            TRIM.maybe(),
+            Arg::one_of("id-selector", &[Arg::word("auto-id", "*"), ID]),
+            Arg::block("data", DATA).many(),
+        ],
+        tips: VARIES,
+        divergence: Some(BLOCKS),
+        run: add::xadd,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xdel",
+        arity: -3,
+        keys: key_at(1, &["RW", "delete"]),
+        cells: Cells::Reach(add::reach_of_xdel),
+        summary: "Removes entries from a stream, and returns how many there were.",
+        complexity: "O(log(N)) for each ID.",
+        args: &[KEY, ID.many()],
+        run: add::xdel,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xlen",
+        arity: 2,
+        flags: &[Flag::Readonly, Flag::Fast],
+        keys: key_at(1, &["RO"]),
+        summary: "Returns the number of entries in a stream.",
+        args: &[KEY],
+        run: range::xlen,
+        ..READ
+    },
+    CommandSpec {
+        name: "xrange",
+        arity: -4,
+        cells: Cells::Reach(range::reach_of_range::<false>),
+        summary: "Returns the entries of a stream between two IDs.",
+        complexity: "O(log(N)+M) where M is the number of entries returned.",
+        args: &[KEY, START, END, COUNT],
+        run: range::range::<false>,
+        ..READ
+    },
+    CommandSpec {
+        name: "xread",
+        arity: -4,
+        flags: &[Flag::Readonly, Flag::Blocking, Flag::Movablekeys],
+        keys: KeySpec::Streams { from: 1 },
+        cells: Cells::Own(read::first_cold),
+        summary: "Returns the entries behind the given IDs, or blocks until there are some.",
+        complexity: "O(log(N)+M) for each stream, where M is the number of entries returned.",
+        args: &[COUNT, BLOCK, STREAMS],
+        divergence: Some(
+            "After a network partition it can skip entries that merge in behind the given ID.",
+        ),
+        run: read::read,
+        ..READ
+    },
+    CommandSpec {
+        name: "xrevrange",
+        arity: -4,
+        cells: Cells::Reach(range::reach_of_range::<true>),
+        summary: "Returns the entries of a stream between two IDs, the last one first.",
+        complexity: "O(log(N)+M) where M is the number of entries returned.",
+        args: &[KEY, END, START, COUNT],
+        run: range::range::<true>,
+        ..READ
+    },
+    CommandSpec {
+        name: "xsetid",
+        arity: -3,
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
+        cells: Cells::Reach(add::reach_of_xsetid),
+        summary: "Sets the last ID and the counters of a stream.",
+        args: &[
+            KEY,
+            Arg::new("last-id", ArgKind::String),
+            Arg::new("entries-added", ArgKind::Integer)
+                .with("ENTRIESADDED")
+                .maybe()
+                .since("7.0.0"),
+            Arg::new("max-deleted-id", ArgKind::String)
+                .with("MAXDELETEDID")
+                .maybe()
+                .since("7.0.0"),
+        ],
+        run: add::xsetid,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xtrim",
+        arity: -4,
+        flags: &[Flag::Write],
+        keys: key_at(1, &["RW", "delete"]),
+        cells: Cells::Reach(add::reach_of_xtrim),
+        summary: "Removes the oldest entries of a stream, and returns how many.",
+        complexity: "O(log(N)) for each entry that is removed.",
+        args: &[KEY, TRIM],
+        tips: VARIES,
+        divergence: Some(BLOCKS),
+        run: add::xtrim,
+        ..WRITE
+    },
+];

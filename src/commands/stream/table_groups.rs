@@ -1,0 +1,254 @@
+//! Streams: the table of the commands on consumer groups, and of XINFO.
+
+use super::table::{BLOCK, COUNT, END, ID, KEY, READ, START, STREAMS, VARIES, WRITE, key_at};
+use super::{claim, group, info, pending, read};
+use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics};
+
+const GROUP: Arg = Arg::new("group", ArgKind::String);
+const CONSUMER: Arg = Arg::new("consumer", ArgKind::String);
+const MIN_IDLE: Arg = Arg::new("min-idle-time", ArgKind::Integer);
+const JUSTID: Arg = Arg::word("justid", "JUSTID").maybe();
+const POSITION: Arg = Arg::one_of("id-selector", &[ID, Arg::word("new-id", "$")]);
+const ENTRIES_READ: Arg = Arg::new("entries-read", ArgKind::Integer)
+    .with("ENTRIESREAD")
+    .maybe()
+    .since("7.0.0");
+const FILTERS: &[Arg] = &[
+    MIN_IDLE.with("IDLE").maybe().since("6.2.0"),
+    START,
+    END,
+    Arg::new("count", ArgKind::Integer),
+    CONSUMER.maybe(),
+];
+
+const ALL_PENDING: &str = "O(N) where N is the number of pending entries.";
+
+const CONTAINER: CommandSpec = CommandSpec {
+    arity: -2,
+    flags: &[],
+    keys: KeySpec::None,
+    acl: &[],
+    complexity: "Depends on subcommand.",
+    semantics: Semantics::Local,
+    ..READ
+};
+
+const HELP: CommandSpec = CommandSpec {
+    name: "help",
+    arity: 2,
+    flags: &[Flag::Loading, Flag::Stale],
+    keys: KeySpec::None,
+    summary: "Lists the subcommands.",
+    semantics: Semantics::Local,
+    ..READ
+};
+
+const CREATE: CommandSpec = CommandSpec {
+    flags: &[Flag::Write, Flag::Denyoom],
+    keys: key_at(2, &["RW", "insert"]),
+    ..WRITE
+};
+
+const REMOVE: CommandSpec = CommandSpec {
+    flags: &[Flag::Write],
+    keys: key_at(2, &["RW", "delete"]),
+    complexity: ALL_PENDING,
+    ..WRITE
+};
+
+const XGROUP: &[CommandSpec] = &[
+    CommandSpec {
+        name: "create",
+        arity: -5,
+        summary: "Creates a consumer group that delivers the entries behind an ID.",
+        args: &[
+            KEY,
+            GROUP,
+            POSITION,
+            Arg::word("mkstream", "MKSTREAM").maybe(),
+            ENTRIES_READ,
+        ],
+        run: group::create,
+        ..CREATE
+    },
+    CommandSpec {
+        name: "createconsumer",
+        since: "6.2.0",
+        arity: 5,
+        summary: "Adds a consumer to a group.",
+        args: &[KEY, GROUP, CONSUMER],
+        run: group::create_consumer,
+        ..CREATE
+    },
+    CommandSpec {
+        name: "delconsumer",
+        arity: 5,
+        summary: "Removes a consumer and its pending entries, and returns their number.",
+        args: &[KEY, GROUP, CONSUMER],
+        run: group::delete_consumer,
+        ..REMOVE
+    },
+    CommandSpec {
+        name: "destroy",
+        arity: 4,
+        summary: "Removes a consumer group.",
+        args: &[KEY, GROUP],
+        run: group::destroy,
+        ..REMOVE
+    },
+    CommandSpec {
+        run: group::help,
+        ..HELP
+    },
+    CommandSpec {
+        name: "setid",
+        arity: -5,
+        keys: key_at(2, &["RW", "update"]),
+        summary: "Sets the last delivered ID of a group.",
+        args: &[KEY, GROUP, POSITION, ENTRIES_READ],
+        run: group::setid,
+        ..REMOVE
+    },
+];
+
+const INFO: CommandSpec = CommandSpec {
+    keys: key_at(2, &["RO", "access"]),
+    complexity: ALL_PENDING,
+    ..READ
+};
+
+const XINFO: &[CommandSpec] = &[
+    CommandSpec {
+        name: "consumers",
+        arity: 4,
+        summary: "Lists the consumers of a group.",
+        args: &[KEY, GROUP],
+        tips: VARIES,
+        run: info::xinfo_consumers,
+        ..INFO
+    },
+    CommandSpec {
+        name: "groups",
+        arity: 3,
+        cells: Cells::Reach(info::reach_of_groups),
+        summary: "Lists the consumer groups of a stream.",
+        args: &[KEY],
+        run: info::xinfo_groups,
+        ..INFO
+    },
+    CommandSpec {
+        run: info::help,
+        ..HELP
+    },
+    CommandSpec {
+        name: "stream",
+        arity: -3,
+        cells: Cells::Reach(info::reach_of_stream),
+        summary: "Describes a stream.",
+        complexity: "O(log(N)), or with FULL the number of pending entries and of entries returned.",
+        args: &[
+            KEY,
+            Arg::block("full-block", &[Arg::word("full", "FULL"), COUNT]).maybe(),
+        ],
+        divergence: Some("`radix-tree-keys` and `radix-tree-nodes` are estimated from the length."),
+        run: info::xinfo_stream,
+        ..INFO
+    },
+];
+
+/// The table.
+pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "xack",
+        arity: -4,
+        summary: "Removes entries from a group's pending entries, and returns how many there were.",
+        complexity: "O(log(N)) for each ID.",
+        args: &[KEY, GROUP, ID.many()],
+        run: pending::xack,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xautoclaim",
+        since: "6.2.0",
+        arity: -6,
+        keys: key_at(1, &["RW", "delete"]),
+        cells: Cells::Reach(claim::reach_of_xautoclaim),
+        summary: "Scans a group's pending entries, and gives the idle ones to a consumer.",
+        complexity: "O(M*log(N)) where M is the count.",
+        args: &[KEY, GROUP, CONSUMER, MIN_IDLE, START, COUNT, JUSTID],
+        tips: VARIES,
+        run: claim::xautoclaim,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xclaim",
+        arity: -6,
+        cells: Cells::Reach(claim::reach_of_xclaim),
+        summary: "Gives pending entries to a consumer.",
+        complexity: "O(log(N)) for each ID.",
+        args: &[
+            KEY,
+            GROUP,
+            CONSUMER,
+            MIN_IDLE,
+            ID.many(),
+            Arg::new("ms", ArgKind::Integer).with("IDLE").maybe(),
+            Arg::new("unix-time-milliseconds", ArgKind::UnixTime)
+                .with("TIME")
+                .maybe(),
+            Arg::new("count", ArgKind::Integer)
+                .with("RETRYCOUNT")
+                .maybe(),
+            Arg::word("force", "FORCE").maybe(),
+            JUSTID,
+            Arg::new("lastid", ArgKind::String).with("LASTID").maybe(),
+        ],
+        tips: VARIES,
+        run: claim::xclaim,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xgroup",
+        summary: "Manages consumer groups.",
+        subcommands: XGROUP,
+        ..CONTAINER
+    },
+    CommandSpec {
+        name: "xinfo",
+        summary: "Describes streams and their groups.",
+        subcommands: XINFO,
+        ..CONTAINER
+    },
+    CommandSpec {
+        name: "xpending",
+        arity: -3,
+        summary: "Summarises or lists the pending entries of a group.",
+        complexity: ALL_PENDING,
+        args: &[KEY, GROUP, Arg::block("filters", FILTERS).maybe()],
+        tips: VARIES,
+        run: pending::xpending,
+        ..READ
+    },
+    CommandSpec {
+        name: "xreadgroup",
+        arity: -7,
+        flags: &[Flag::Write, Flag::Blocking, Flag::Movablekeys],
+        keys: KeySpec::Streams { from: 4 },
+        cells: Cells::Own(read::first_cold),
+        summary: "Delivers new or pending entries to a consumer of a group, or blocks until there are some.",
+        complexity: "O(M*log(N)) for each stream, where M is the number of entries returned.",
+        args: &[
+            Arg::block("group-block", &[GROUP, CONSUMER]).with("GROUP"),
+            COUNT,
+            BLOCK,
+            Arg::word("noack", "NOACK").maybe(),
+            STREAMS,
+        ],
+        divergence: Some(
+            "A new entry can go to any blocked consumer, not only to the one that has waited longest. \
+             Like every write to a group, it fails a WATCH on the key.",
+        ),
+        run: read::read,
+        ..WRITE
+    },
+];

@@ -1,0 +1,114 @@
+//! What the differential test cannot ask Redis 7.0, and a generator of commands for other tests.
+
+mod merges;
+
+use crate::commands::testing::Bench;
+use crate::env::rng::Sampler;
+use crate::rdb::crc64;
+use crate::replication::rpc::bulk;
+
+/// The commands that give the stream `x` the entries `1-1` to `length-1`, and a group `g` that has read some.
+pub(in crate::commands) fn filling(length: usize) -> impl Iterator<Item = String> {
+    let entries = (1..=length).map(|n| format!("XADD x {n}-1 f {n}"));
+    let group = [
+        format!("XGROUP CREATE x g {}", length / 3),
+        "XREADGROUP GROUP g c COUNT 20 STREAMS x >".into(),
+    ];
+    entries.chain(group)
+}
+
+/// A random command on that stream. None fails.
+pub(in crate::commands) fn by_chance(length: usize, chance: &mut Sampler) -> String {
+    let (any, few, near) = (
+        chance.below(length),
+        1 + chance.below(5),
+        chance.below(length / 10),
+    );
+    let read = length / 3 + chance.below(40);
+    let all = format!(
+        "XADD x * f v|XADD x MAXLEN {} * f v|XADD x MAXLEN ~ {} * f v|XADD x MINID ~ {near} * f v|XTRIM x MINID {few}|\
+         XDEL x {any}-1 {read}-1|XLEN x|XRANGE x {any} + COUNT {few}|XRANGE x ({any}-1 {}|\
+         XREVRANGE x {any} - COUNT {near}|XREVRANGE x + - COUNT {few}|XREAD COUNT {few} STREAMS x x {any} $|\
+         XREADGROUP GROUP g c COUNT {few} STREAMS x >|\
+         XREADGROUP GROUP g d COUNT {near}1 NOACK STREAMS x x > >|XREADGROUP GROUP g c COUNT {few} STREAMS x 0|\
+         XACK x g {read}-1|XPENDING x g|XPENDING x g - + {few} c|XCLAIM x g d 0 {any}-1 {read}-1 FORCE|\
+         XAUTOCLAIM x g c 0 {any} COUNT {few}|XINFO STREAM x|XINFO STREAM x FULL|XINFO GROUPS x|XINFO CONSUMERS x g|\
+         XGROUP SETID x g {read}|XGROUP DELCONSUMER x g d|TYPE x",
+        length - near,
+        length - near,
+        any + near,
+    );
+    let all: Vec<&str> = all.split('|').collect();
+    all[chance.below(all.len())].to_owned()
+}
+
+#[test]
+fn generated_ids_follow_the_clock_and_never_go_back() {
+    let mut bench = Bench::new();
+    bench.check(&[
+        ("XADD x * f v", "1700000000000-0"),
+        ("XADD x * f v", "1700000000000-1"),
+    ]);
+    bench.pass(5);
+    bench.check(&[
+        ("XADD x * f v", "1700000000005-0"),
+        (
+            "XADD x 1800000000000-18446744073709551615 f v",
+            "1800000000000-18446744073709551615",
+        ),
+        ("XTRIM x MAXLEN 0", ":4"),
+        ("XADD x * f v", "1800000000001-0"),
+        ("OBJECT ENCODING x", "stream"),
+    ]);
+}
+
+#[test]
+fn consumers_are_seen_when_they_ask_and_active_when_they_get_entries() {
+    let mut bench = Bench::new();
+    let shows = |pending, idle, inactive| {
+        format!("[[name, c, pending, :{pending}, idle, :{idle}, inactive, :{inactive}]]")
+    };
+    let (read, info) = ("XREADGROUP GROUP g c STREAMS x >", "XINFO CONSUMERS x g");
+    bench.check(&[("XGROUP CREATE x g $ MKSTREAM", "+OK"), (read, "nil")]);
+    bench.pass(10);
+    bench.check(&[
+        (info, &shows(0, 10, -1)),
+        ("XADD x 1 f v", "1-0"),
+        (read, "[[x, [[1-0, [f, v]]]]]"),
+    ]);
+    bench.pass(20);
+    bench.check(&[
+        (read, "nil"),
+        (info, &shows(1, 0, 20)),
+        ("XCLAIM x g c 21 1", "[]"),
+    ]);
+    bench.check(&[
+        ("XPENDING x g IDLE 20 - + 9", "[[1-0, c, :20, :1]]"),
+        ("XCLAIM x g c 20 1 JUSTID", "[1-0]"),
+    ]);
+}
+
+#[test]
+fn a_damaged_payload_is_refused_or_gives_a_stream_that_dumps_again() {
+    let mut bench = Bench::new();
+    for line in filling(4).chain(["XADD x 9 a 1 b 2".to_owned()]) {
+        bench.run(&line);
+    }
+    let dumped = bench.run_bytes(&[b"DUMP", b"x"]);
+    let (payload, mut restored) = (bulk(&dumped).unwrap(), 0);
+    for (at, change) in (0..payload.len() - 10).flat_map(|at| [(at, 1), (at, 0x80)]) {
+        let mut damaged = payload[..payload.len() - 8].to_vec();
+        damaged[at] ^= change;
+        damaged.extend(crc64::checksum(&damaged).to_le_bytes());
+        if bench.run_bytes(&[b"RESTORE", b"y", b"0", &damaged, b"REPLACE"]) == b"+OK\r\n" {
+            restored += 1;
+            assert!(!bench.run("XINFO STREAM y FULL").starts_with('-'));
+            let again = bench.run_bytes(&[b"DUMP", b"y"]);
+            assert_eq!(
+                bench.run_bytes(&[b"RESTORE", b"z", b"0", bulk(&again).unwrap(), b"REPLACE"]),
+                b"+OK\r\n"
+            );
+        }
+    }
+    assert!((1..payload.len() * 3 / 2).contains(&restored), "{restored}");
+}

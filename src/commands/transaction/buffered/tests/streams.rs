@@ -1,0 +1,47 @@
+//! Streams in transactions.
+
+use super::*;
+use crate::commands::stream::tests::{by_chance, filling};
+use crate::env::rng::Sampler;
+
+fn filled(length: usize) -> Bench {
+    let mut bench = Bench::new();
+    filling(length).for_each(|line| drop(bench.run(&line)));
+    bench
+}
+
+#[test]
+fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
+    for length in [10, 1_500] {
+        let ([mut seat, mut model], mut chance) =
+            ([filled(length), filled(length)], Sampler::seeded(3));
+        for _ in 0..60 {
+            let lines = [(); 3].map(|()| by_chance(length, &mut chance));
+            let lines = lines.each_ref().map(String::as_str);
+            assert_eq!(
+                transact(&mut seat, &split(&lines), false),
+                lines.map(|line| model.run(line)),
+                "{lines:?}"
+            );
+        }
+        seat.check(&[(
+            "XINFO STREAM x FULL COUNT 0",
+            &model.run("XINFO STREAM x FULL COUNT 0"),
+        )]);
+    }
+}
+
+/// With a run for each transaction, a stream would grow without end and every XADD would get slower.
+#[test]
+fn transactions_continue_the_run_of_the_seat() {
+    let mut seat = filled(100);
+    for _ in 0..3 {
+        transact(&mut seat, &split(&["XADD x * f v", "XADD x * f v"]), false);
+        seat.run("XADD x * f v");
+    }
+    let mut keys = lock(&seat.node.keyspace, seat.node.clock.wall(), &mut seat.stage);
+    assert_eq!(
+        keys.stream(b"x").unwrap().unwrap().runs().unwrap().count(),
+        1
+    );
+}

@@ -1,0 +1,78 @@
+//! Streams in the keyspace: the view for readers, and what a writer may assume of its copy.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::keyspace::Place;
+use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::record::stream::{Stream, Writer, name};
+use crate::record::{Collection, Kind};
+use crate::store::table::entry;
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::Dot;
+
+/// With 28 bits, the value of a run needs no allocation.
+const OWNER_MASK: u64 = (1 << 28) - 1;
+
+impl Locked<'_> {
+    /// A stream to read; `None`: there is no such key.
+    pub(crate) fn stream(&mut self, key: &[u8]) -> Result<Option<Stream<'_>>, Refusal> {
+        Ok(self.collection(key, Kind::Stream)?.map(Stream))
+    }
+
+    /// What the executor of a transaction may assume of a stream; `None`: the key has none.
+    pub(in crate::node) fn stream_writer(&mut self, key: &[u8]) -> Option<Writer> {
+        let (place, owner) = (self.place(key), self.stream_owner());
+        let stream = self
+            .tree_at(place, key)
+            .filter(|it| it.count(Kind::Stream) > 0)?;
+        let space = self.partition(place.partition).space(self.database)?;
+        let mine = space.table.get(place.token, key)?.is(entry::MINE);
+        let extend = self.may_extend(place.partition, mine);
+        Some(self.writer_of((place, stream), owner, extend))
+    }
+
+    /// The owner of this process's runs. It is above those that stand for no process.
+    ///
+    /// An intent whose keys were opened may still append to a run, so the process then stops continuing its runs.
+    pub(in crate::node) fn stream_owner(&mut self) -> u64 {
+        let opened = self.keyspace.opened_intents.load(Relaxed);
+        let actor = self.name_of(self.keyspace.actor());
+        (actor.wrapping_add(opened) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
+    }
+
+    /// `extend`: this node has held the key without a break since it last wrote it.
+    pub(in crate::node) fn writer_of(
+        &self,
+        (place, stream): (Place, &Collection),
+        owner: u64,
+        extend: bool,
+    ) -> Writer {
+        let (clock, me) = (stream.clock(), self.keyspace.actor());
+        let is_alone = self.keyspace.floors.is_alone();
+        // A run must not fork, so its owner needs its latest state. A node that evicts keys cannot know, and continues.
+        let is_latest = |run: &u64| {
+            let written = || stream.element(Kind::Stream, &name::run(*run));
+            let is_unbroken = || {
+                let both = written().zip(clock.top(me));
+                both.is_some_and(|(run, top)| clock.spans(run.dot(), Dot::new(me, top)))
+            };
+            is_alone
+                || self.keyspace.is_forgetful()
+                || self.may_extend(place.partition, false)
+                || extend && is_unbroken()
+        };
+        let runs = Stream(stream).runs().into_iter().flatten();
+        let own = runs
+            .filter(|(_, run)| run.owner == owner)
+            .max_by_key(|(_, run)| run.last);
+        let floor = &self.partition(place.partition).floor;
+        let is_gapless = clock.iter().all(|(actor, interval)| {
+            interval.from.0 <= floor.get(actor).map_or(0, |end| end.0.saturating_add(1))
+        });
+        Writer {
+            owner,
+            run: own.map(|(number, _)| number).filter(is_latest),
+            is_gapless: is_gapless || is_alone || is_planted(Wrong::GapsAreIgnored),
+        }
+    }
+}

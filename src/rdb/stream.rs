@@ -1,0 +1,317 @@
+//! Streams in RDB: read in the three forms that versions up to 11 have, and written in that of Redis 7.0.
+//!
+//! ```text
+//! stream:   | nodes | first ID 16, listpack ... | length | last ID | first ID, greatest deleted ID, added | groups |
+//! group:    | name | last ID | entries read | pending | ID 16, ms 8, deliveries ... | consumers |
+//! consumer: | name | seen ms 8 | active ms 8, in the third form | pending | ID 16 ... |
+//! listpack: | entries | deleted | number of fields | field ... | 0 | entry ... |
+//! entry:    | flags | ms and sequence, less the node's | values, or a number of fields and pairs | words before this |
+//! ```
+//!
+//! The first form lacks the counters behind the last IDs. Unlike Redis, a stream here can have several entries with one
+//! ID. They are written into one node, because the nodes' IDs must differ.
+
+use std::collections::BTreeMap;
+
+use super::length::{self, Length, read_plain, take_array};
+use super::listpack::{self, Listpack};
+use super::{Payload, RestoreError, Texts, check_footer, string};
+use crate::datatypes::stream::Id;
+use crate::datatypes::string::parse_integer;
+
+const FORM_1: u8 = 15;
+const FORM_2: u8 = 19;
+const FORM_3: u8 = 21;
+
+const DELETED: i64 = 1;
+const SAME_FIELDS: i64 = 2;
+
+/// Redis's `stream-node-max-entries` and `stream-node-max-bytes`.
+pub(crate) const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4_096;
+
+/// A node has its field names once, and each entry gets a copy. Together the copies may take so many bytes, and
+/// [`COPIES_FACTOR`] times the size of the nodes.
+const COPIES_BYTES: usize = 64 << 20;
+const COPIES_FACTOR: usize = 64;
+
+/// Entries with one ID come from different nodes. Each needs a run of its own, and every XADD reads all runs.
+const SAME_ID_MAX: usize = 256;
+
+/// A stream in a payload.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stream {
+    /// In order. Each field is followed by its value.
+    pub(crate) entries: Vec<(Id, Texts)>,
+    pub(crate) last: Id,
+    pub(crate) max_deleted: Id,
+    pub(crate) added: u64,
+    pub(crate) groups: BTreeMap<Vec<u8>, Group>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Group {
+    pub(crate) last_delivered: Id,
+    pub(crate) entries_read: Option<u64>,
+    /// When each was delivered, and how often. Each belongs to exactly one consumer.
+    pub(crate) pending: BTreeMap<Id, (u64, u64)>,
+    pub(crate) consumers: BTreeMap<Vec<u8>, Consumer>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Consumer {
+    pub(crate) seen_ms: u64,
+    /// 0: never.
+    pub(crate) active_ms: u64,
+    pub(crate) pending: Vec<Id>,
+}
+
+/// Does a payload claim to hold a stream?
+pub(crate) fn is_stream(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(&(FORM_1 | FORM_2 | FORM_3)))
+}
+
+/// Reads a payload for which [`is_stream`] holds.
+pub(crate) fn restore(payload: &[u8]) -> Result<Stream, RestoreError> {
+    let body = check_footer(payload).ok_or(RestoreError::Footer)?;
+    let (form, mut body) = body.split_first().ok_or(RestoreError::Format)?;
+    read(*form, &mut body).ok_or(RestoreError::Format)
+}
+
+fn number(input: &mut &[u8]) -> Option<u64> {
+    match length::read(input)? {
+        Length::Plain(number) => Some(number),
+        Length::Encoded(_) => None,
+    }
+}
+
+fn id(input: &mut &[u8]) -> Option<Id> {
+    Some(Id::new(number(input)?, number(input)?))
+}
+
+fn raw_id(input: &mut &[u8]) -> Option<Id> {
+    Some(Id(u128::from_be_bytes(take_array(input)?)))
+}
+
+/// A negative time means never.
+fn time_ms(input: &mut &[u8]) -> Option<u64> {
+    Some(i64::from_le_bytes(take_array(input)?).max(0) as u64)
+}
+
+fn read(form: u8, input: &mut &[u8]) -> Option<Stream> {
+    let (mut stream, mut room) = (Stream::default(), COPIES_BYTES);
+    for _ in 0..read_plain(input)? {
+        let first = Id(u128::from_be_bytes(
+            (*string::read(input)?).try_into().ok()?,
+        ));
+        let (packed, mut words) = (string::read(input)?, Texts::default());
+        listpack::read(&packed, &mut words)?;
+        room += COPIES_FACTOR * packed.len();
+        read_node(first, &mut words.iter(), &mut stream.entries, &mut room)?;
+    }
+    let length = number(input)?;
+    (stream.last, stream.added) = (id(input)?, length);
+    if form != FORM_1 {
+        let _first = id(input)?;
+        (stream.max_deleted, stream.added) = (id(input)?, number(input)?);
+    }
+    for _ in 0..read_plain(input)? {
+        let name = string::read(input)?.into_owned();
+        if stream
+            .groups
+            .insert(name, read_group(form, input)?)
+            .is_some()
+        {
+            return None;
+        }
+    }
+    let ids = stream.entries.iter().map(|(id, _)| *id);
+    let is_sorted = [Id(1)]
+        .into_iter()
+        .chain(ids)
+        .chain([stream.last.max(Id(1))])
+        .is_sorted();
+    let mut same = stream.entries.chunk_by(|one, next| one.0 == next.0);
+    let is_sound = is_sorted && same.all(|entries| entries.len() <= SAME_ID_MAX);
+    (is_sound && length == stream.entries.len() as u64).then_some(stream)
+}
+
+fn integer<'w>(words: &mut impl Iterator<Item = &'w [u8]>) -> Option<i64> {
+    parse_integer(words.next()?).ok()
+}
+
+fn count<'w>(words: &mut impl Iterator<Item = &'w [u8]>) -> Option<usize> {
+    usize::try_from(integer(words)?).ok()
+}
+
+fn read_node<'w>(
+    first: Id,
+    words: &mut impl Iterator<Item = &'w [u8]>,
+    entries: &mut Vec<(Id, Texts)>,
+    room: &mut usize,
+) -> Option<()> {
+    let all = count(words)?.checked_add(count(words)?)?;
+    let fields: Vec<&[u8]> = (0..count(words)?)
+        .map(|_| words.next())
+        .collect::<Option<_>>()?;
+    integer(words).filter(|end| *end == 0)?;
+    for _ in 0..all {
+        let flags = integer(words)?;
+        let ms = first.ms().wrapping_add_signed(integer(words)?);
+        let id = Id::new(ms, first.sequence().wrapping_add_signed(integer(words)?));
+        let mut entry = Texts::default();
+        if flags & SAME_FIELDS == 0 {
+            for _ in 0..count(words)?.checked_mul(2)? {
+                entry.push(words.next()?);
+            }
+        } else {
+            for field in &fields {
+                *room = room.checked_sub(field.len())?;
+                entry.push(field);
+                entry.push(words.next()?);
+            }
+        }
+        let _words_before = integer(words)?;
+        if flags & DELETED == 0 {
+            entries.push((id, entry));
+        }
+    }
+    words.next().is_none().then_some(())
+}
+
+fn read_group(form: u8, input: &mut &[u8]) -> Option<Group> {
+    let mut group = Group {
+        last_delivered: id(input)?,
+        ..Group::default()
+    };
+    if form != FORM_1 {
+        group.entries_read = Some(number(input)?).filter(|read| i64::try_from(*read).is_ok());
+    }
+    for _ in 0..read_plain(input)? {
+        let (id, delivery) = (raw_id(input)?, (time_ms(input)?, number(input)?));
+        if group.pending.insert(id, delivery).is_some() {
+            return None;
+        }
+    }
+    let mut unowned = group.pending.clone();
+    for _ in 0..read_plain(input)? {
+        let (name, seen_ms) = (string::read(input)?.into_owned(), time_ms(input)?);
+        let active_ms = if form == FORM_3 {
+            time_ms(input)?
+        } else {
+            seen_ms
+        };
+        let owned_count = read_plain(input)?;
+        let owned = |_| Some(unowned.remove_entry(&raw_id(input)?)?.0);
+        let pending = (0..owned_count).map(owned).collect::<Option<_>>()?;
+        let consumer = Consumer {
+            seen_ms,
+            active_ms,
+            pending,
+        };
+        if group.consumers.insert(name, consumer).is_some() {
+            return None;
+        }
+    }
+    unowned.is_empty().then_some(group)
+}
+
+impl Payload {
+    fn number(&mut self, number: u64) {
+        length::write(&mut self.bytes, number);
+    }
+
+    fn id(&mut self, id: Id) {
+        self.number(id.ms());
+        self.number(id.sequence());
+    }
+}
+
+/// The payload of a stream.
+pub(crate) fn dump(stream: &Stream) -> Vec<u8> {
+    let mut payload = Payload::new(FORM_2);
+    let nodes = nodes(&stream.entries);
+    payload.length(nodes.len());
+    for (first, entries) in nodes {
+        payload.string(&first.0.to_be_bytes());
+        payload.string(&packed(first, entries));
+    }
+    payload.length(stream.entries.len());
+    payload.id(stream.last);
+    payload.id(stream.entries.first().map_or(Id::ZERO, |(id, _)| *id));
+    payload.id(stream.max_deleted);
+    payload.number(stream.added);
+    payload.length(stream.groups.len());
+    for (name, group) in &stream.groups {
+        payload.string(name);
+        payload.id(group.last_delivered);
+        payload.number(group.entries_read.unwrap_or(u64::MAX));
+        payload.length(group.pending.len());
+        for (id, (delivered_ms, deliveries)) in &group.pending {
+            payload.bytes.extend(id.0.to_be_bytes());
+            payload.bytes.extend(delivered_ms.to_le_bytes());
+            payload.number(*deliveries);
+        }
+        payload.length(group.consumers.len());
+        for (name, consumer) in &group.consumers {
+            payload.string(name);
+            payload.bytes.extend(consumer.seen_ms.to_le_bytes());
+            payload.length(consumer.pending.len());
+            payload
+                .bytes
+                .extend(consumer.pending.iter().flat_map(|id| id.0.to_be_bytes()));
+        }
+    }
+    payload.seal()
+}
+
+/// The entries of each node, with the ID of its first.
+fn nodes(mut entries: &[(Id, Texts)]) -> Vec<(Id, &[(Id, Texts)])> {
+    let mut nodes = Vec::new();
+    while let Some((first, _)) = entries.first() {
+        let (mut count, mut bytes, mut last) = (0, 0, *first);
+        for (id, words) in entries {
+            bytes += words.iter().map(<[u8]>::len).sum::<usize>();
+            if *id != last && (count >= NODE_ENTRIES || bytes >= NODE_BYTES) {
+                break;
+            }
+            (count, last) = (count + 1, *id);
+        }
+        let (node, rest) = entries.split_at(count);
+        nodes.push((*first, node));
+        entries = rest;
+    }
+    nodes
+}
+
+fn packed(first: Id, entries: &[(Id, Texts)]) -> Vec<u8> {
+    fn push(pack: &mut Listpack, integers: &[i64]) {
+        for integer in integers {
+            pack.push(itoa::Buffer::new().format(*integer).as_bytes());
+        }
+    }
+    let mut pack = Listpack::default();
+    let fields = entries
+        .iter()
+        .take(1)
+        .flat_map(|(_, words)| words.iter().step_by(2));
+    let fields: Vec<&[u8]> = fields.collect();
+    push(&mut pack, &[entries.len() as i64, 0, fields.len() as i64]);
+    fields.iter().for_each(|field| pack.push(field));
+    push(&mut pack, &[0]);
+    for (id, words) in entries {
+        let ms = id.ms().wrapping_sub(first.ms()) as i64;
+        let sequence = id.sequence().wrapping_sub(first.sequence()) as i64;
+        let pairs = words.pairs().len() as i64;
+        if words.iter().step_by(2).eq(fields.iter().copied()) {
+            push(&mut pack, &[SAME_FIELDS, ms, sequence]);
+            words.pairs().for_each(|(_, value)| pack.push(value));
+            push(&mut pack, &[pairs + 3]);
+        } else {
+            push(&mut pack, &[0, ms, sequence, pairs]);
+            words.iter().for_each(|word| pack.push(word));
+            push(&mut pack, &[2 * pairs + 4]);
+        }
+    }
+    pack.finish()
+}

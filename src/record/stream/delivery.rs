@@ -1,0 +1,199 @@
+//! What a consumer group delivers next, and how it records deliveries and acknowledgements.
+//!
+//! Redis needs only the last delivered ID. Here an entry can merge in behind it, so a group also keeps the spans of
+//! each run that it has delivered. An entry's span reaches back to the previous entry of its run, so an entry that this
+//! copy lacks leaves a hole. A gapless copy knows that its holes are empty, and closes them.
+
+use super::spans::Span;
+use super::{Entry, EntryKey, Group, Header, Read, Stream};
+use crate::datatypes::stream::Id;
+use crate::types::planted::{Wrong, is_planted};
+
+/// Every read and acknowledgement rewrites the group, so it keeps only so many spans of acknowledged entries. Each
+/// stretch of pending entries separates two of them.
+const ACKNOWLEDGED_SPANS_MAX: usize = 256;
+
+/// The ID behind this one. The greatest has none, and stands for itself.
+fn behind(id: Id) -> Id {
+    id.next().unwrap_or(id)
+}
+
+impl Group {
+    /// A group that delivers the entries behind `start`.
+    pub(crate) fn new(start: Id, entries_read: Option<u64>) -> Self {
+        Self {
+            start,
+            last_delivered: start,
+            entries_read,
+            ..Self::default()
+        }
+    }
+
+    /// The same group at another position. It forgets what it has delivered.
+    pub(crate) fn moved(&self, start: Id, entries_read: Option<u64>) -> Self {
+        Self {
+            resets: self.resets.saturating_add(1),
+            ..Self::new(start, entries_read)
+        }
+    }
+
+    pub(crate) fn has_acknowledged(&self, key: EntryKey) -> bool {
+        self.acknowledged.around(key).is_some() && !is_planted(Wrong::ClaimOutlivesAck)
+    }
+
+    /// The next `count` entries to deliver, in order. Those that have merged in late come first.
+    pub(crate) fn undelivered(&self, stream: Stream<'_>, count: usize) -> Read<Vec<Entry>> {
+        let mut entries = Vec::new();
+        if self.start < self.last_delivered && !is_planted(Wrong::LateEntriesAreSkipped) {
+            for (run, state) in stream.runs()? {
+                let passed = Span {
+                    run,
+                    first: state.first.max(behind(self.start)),
+                    last: state.last.min(self.last_delivered),
+                };
+                for hole in self.delivered.missing(passed).as_slice() {
+                    entries.extend(stream.entries_of(run, (hole.first, hole.last), count)?);
+                }
+            }
+            entries.sort_unstable_by_key(|entry| entry.key);
+            entries.truncate(count);
+        }
+        if let Some(next) = self.last_delivered.next() {
+            entries.append(&mut stream.entries((next, Id::MAX), false, count - entries.len())?);
+        }
+        Ok(entries)
+    }
+
+    /// Records the delivery of the entries that [`Self::undelivered`] has returned for `count`.
+    pub(crate) fn deliver(
+        &mut self,
+        stream: Stream<'_>,
+        (entries, count): (&[Entry], usize),
+        is_gapless: bool,
+    ) -> Read<()> {
+        let (progress, least) = (Progress::of(stream)?, behind(self.start));
+        for entry in entries {
+            let EntryKey { id, run } = entry.key;
+            let first = behind(entry.previous()).max(least);
+            self.delivered.insert(Span {
+                run,
+                first,
+                last: id,
+            });
+            self.entries_read = match self.entries_read {
+                Some(read) if id <= self.last_delivered || !progress.has_deleted_from(id) => {
+                    Some(read.saturating_add(1))
+                }
+                None if id <= self.last_delivered => None,
+                _ => progress.position_of(id),
+            };
+            self.last_delivered = self.last_delivered.max(id);
+        }
+        if !is_gapless || self.start == self.last_delivered {
+            return Ok(());
+        }
+        // No entry up to this ID is left. The count may have cut off one that has the same ID as the last.
+        let done = match entries.last() {
+            Some(last) if entries.len() == count => last.key.id.previous().unwrap_or_default(),
+            _ => self.last_delivered,
+        };
+        let mut runs = smallvec::SmallVec::<[u64; 8]>::new();
+        for (run, state) in stream.runs()? {
+            let (first, last) = (least, state.last.min(done));
+            self.delivered.insert(Span { run, first, last });
+            runs.push(run);
+        }
+        for spans in [&mut self.delivered, &mut self.acknowledged] {
+            spans.retain(|span| runs.binary_search(&span.run).is_ok());
+        }
+        Ok(())
+    }
+
+    /// Records that an entry is no longer pending. `beside`: the pending entries before and behind it, if the copy is
+    /// gapless. All that was delivered between those has then been acknowledged too.
+    pub(crate) fn acknowledge(
+        &mut self,
+        key: EntryKey,
+        previous: Id,
+        beside: Option<[Option<EntryKey>; 2]>,
+    ) {
+        let up_to = |last| Span {
+            run: key.run,
+            first: Id::ZERO,
+            last,
+        };
+        let mut span = match self.delivered.around(key) {
+            Some(span) => span,
+            None if key.id <= self.start => up_to(self.start),
+            // This copy has a claim of the entry, and lacks its delivery.
+            None if beside.is_none() && self.resets == 0 => up_to(key.id),
+            // After XGROUP SETID or XCLAIM FORCE the entry is still to be delivered.
+            None => return,
+        };
+        let (first, last) = match beside {
+            Some([before, next]) => (
+                before.map_or(Id::ZERO, |before| behind(before.id)),
+                next.and_then(|next| next.id.previous()).unwrap_or(Id::MAX),
+            ),
+            None => (behind(previous), key.id),
+        };
+        (span.first, span.last) = (span.first.max(first), span.last.min(last));
+        self.acknowledged.insert(span);
+        self.acknowledged.truncate(ACKNOWLEDGED_SPANS_MAX);
+    }
+
+    /// XCLAIM FORCE makes an entry pending again.
+    pub(crate) fn reopen(&mut self, EntryKey { id, run }: EntryKey) {
+        let (first, last) = (id, id);
+        self.acknowledged.remove(Span { run, first, last });
+    }
+
+    /// How many entries it has not read, as XINFO shows it. `None`: deletions make that unknown.
+    pub(crate) fn lag(&self, stream: Stream<'_>) -> Read<Option<i64>> {
+        let progress = Progress::of(stream)?;
+        let added = progress.totals.added;
+        let counted = self
+            .entries_read
+            .filter(|_| added > 0 && !progress.has_deleted_from(self.last_delivered));
+        let read = counted.or_else(|| progress.position_of(self.last_delivered));
+        Ok(read.map(|read| added.wrapping_sub(read) as i64))
+    }
+}
+
+/// What Redis's rules for `entries-read` and `lag` need to know of a stream.
+struct Progress {
+    totals: Header,
+    length: u64,
+    first: Id,
+}
+
+impl Progress {
+    fn of(stream: Stream<'_>) -> Read<Self> {
+        Ok(Self {
+            totals: stream.totals()?,
+            length: stream.length()? as u64,
+            first: stream.first_id()?,
+        })
+    }
+
+    /// May XDEL have removed an entry with this ID or a greater one?
+    fn has_deleted_from(&self, id: Id) -> bool {
+        let deleted = self.totals.max_deleted;
+        self.length > 0 && deleted != Id::ZERO && self.first.max(id) <= deleted
+    }
+
+    /// How many entries were added up to this ID, if that is known without counting.
+    fn position_of(&self, id: Id) -> Option<u64> {
+        let Header {
+            last,
+            added,
+            max_deleted,
+        } = self.totals;
+        if added == 0 || id == last || self.length == 0 && id < last {
+            return Some(added);
+        }
+        let is_whole = max_deleted == Id::ZERO || max_deleted < self.first;
+        let trimmed = added.saturating_sub(self.length);
+        (is_whole && id < last && id <= self.first).then(|| trimmed + u64::from(id == self.first))
+    }
+}

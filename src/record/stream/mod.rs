@@ -1,0 +1,43 @@
+//! A stream as the elements of one collection: entries, and the state of its writers and consumer groups.
+//!
+//! - `name`: the name of each element, and its place in the order of the collection.
+//! - `value`: the value of each element, and how concurrent values are joined.
+//! - `spans`: the sets of entries that a group has delivered, or that its consumers have acknowledged.
+//! - `view`: reads, which say what to load if the collection is in memory only in part.
+//! - `delivery`: which entries a group delivers next, and what it remembers of them.
+//!
+//! An entry is written once and never changed, so a concurrent write cannot bring back one that was removed.
+//! `docs/internals/streams.md` has the design. The formats are frozen by `tests/fixtures/stream_v1.hex`.
+
+mod delivery;
+pub(crate) mod name;
+mod spans;
+mod value;
+mod view;
+
+pub(crate) use name::EntryKey;
+pub(crate) use value::{Consumer, Entry, Group, Header, Pending, Run, join};
+pub(crate) use view::{Read, Stream};
+
+/// What a node may assume when it writes a stream. The executor of a transaction gets it from the seat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Writer {
+    /// The owner of the runs that it begins.
+    pub(crate) owner: u64,
+    /// The run that it may continue.
+    pub(crate) run: Option<u64>,
+    /// Its copy lacks no write that precedes one which it has.
+    pub(crate) is_gapless: bool,
+}
+
+impl Writer {
+    /// For a stream that a transaction creates. No process has this owner.
+    pub(crate) const UNOWNED: Self = Self {
+        owner: 1,
+        run: None,
+        is_gapless: true,
+    };
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! The names of a stream's elements. Numbers are big-endian, so the order of names is the order of the collection.
+//!
+//! ```text
+//! header:   | 0 |
+//! run:      | 1 | run 5 |
+//! group:    | 2 | group |
+//! consumer: | 3 | length 4 | group | consumer |
+//! pending:  | 4 | length 4 | group | ID 16 | run 5 |
+//! entry:    | 5 | ID 16 | run 5 |
+//! ```
+
+use smallvec::SmallVec;
+
+use crate::datatypes::stream::Id;
+
+pub(crate) type Name = SmallVec<[u8; 64]>;
+
+pub(super) const HEADER: u8 = 0;
+pub(super) const RUN: u8 = 1;
+pub(super) const GROUP: u8 = 2;
+pub(super) const CONSUMER: u8 = 3;
+pub(super) const PENDING: u8 = 4;
+pub(super) const ENTRY: u8 = 5;
+
+/// With five bytes, the name of an entry needs no allocation.
+const RUN_BYTES: usize = 5;
+
+/// The greatest number of a run.
+pub(crate) const RUN_MAX: u64 = (1 << (8 * RUN_BYTES)) - 1;
+
+const KEY_BYTES: usize = 16 + RUN_BYTES;
+
+/// Names an entry. Its ID alone does not, because both sides of a network partition may choose the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EntryKey {
+    pub(crate) id: Id,
+    pub(crate) run: u64,
+}
+
+impl EntryKey {
+    /// No key with this ID is smaller.
+    pub(crate) fn first(id: Id) -> Self {
+        Self { id, run: 0 }
+    }
+
+    /// No key with this ID is greater.
+    pub(super) fn last(id: Id) -> Self {
+        Self { id, run: RUN_MAX }
+    }
+
+    /// The key at the end of the name of an entry or of a pending entry.
+    pub(super) fn of(name: &[u8]) -> Self {
+        let key = name.last_chunk::<KEY_BYTES>().unwrap_or(&[0; KEY_BYTES]);
+        Self {
+            id: Id(key.first_chunk().map_or(0, |id| u128::from_be_bytes(*id))),
+            run: run_of(key),
+        }
+    }
+
+    fn append_to(self, mut name: Name) -> Name {
+        name.extend_from_slice(&self.id.0.to_be_bytes());
+        with_run(name, self.run)
+    }
+}
+
+fn with_run(mut name: Name, run: u64) -> Name {
+    name.extend_from_slice(run.to_be_bytes().split_at(8 - RUN_BYTES).1);
+    name
+}
+
+/// The run at the end of a name.
+pub(super) fn run_of(name: &[u8]) -> u64 {
+    let bytes = name.last_chunk::<RUN_BYTES>().into_iter().flatten();
+    bytes.fold(0, |run, byte| run << 8 | u64::from(*byte))
+}
+
+pub(crate) fn header() -> Name {
+    Name::from_slice(&[HEADER])
+}
+
+pub(crate) fn run(run: u64) -> Name {
+    with_run(Name::from_slice(&[RUN]), run)
+}
+
+pub(crate) fn group(group: &[u8]) -> Name {
+    let mut name = Name::from_slice(&[GROUP]);
+    name.extend_from_slice(group);
+    name
+}
+
+/// The beginning of the names of a group's consumers, or of its pending entries.
+pub(super) fn within(tag: u8, group: &[u8]) -> Name {
+    let mut name = Name::from_slice(&[tag]);
+    name.extend_from_slice(&(group.len() as u32).to_be_bytes());
+    name.extend_from_slice(group);
+    name
+}
+
+pub(crate) fn consumer(group: &[u8], consumer: &[u8]) -> Name {
+    let mut name = within(CONSUMER, group);
+    name.extend_from_slice(consumer);
+    name
+}
+
+pub(crate) fn pending(group: &[u8], key: EntryKey) -> Name {
+    key.append_to(within(PENDING, group))
+}
+
+pub(crate) fn entry(key: EntryKey) -> Name {
+    key.append_to(Name::from_slice(&[ENTRY]))
+}
+
+/// Does this element state which other elements exist? A write gives it a later dot than those, so a replica that has
+/// it without them sees a gap in its clock.
+pub(crate) fn is_summary(name: &[u8]) -> bool {
+    matches!(name.first(), Some(&(RUN | GROUP)))
+}
+
+/// The place of an element. It never decreases in the order of names.
+pub(crate) fn place(name: &[u8]) -> u64 {
+    match name {
+        [ENTRY, id @ ..] => {
+            let id = id.first_chunk().map_or(0, |id| u128::from_be_bytes(*id));
+            place_of_entry(Id(id))
+        }
+        [tag, ..] => place_of_tag(*tag),
+        [] => 0,
+    }
+}
+
+/// All elements with one tag share a place, and so are loaded together. The header is loaded with the runs.
+pub(super) fn place_of_tag(tag: u8) -> u64 {
+    match tag {
+        HEADER | RUN => 0,
+        _ => u64::from(tag) << 32,
+    }
+}
+
+/// The leading bits of an ID whose two numbers are written without leading zeros. Timestamps, and also IDs such as
+/// `0-7` or `7-0`, thus spread over many places, and can be loaded in parts.
+pub(super) fn place_of_entry(id: Id) -> u64 {
+    /// The number of significant bits, and those behind the first. Returns them left-aligned, with their width.
+    fn code(number: u64) -> (u128, u32) {
+        let significant = u64::BITS - number.leading_zeros();
+        let rest = significant.saturating_sub(1);
+        let bits = u128::from(number) & ((1 << rest) - 1);
+        (
+            u128::from(significant) << 121 | bits << (121 - rest),
+            7 + rest,
+        )
+    }
+    let ((ms, width), (sequence, _)) = (code(id.ms()), code(id.sequence()));
+    1 << 63 | ((ms | sequence >> width) >> 65) as u64
+}

@@ -1,0 +1,322 @@
+//! The values of a stream's elements. Numbers are varints, and an ID is two of them.
+//!
+//! ```text
+//! header:   | last ID | greatest deleted ID | entries added |
+//! run:      | owner | first ID | last ID | entries added |
+//! group:    | resets | start ID | last delivered ID | entries read + 1, or 0 | delivered spans | acknowledged spans |
+//! spans:    | count | run, first ID, last ID ... |
+//! consumer: | seen ms | active ms, or 0 |
+//! pending:  | delivered ms | deliveries | previous ID | consumer |
+//! entry:    | ms since the previous ID | its sequence number | length, field or value ... |
+//! ```
+//!
+//! A value that ends early reads as zeros from there on.
+
+use super::name::{CONSUMER, EntryKey, GROUP, HEADER, PENDING, RUN};
+use super::spans::{Span, Spans};
+use crate::datatypes::brief::Brief;
+use crate::datatypes::stream::Id;
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::wire::{Reader, put_varint};
+
+struct Decoder<'b>(Reader<'b>);
+
+impl<'b> Decoder<'b> {
+    fn new(bytes: &'b [u8]) -> Self {
+        Self(Reader::new(bytes))
+    }
+
+    fn number(&mut self) -> u64 {
+        self.0.varint().unwrap_or(0)
+    }
+
+    fn id(&mut self) -> Id {
+        Id::new(self.number(), self.number())
+    }
+
+    fn spans(&mut self) -> Spans {
+        let mut spans = Spans::default();
+        for _ in 0..self.number().min(self.0.rest().len() as u64) {
+            spans.insert(Span {
+                run: self.number(),
+                first: self.id(),
+                last: self.id(),
+            });
+        }
+        spans
+    }
+}
+
+struct Encoder(Vec<u8>);
+
+impl Encoder {
+    fn new() -> Self {
+        Self(Vec::with_capacity(128))
+    }
+
+    fn number(mut self, number: u64) -> Self {
+        put_varint(&mut self.0, number);
+        self
+    }
+
+    fn id(self, id: Id) -> Self {
+        self.number(id.ms()).number(id.sequence())
+    }
+
+    fn spans(self, spans: &Spans) -> Self {
+        let all = spans.as_slice();
+        let put = |out: Self, span: &Span| out.number(span.run).id(span.first).id(span.last);
+        all.iter().fold(self.number(all.len() as u64), put)
+    }
+
+    fn bytes(mut self, bytes: &[u8]) -> Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    fn finish(self) -> Brief {
+        Brief::from(&*self.0)
+    }
+}
+
+/// Keeps an empty stream in existence, and holds what its runs do not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) last: Id,
+    pub(crate) max_deleted: Id,
+    pub(crate) added: u64,
+}
+
+impl Header {
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let mut input = Decoder::new(bytes);
+        Self {
+            last: input.id(),
+            max_deleted: input.id(),
+            added: input.number(),
+        }
+    }
+
+    pub(crate) fn encode(self) -> Brief {
+        let out = Encoder::new().id(self.last).id(self.max_deleted);
+        out.number(self.added).finish()
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self {
+            last: self.last.max(other.last),
+            max_deleted: self.max_deleted.max(other.max_deleted),
+            added: self.added.max(other.added),
+        }
+    }
+}
+
+/// The entries that one writer has appended without losing its own earlier ones. Their IDs increase.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Run {
+    /// The process that may continue it.
+    pub(crate) owner: u64,
+    pub(crate) first: Id,
+    pub(crate) last: Id,
+    pub(crate) added: u64,
+}
+
+impl Run {
+    /// The owner of a run that no writer continues.
+    pub(crate) const ENDED: u64 = 0;
+
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let mut input = Decoder::new(bytes);
+        Self {
+            owner: input.number(),
+            first: input.id(),
+            last: input.id(),
+            added: input.number(),
+        }
+    }
+
+    pub(crate) fn encode(self) -> Brief {
+        let out = Encoder::new().number(self.owner).id(self.first);
+        out.id(self.last).number(self.added).finish()
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self {
+            owner: self.owner.min(other.owner),
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+            added: self.added.max(other.added),
+        }
+    }
+}
+
+/// A consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Group {
+    /// How often its position was set. Of two concurrent versions, the one with more resets replaces the other.
+    pub(super) resets: u64,
+    /// It delivers no entry up to this ID.
+    pub(super) start: Id,
+    pub(crate) last_delivered: Id,
+    pub(crate) entries_read: Option<u64>,
+    pub(super) delivered: Spans,
+    /// A pending entry in these spans was acknowledged on another node, and counts as removed.
+    pub(super) acknowledged: Spans,
+}
+
+impl Group {
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let mut input = Decoder::new(bytes);
+        Self {
+            resets: input.number(),
+            start: input.id(),
+            last_delivered: input.id(),
+            entries_read: input.number().checked_sub(1),
+            delivered: input.spans(),
+            acknowledged: input.spans(),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Brief {
+        let read = self.entries_read.map_or(0, |read| read.saturating_add(1));
+        let out = Encoder::new().number(self.resets).id(self.start);
+        let out = out.id(self.last_delivered).number(read);
+        out.spans(&self.delivered)
+            .spans(&self.acknowledged)
+            .finish()
+    }
+
+    fn join(self, other: Self) -> Self {
+        if self.resets != other.resets {
+            return std::cmp::max_by_key(self, other, |group| group.resets);
+        }
+        let is_swapped = other.start < self.start;
+        let (mut joined, later) = if is_swapped {
+            (other, self)
+        } else {
+            (self, other)
+        };
+        joined.last_delivered = joined.last_delivered.max(later.last_delivered);
+        // Both may have counted the same entries.
+        joined.entries_read = joined
+            .entries_read
+            .filter(|_| joined.entries_read == later.entries_read);
+        for span in later.delivered.as_slice() {
+            joined.delivered.insert(*span);
+        }
+        for mut span in later.acknowledged.as_slice().iter().copied() {
+            // What only one of them has skipped is still to be delivered and acknowledged.
+            if joined.start < later.start {
+                span.first = span.first.max(later.start.next().unwrap_or(Id::MAX));
+            }
+            joined.acknowledged.insert(span);
+        }
+        joined
+    }
+}
+
+/// When a consumer was last seen, and when it last got an entry (0: never).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Consumer {
+    pub(crate) seen_ms: u64,
+    pub(crate) active_ms: u64,
+}
+
+impl Consumer {
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let mut input = Decoder::new(bytes);
+        Self {
+            seen_ms: input.number(),
+            active_ms: input.number(),
+        }
+    }
+
+    pub(crate) fn encode(self) -> Brief {
+        let out = Encoder::new().number(self.seen_ms);
+        out.number(self.active_ms).finish()
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self {
+            seen_ms: self.seen_ms.max(other.seen_ms),
+            active_ms: self.active_ms.max(other.active_ms),
+        }
+    }
+}
+
+/// An entry that was delivered and not acknowledged. Of concurrent versions the greater wins: the later delivery.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pending {
+    pub(crate) delivered_ms: u64,
+    pub(crate) deliveries: u64,
+    /// As in [`Entry::previous`]. The entry may be gone when it is acknowledged.
+    pub(crate) previous: Id,
+    pub(crate) consumer: Brief,
+}
+
+impl Pending {
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let mut input = Decoder::new(bytes);
+        Self {
+            delivered_ms: input.number(),
+            deliveries: input.number(),
+            previous: input.id(),
+            consumer: input.0.rest().into(),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Brief {
+        let out = Encoder::new()
+            .number(self.delivered_ms)
+            .number(self.deliveries);
+        out.id(self.previous).bytes(&self.consumer).finish()
+    }
+}
+
+/// An entry. A long value is shared with the collection.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) key: EntryKey,
+    pub(super) value: Brief,
+}
+
+impl Entry {
+    /// The value of an entry with these fields and values.
+    pub(crate) fn encode<'w>(id: Id, previous: Id, words: impl Iterator<Item = &'w [u8]>) -> Brief {
+        let out = Encoder::new().number(id.ms().wrapping_sub(previous.ms()));
+        let put = |out: Encoder, word: &[u8]| out.number(word.len() as u64).bytes(word);
+        words.fold(out.number(previous.sequence()), put).finish()
+    }
+
+    /// The ID of the entry before it in its run, or `0-0`.
+    pub(crate) fn previous(&self) -> Id {
+        let since = Decoder::new(&self.value).id();
+        Id::new(self.key.id.ms().wrapping_sub(since.ms()), since.sequence())
+    }
+
+    /// Each field, followed by its value.
+    pub(crate) fn words(&self) -> impl Iterator<Item = &[u8]> {
+        let mut input = Decoder::new(&self.value);
+        input.id();
+        std::iter::from_fn(move || {
+            let length = input.0.varint().ok()?;
+            input.0.bytes(length).ok()
+        })
+    }
+}
+
+/// What concurrent values of an element say together, in whichever order they come. `None`: any of them will do.
+pub(crate) fn join<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Brief> {
+    Some(match *name.first()? {
+        HEADER => values.map(Header::decode).reduce(Header::join)?.encode(),
+        RUN => values.map(Run::decode).reduce(Run::join)?.encode(),
+        GROUP if is_planted(Wrong::LaterGroupWins) => return None,
+        GROUP => values.map(Group::decode).reduce(Group::join)?.encode(),
+        CONSUMER => values
+            .map(Consumer::decode)
+            .reduce(Consumer::join)?
+            .encode(),
+        PENDING => values.map(Pending::decode).max()?.encode(),
+        _ => return None,
+    })
+}

@@ -1,0 +1,314 @@
+//! Reads of a stream.
+//!
+//! A read that needs elements which are only on disk, or missing from an excerpt, fails and names them. So a command
+//! finds out what to load by making its own reads before it runs.
+
+use std::hash::Hasher as _;
+use std::ops::Range;
+
+use super::name::{self, CONSUMER, EntryKey, GROUP, HEADER, PENDING, RUN};
+use super::value::{Consumer, Entry, Group, Header, Pending, Run};
+use crate::datatypes::ordered::Item as _;
+use crate::datatypes::stream::Id;
+use crate::record::collection::{
+    Element, LEAST_CELLS, Lack, Lacking, MOST_CELLS, STEP_BITS, Value,
+};
+use crate::record::{Collection, Kind};
+use crate::types::planted::{Wrong, is_planted};
+
+/// The error says what to load next.
+pub(crate) type Read<T> = Result<T, Lack>;
+
+const KIND: Kind = Kind::Stream;
+
+/// The places of one step are always loaded together.
+const STEP: u64 = (1 << STEP_BITS) - 1;
+
+/// A collection of kind [`Kind::Stream`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stream<'c>(pub(crate) &'c Collection);
+
+fn stretch(place: u64, is_back: bool, cells: usize) -> Lack {
+    Lack::Stretch(Lacking {
+        kind: KIND,
+        place,
+        is_back,
+        cells: cells.clamp(LEAST_CELLS, MOST_CELLS),
+    })
+}
+
+fn entry_of(element: &Element) -> Entry {
+    let value = match element.value() {
+        Value::Bytes(bytes) => bytes.clone(),
+        Value::Score(_) => (&[][..]).into(),
+    };
+    let key = EntryKey::of(element.element());
+    Entry { key, value }
+}
+
+impl<'c> Stream<'c> {
+    /// Checks that all elements up to those with this tag are in memory.
+    fn require(self, tag: u8) -> Read<()> {
+        match self.0.known_around(KIND, 0) {
+            Some((_, last)) if last >= name::place_of_tag(tag) => Ok(()),
+            known => Err(stretch(known.map_or(0, |(_, last)| last + 1), false, 0)),
+        }
+    }
+
+    /// How many elements in memory have a smaller name.
+    fn rank(self, name: &[u8]) -> usize {
+        let bound = (name::place(name), name);
+        self.0
+            .elements_before(KIND, |at, other| (at, other) < bound)
+    }
+
+    /// The elements from `first` on whose names begin with its first `shared` bytes.
+    fn starting(self, first: name::Name, shared: usize) -> impl Iterator<Item = &'c Element> {
+        let all = self.0.elements(KIND, self.rank(&first)..usize::MAX);
+        all.take_while(move |element| element.element().get(..shared) == first.get(..shared))
+    }
+
+    fn tagged(self, tag: u8) -> impl Iterator<Item = &'c Element> {
+        self.starting(name::Name::from_slice(&[tag]), 1)
+    }
+
+    fn value(self, name: &[u8]) -> Option<&'c [u8]> {
+        Some(self.0.element(KIND, name)?.value().bytes())
+    }
+
+    /// The header alone, without what the runs add.
+    pub(crate) fn header(self) -> Read<Header> {
+        self.require(HEADER)?;
+        Ok(Header::decode(self.value(&[HEADER]).unwrap_or_default()))
+    }
+
+    /// Each run with its number.
+    pub(crate) fn runs(self) -> Read<impl Iterator<Item = (u64, Run)> + use<'c>> {
+        self.require(RUN)?;
+        let run = |one: &Element| {
+            (
+                name::run_of(one.element()),
+                Run::decode(one.value().bytes()),
+            )
+        };
+        Ok(self.tagged(RUN).map(run))
+    }
+
+    /// The last ID and the counts of the whole stream.
+    pub(crate) fn totals(self) -> Read<Header> {
+        self.require(RUN)?;
+        let mut totals = Header::default();
+        for element in self.0.elements(KIND, 0..usize::MAX) {
+            let value = element.value().bytes();
+            match element.element().first() {
+                Some(&HEADER) => totals = Header::decode(value),
+                Some(&RUN) => {
+                    let run = Run::decode(value);
+                    totals.last = totals.last.max(run.last);
+                    totals.added = totals.added.saturating_add(run.added);
+                }
+                _ => break,
+            }
+        }
+        Ok(totals)
+    }
+
+    /// The number of entries. The collection counts the other elements too, so those must be in memory.
+    pub(crate) fn length(self) -> Read<usize> {
+        self.require(PENDING)?;
+        let first = name::place_of_entry(Id::ZERO);
+        Ok(self.0.count(KIND) - self.0.elements_before(KIND, |at, _| at < first))
+    }
+
+    /// The ranks of the entries between two IDs that are in memory without a gap from the starting end, and the place
+    /// of the gap if there is one.
+    fn loaded(self, (first, last): (Id, Id), is_back: bool) -> (Range<usize>, Option<u64>) {
+        let (low, high) = (name::place_of_entry(first), name::place_of_entry(last));
+        let start = if is_back { high | STEP } else { low & !STEP };
+        let Some((from, to)) = self.0.known_around(KIND, start) else {
+            return (0..0, Some(start));
+        };
+        let (least, greatest) = (EntryKey::first(first), EntryKey::last(last));
+        let (least, greatest) = (name::entry(least), name::entry(greatest));
+        let begin = self
+            .0
+            .elements_before(KIND, |at, name| at < from || (at, name) < (low, &*least));
+        let end = self.0.elements_before(KIND, |at, name| {
+            at <= to && (at, name) <= (high, &*greatest)
+        });
+        let gap = if is_back {
+            (from > low).then(|| from - 1)
+        } else {
+            (to < high).then(|| to + 1)
+        };
+        (begin..end, gap)
+    }
+
+    /// Up to `count` entries between two IDs, both included, from the first or from the last.
+    pub(crate) fn entries(self, ids: (Id, Id), is_back: bool, count: usize) -> Read<Vec<Entry>> {
+        if ids.0 > ids.1 || count == 0 {
+            return Ok(Vec::new());
+        }
+        let (ranks, gap) = self.loaded(ids, is_back);
+        if let Some(place) = gap.filter(|_| ranks.len() < count) {
+            // The range may end long before the count is reached, so loads start small and grow.
+            let cells = (count - ranks.len()).min(4 * ranks.len().max(LEAST_CELLS));
+            return Err(stretch(place, is_back, cells));
+        }
+        let elements = self.0.elements(KIND, ranks);
+        if is_planted(Wrong::EntriesGoByLocalActor) {
+            let mut all: Vec<&Element> = elements.take(count).collect();
+            all.sort_by_key(|one| (EntryKey::of(one.element()).id, one.dot().actor));
+            return Ok(all.into_iter().map(entry_of).collect());
+        }
+        Ok(if is_back {
+            elements.rev().take(count).map(entry_of).collect()
+        } else {
+            elements.take(count).map(entry_of).collect()
+        })
+    }
+
+    /// The first `count` entries of one run between two IDs.
+    pub(super) fn entries_of(self, run: u64, ids: (Id, Id), count: usize) -> Read<Vec<Entry>> {
+        let (ranks, gap) = self.loaded(ids, false);
+        let elements = self.0.elements(KIND, ranks.clone());
+        let of_run = elements.filter(|element| name::run_of(element.element()) == run);
+        let entries: Vec<Entry> = of_run.take(count).map(entry_of).collect();
+        match gap.filter(|_| entries.len() < count) {
+            Some(place) => Err(stretch(place, false, 4 * ranks.len())),
+            None => Ok(entries),
+        }
+    }
+
+    /// The first entry, or the last.
+    pub(crate) fn end(self, is_last: bool) -> Read<Option<Entry>> {
+        Ok(self.entries((Id::ZERO, Id::MAX), is_last, 1)?.pop())
+    }
+
+    /// The ID of the first entry, or `0-0`.
+    pub(crate) fn first_id(self) -> Read<Id> {
+        Ok(self.end(false)?.map_or(Id::ZERO, |entry| entry.key.id))
+    }
+
+    /// The entries with this ID: at most one, unless nodes chose it concurrently.
+    pub(crate) fn with_id(self, id: Id) -> Read<Vec<Entry>> {
+        self.entries((id, id), false, usize::MAX)
+    }
+
+    /// The entry of each key, if it exists.
+    pub(crate) fn find(
+        self,
+        keys: impl Iterator<Item = EntryKey> + Clone,
+    ) -> Read<Vec<Option<Entry>>> {
+        let names = keys.map(name::entry);
+        let unknown = names.clone().filter(|name| !self.0.knows(KIND, name));
+        let unknown: Vec<_> = unknown
+            .take(MOST_CELLS)
+            .map(|name| (KIND, Box::from(&*name)))
+            .collect();
+        if !unknown.is_empty() {
+            return Err(Lack::Cells(unknown));
+        }
+        Ok(names
+            .map(|name| self.0.element(KIND, &name).map(entry_of))
+            .collect())
+    }
+
+    /// A group. Once it is read, all consumers and pending entries are in memory.
+    pub(crate) fn group(self, group: &[u8]) -> Read<Option<Group>> {
+        self.require(PENDING)?;
+        Ok(self.value(&name::group(group)).map(Group::decode))
+    }
+
+    /// Whether a group exists, with the same effect.
+    pub(crate) fn has_group(self, group: &[u8]) -> Read<bool> {
+        self.require(PENDING)?;
+        Ok(self.value(&name::group(group)).is_some())
+    }
+
+    /// All groups by name, with the same effect.
+    pub(crate) fn groups(self) -> Read<Vec<(&'c [u8], Group)>> {
+        self.require(PENDING)?;
+        let named = |one: &'c Element| {
+            (
+                one.element().split_at(1).1,
+                Group::decode(one.value().bytes()),
+            )
+        };
+        Ok(self.tagged(GROUP).map(named).collect())
+    }
+
+    /// A consumer of a group that has been read.
+    pub(crate) fn consumer(self, group: &[u8], consumer: &[u8]) -> Option<Consumer> {
+        self.value(&name::consumer(group, consumer))
+            .map(Consumer::decode)
+    }
+
+    /// The consumers of a group that has been read, by name.
+    pub(crate) fn consumers(
+        self,
+        group: &[u8],
+    ) -> impl Iterator<Item = (&'c [u8], Consumer)> + use<'c> {
+        let first = name::within(CONSUMER, group);
+        let shared = first.len();
+        self.starting(first, shared).map(move |one| {
+            (
+                one.element().split_at(shared).1,
+                Consumer::decode(one.value().bytes()),
+            )
+        })
+    }
+
+    /// The stored pending entries of a group that has been read, from an ID on. Some may have been acknowledged on
+    /// another node: see [`Self::pending`].
+    pub(crate) fn stored_pending(
+        self,
+        group: &[u8],
+        first: Id,
+    ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c> {
+        let shared = name::within(PENDING, group).len();
+        let all = self.starting(name::pending(group, EntryKey::first(first)), shared);
+        all.map(|one| {
+            (
+                EntryKey::of(one.element()),
+                Pending::decode(one.value().bytes()),
+            )
+        })
+    }
+
+    /// The pending entries of a group, from an ID on.
+    pub(crate) fn pending<'g>(
+        self,
+        (name, group): (&[u8], &'g Group),
+        first: Id,
+    ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c, 'g> {
+        let all = self.stored_pending(name, first);
+        all.filter(|(key, _)| !group.has_acknowledged(*key))
+    }
+
+    /// The stored pending entries just before and just behind one that was removed.
+    pub(crate) fn pending_beside(self, group: &[u8], key: EntryKey) -> [Option<EntryKey>; 2] {
+        let within = name::within(PENDING, group);
+        let rank = self.rank(&name::pending(group, key));
+        [rank.checked_sub(1), Some(rank)].map(|rank| {
+            let name = self.0.element_at(KIND, rank?)?.element();
+            name.starts_with(&within).then(|| EntryKey::of(name))
+        })
+    }
+
+    /// A number that changes when a blocked reader may get an answer: after an append, or when a group is moved or
+    /// destroyed. A read or an acknowledgement leaves it as it is, or blocked readers would wake each other for ever.
+    pub(crate) fn signal(self) -> u64 {
+        let mut hasher = siphasher::sip::SipHasher13::new();
+        let all = self.0.elements(KIND, 0..usize::MAX);
+        for element in all.take_while(|one| one.prefix() <= name::place_of_tag(GROUP)) {
+            let (name, value) = (element.element(), element.value().bytes());
+            hasher.write(name);
+            match name.first() {
+                Some(&GROUP) => hasher.write(&Group::decode(value).resets.to_le_bytes()),
+                _ => hasher.write(value),
+            }
+        }
+        hasher.finish()
+    }
+}
