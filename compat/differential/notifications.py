@@ -33,6 +33,9 @@ spop u,zadd z 1 a 2 b 3 c 4 d 5 e 6 f 7 g 8 h,zadd z 1 a,zadd z 0 a,zadd z incr 
 zrem z a,zrem z a,zunionstore y 1 z,zrangestore w z 0 0,zdiffstore w 2 z y,zinterstore w 2 z y,zpopmin z,zpopmax z,
 bzpopmin x z 1,zmpop 2 x z max,bzmpop 1 1 z min,zremrangebyrank y 0 0,zremrangebyscore y 3 3,zremrangebyscore y 0 99,
 geoadd geo 1 1 a,geosearchstore near geo frommember a byradius 1 km,georadius geo 1 1 1 km store far,
+xadd st 1 f v,xadd st 2 f v,xadd st maxlen 9 3 f v,xadd st maxlen 3 4 f v,xtrim st maxlen 9,xtrim st maxlen 2,xdel st 9,
+xdel st 3,xsetid st 7,xgroup create st g 0,xgroup createconsumer st g c,xgroup createconsumer st g c,
+xreadgroup group g c streams st >,xack st g 4,xgroup setid st g 0,xgroup delconsumer st g c,xgroup destroy st g,
 multi;set one 1;lpush two 1;del one;exec,multi;incr three;discard,
 eval redis.call('set',KEYS[1],1);redis.call('lpush',ARGV[1],1) 1 four five,eval redis.call('incr',KEYS[1]) 1 four,
 set brief 1 px 1

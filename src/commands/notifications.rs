@@ -34,6 +34,7 @@ struct Write<'a> {
     keys: &'a [Key<'a>],
     replied_zero: bool,
     only_rewrote: bool,
+    has_trimmed: bool,
 }
 
 /// Runs a command and publishes its events.
@@ -68,6 +69,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         keys: &keys,
         replied_zero: context.reply.written_from(from) == b":0\r\n",
         only_rewrote: context.session.only_rewrote,
+        has_trimmed: context.session.has_trimmed,
     };
     for (kind, key) in write.events() {
         publish(context, kind, &key);
@@ -196,10 +198,29 @@ impl<'a> Write<'a> {
             ],
             "smove" if self.only_rewrote => vec![(('s', "srem"), first)],
             "smove" => vec![(('s', "srem"), first), (('s', "sadd"), last)],
+            "xadd" if self.has_trimmed => vec![(('t', "xadd"), first), (('t', "xtrim"), first)],
+            _ if self.command.full_name.starts_with('x') => {
+                vec![(('t', self.stream_event()?), first)]
+            }
             _ => match self.pop_event() {
                 Some(kind) => vec![(kind, *self.keys.iter().find(|key| key.existed)?)],
                 None => vec![(self.first_key_event(first)?, first)],
             },
+        })
+    }
+
+    /// Deliveries, acknowledgements and claims have no event.
+    fn stream_event(&self) -> Option<&'static str> {
+        Some(match self.command.full_name.as_str() {
+            "xadd" | "xsetid" => self.command.spec.name,
+            "xgroup|create" => "xgroup-create",
+            "xgroup|setid" => "xgroup-setid",
+            "xgroup|delconsumer" => "xgroup-delconsumer",
+            _ if self.replied_zero => return None,
+            "xtrim" | "xdel" => self.command.spec.name,
+            "xgroup|createconsumer" => "xgroup-createconsumer",
+            "xgroup|destroy" => "xgroup-destroy",
+            _ => return None,
         })
     }
 

@@ -170,6 +170,8 @@ pub struct Session {
     pub(crate) timing: Option<Timing>,
     /// The last ZADD or SMOVE only wrote members that were there already, which is no keyspace event.
     pub(crate) only_rewrote: bool,
+    /// The last XADD also removed entries, which is a keyspace event of its own.
+    pub(crate) has_trimmed: bool,
     /// A script fails with the error of a command that it called, which INFO has counted already.
     pub(crate) is_error_counted: bool,
     /// Close after the replies so far are written.
@@ -205,6 +207,7 @@ impl Session {
             is_reported: false,
             timing: None,
             only_rewrote: false,
+            has_trimmed: false,
             is_error_counted: false,
             closing: false,
         }

@@ -18,7 +18,7 @@ const ABSENT: &[(&str, &str)] = &[
         "It is for debugging Redis.",
     ),
     (
-        "client|caching client|getredir client|tracking migrate swapdb x",
+        "client|caching client|getredir client|tracking migrate swapdb",
         "Not implemented yet.",
     ),
 ];

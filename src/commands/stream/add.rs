@@ -206,9 +206,8 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     change.put_encoded(&name::entry(EntryKey { id, run }), value);
     (state.last, state.added) = (id, state.added.saturating_add(1));
     change.put_encoded(&name::run(run), state.encode());
-    if let Some(trim) = options.trim {
-        trim.apply(&mut change)?;
-    }
+    let trimmed = options.trim.map_or(Ok(0), |trim| trim.apply(&mut change))?;
+    context.session.has_trimmed = trimmed > 0;
     context.reply.bulk(&id.text());
     Ok(Flow::Done)
 }
