@@ -2,6 +2,9 @@
 
 use super::brief::Brief;
 
+/// The longest name of a group or a consumer. Every pending entry holds a copy of both.
+pub(crate) const NAME_BYTES_MAX: usize = 1_024;
+
 /// An entry ID: milliseconds in the upper half, and a sequence number in the lower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id(pub(crate) u128);

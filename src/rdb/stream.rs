@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use super::length::{self, Length, read_plain, take_array};
 use super::listpack::{self, Listpack};
 use super::{Payload, RestoreError, Texts, check_footer, string};
-use crate::datatypes::stream::Id;
+use crate::datatypes::stream::{Id, NAME_BYTES_MAX};
 use crate::datatypes::string::parse_integer;
 
 const FORM_1: u8 = 15;
@@ -34,6 +34,9 @@ const NODE_BYTES: usize = 4_096;
 /// [`COPIES_FACTOR`] times the size of the nodes.
 const COPIES_BYTES: usize = 64 << 20;
 const COPIES_FACTOR: usize = 64;
+
+/// A compressed node counts with at most this many times its size in the payload.
+const COMPRESSION_MAX: usize = 4;
 
 /// Entries with one ID come from different nodes. Each needs a run of its own, and every XADD reads all runs.
 const SAME_ID_MAX: usize = 256;
@@ -93,6 +96,11 @@ fn raw_id(input: &mut &[u8]) -> Option<Id> {
     Some(Id(u128::from_be_bytes(take_array(input)?)))
 }
 
+fn name(input: &mut &[u8]) -> Option<Vec<u8>> {
+    let name = string::read(input)?;
+    (name.len() <= NAME_BYTES_MAX).then(|| name.into_owned())
+}
+
 /// A negative time means never.
 fn time_ms(input: &mut &[u8]) -> Option<u64> {
     Some(i64::from_le_bytes(take_array(input)?).max(0) as u64)
@@ -104,9 +112,10 @@ fn read(form: u8, input: &mut &[u8]) -> Option<Stream> {
         let first = Id(u128::from_be_bytes(
             (*string::read(input)?).try_into().ok()?,
         ));
+        let before = input.len();
         let (packed, mut words) = (string::read(input)?, Texts::default());
         listpack::read(&packed, &mut words)?;
-        room += COPIES_FACTOR * packed.len();
+        room += COPIES_FACTOR * packed.len().min(COMPRESSION_MAX * (before - input.len()));
         read_node(first, &mut words.iter(), &mut stream.entries, &mut room)?;
     }
     let length = number(input)?;
@@ -116,7 +125,7 @@ fn read(form: u8, input: &mut &[u8]) -> Option<Stream> {
         (stream.max_deleted, stream.added) = (id(input)?, number(input)?);
     }
     for _ in 0..read_plain(input)? {
-        let name = string::read(input)?.into_owned();
+        let name = name(input)?;
         if stream
             .groups
             .insert(name, read_group(form, input)?)
@@ -195,7 +204,7 @@ fn read_group(form: u8, input: &mut &[u8]) -> Option<Group> {
     }
     let mut unowned = group.pending.clone();
     for _ in 0..read_plain(input)? {
-        let (name, seen_ms) = (string::read(input)?.into_owned(), time_ms(input)?);
+        let (name, seen_ms) = (name(input)?, time_ms(input)?);
         let active_ms = if form == FORM_3 {
             time_ms(input)?
         } else {

@@ -138,9 +138,12 @@ impl Calls<'_, '_> {
     fn set_resp(&mut self, words: &MultiValue) -> Result<Value, String> {
         let version = words.front().filter(|_| words.len() == 1);
         let version = version.ok_or("ERR redis.setresp() requires one argument.")?;
-        self.protocol = match version.to_string().as_deref() {
-            Ok("2") => Protocol::Resp2,
-            Ok("3") => Protocol::Resp3,
+        // Converting a table would run its `__tostring`, which could call a command while this one is running.
+        let is_plain = version.is_integer() || version.is_number() || version.is_string();
+        let text = is_plain.then(|| version.to_string().ok()).flatten();
+        self.protocol = match text.as_deref() {
+            Some("2") => Protocol::Resp2,
+            Some("3") => Protocol::Resp3,
             _ => return Err("ERR RESP version must be 2 or 3.".to_owned()),
         };
         Ok(Value::Nil)

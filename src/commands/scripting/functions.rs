@@ -1,5 +1,6 @@
 //! FUNCTION: loads, lists and deletes libraries. FCALL runs a function like a script.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mlua::{LuaString, Table};
@@ -12,7 +13,7 @@ use crate::commands::args::Args;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::node::Node;
-use crate::node::clients::functions::{FLAGS, Function, Libraries, Library};
+use crate::node::clients::functions::{FLAGS, Function, LIBRARY_BYTES_MAX, Libraries, Library};
 use crate::node::keyspace::long_scripts::Held;
 use crate::resp::{Argv, Reply};
 use crate::{glob, rdb};
@@ -84,16 +85,25 @@ fn registered(engine: &Engine, code: &[u8]) -> mlua::Result<Result<Vec<Function>
         Ok(table) => table,
         Err(error) => return Ok(Err(error)),
     };
-    let functions = table.pairs::<LuaString, Table>().map(|pair| {
-        let entry = pair?.1;
+    let (mut functions, mut bytes) = (Vec::new(), 0);
+    for pair in table.pairs::<LuaString, Table>() {
+        let (name, entry) = pair?;
         let description: Option<LuaString> = entry.raw_get("description")?;
-        Ok(Function {
+        // Lua shares one string between any number of functions, and each copy here is outside its memory limit.
+        bytes +=
+            name.as_bytes().len() + description.as_ref().map_or(0, |text| text.as_bytes().len());
+        if bytes > LIBRARY_BYTES_MAX {
+            return Ok(Err(format!(
+                "ERR a library can have at most {LIBRARY_BYTES_MAX} bytes"
+            )));
+        }
+        functions.push(Function {
             name: entry.raw_get("function_name")?,
             description: description.map(|text| text.as_bytes().to_vec()),
             flags: entry.raw_get("flags")?,
-        })
-    });
-    functions.collect::<mlua::Result<_>>().map(Ok)
+        });
+    }
+    Ok(Ok(functions))
 }
 
 fn add(
@@ -104,10 +114,11 @@ fn add(
     if libraries.remove(&name).is_some() && !may_replace {
         return Err(format!("ERR Library '{name}' already exists"));
     }
-    let is_taken = |function: &&Function| {
-        let mut others = libraries.values().flat_map(|other| &other.functions);
-        others.any(|other| other.name.eq_ignore_ascii_case(&function.name))
-    };
+    let others = libraries.values().flat_map(|other| &other.functions);
+    let taken: BTreeSet<String> = others
+        .map(|other| other.name.to_ascii_lowercase())
+        .collect();
+    let is_taken = |function: &&Function| taken.contains(&function.name.to_ascii_lowercase());
     if let Some(function) = library.functions.iter().find(is_taken) {
         return Err(format!("ERR Function {} already exists", function.name));
     }

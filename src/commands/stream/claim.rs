@@ -2,7 +2,9 @@
 
 use super::group::moved;
 use super::pending::{OpenGroup, since};
-use super::{Delivery, change, ids, no_key_or_group, quoting, reach, touch, write_entries};
+use super::{
+    Delivery, change, checked_name, ids, no_key_or_group, quoting, reach, touch, write_entries,
+};
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::stream::Id;
@@ -38,7 +40,7 @@ impl<'a> Claim<'a> {
     /// Reads the consumer and the least idle time.
     fn parse(args: &mut Args<'a>, command: &str, now_ms: u64) -> Result<Self, CommandError> {
         Ok(Self {
-            consumer: args.bytes()?,
+            consumer: checked_name(args.bytes()?)?,
             min_idle_ms: number(args.bytes()?, "min-idle-time", command)?,
             now_ms,
             delivered_ms: now_ms,

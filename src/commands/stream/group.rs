@@ -1,7 +1,7 @@
 //! XGROUP: creates, moves and removes groups and consumers.
 
 use super::pending::OpenGroup;
-use super::{change, check_capability, ids, no_group, touch};
+use super::{change, check_capability, checked_name, ids, no_group, touch};
 use crate::commands::args::Args;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -89,6 +89,7 @@ pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if argv.len() > 8 {
         return Err(wrong_arguments(argv));
     }
+    checked_name(name)?;
     let start = (id != b"$").then(|| ids::exact(id)).transpose()?;
     check_capability(context.node)?;
     let mut change = context.keys.change(key, Kind::Stream)?;
@@ -143,6 +144,7 @@ pub(super) fn destroy(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn create_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let ([key, name, consumer], now_ms) = (names(argv), context.keys.now.0);
+    checked_name(consumer)?;
     let mut change = change(context, key)?.ok_or(NO_KEY)?;
     if !change.stream().has_group(name)? {
         return Err(no_group(key, name));

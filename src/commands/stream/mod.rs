@@ -20,6 +20,7 @@ pub(super) use table_groups::GROUPS;
 
 use super::dispatch::printed;
 use super::{Asking, CommandError, Context};
+use crate::datatypes::stream::NAME_BYTES_MAX;
 use crate::membership::Capability;
 use crate::node::{Change, Node};
 use crate::record::Kind;
@@ -58,6 +59,17 @@ fn reach_of_state(asking: Asking<'_>) -> Result<Reach, CommandError> {
 /// An older node cannot store a stream, so none is written while the cluster has such a member.
 pub(crate) fn check_capability(node: &Node) -> Result<(), CommandError> {
     Ok(node.view.load().require(Capability::Streams)?)
+}
+
+/// Checks the name of a group or a consumer that a command may create.
+fn checked_name(name: &[u8]) -> Result<&[u8], CommandError> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "ERR the name of a group or a consumer can have at most {NAME_BYTES_MAX} bytes"
+        )
+        .into());
+    }
+    Ok(name)
 }
 
 /// Opens a stream for writing; `None`: there is no such key.

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::{
-    Delivery, check_capability, ids, quoting, reach_of, touch, write_entries, write_entry,
+    Delivery, check_capability, checked_name, ids, quoting, reach_of, touch, write_entries,
+    write_entry,
 };
 use crate::commands::args::Args;
 use crate::commands::blocking::timeout_ms;
@@ -13,13 +14,16 @@ use crate::datatypes::stream::Id;
 use crate::node::{Change, Locked};
 use crate::record::Kind;
 use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
-use crate::resp::{Argv, Protocol, REPLY_TOO_LONG, Reply};
+use crate::resp::{Argv, MAX_REPLY_BYTES, Protocol, REPLY_TOO_LONG, Reply};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 
 /// A blocked consumer that is woken for nothing records that it was seen at most this often. That is a replicated
 /// write.
 const SEEN_INTERVAL_MS: u64 = 1_000;
+
+/// XREADGROUP delivers no further entry once its reply has this size. A reply that is too long would lose its entries.
+const DELIVERY_BYTES: usize = MAX_REPLY_BYTES / 4;
 
 /// Where the keys of a call stand. There are none if its options are wrong.
 pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
@@ -84,7 +88,7 @@ impl<'a> Request<'a> {
                 if !is_group {
                     return group_only("GROUP");
                 }
-                reader = Some((args.bytes()?, args.bytes()?));
+                reader = Some((args.bytes()?, checked_name(args.bytes()?)?));
             } else if args.take("NOACK") {
                 if !is_group {
                     return group_only("NOACK");
@@ -277,6 +281,23 @@ pub(super) fn read(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
+/// The number of entries that begin within this many bytes of a reply.
+fn fitting(entries: &[Entry], room: usize) -> usize {
+    /// More than the framing of an entry, or of a word.
+    const FRAMING: usize = 64;
+    let mut bytes = 0;
+    let begins_within = |entry: &&Entry| {
+        let start = bytes;
+        bytes += FRAMING
+            + entry
+                .words()
+                .map(|word| FRAMING + word.len())
+                .sum::<usize>();
+        start < room
+    };
+    entries.iter().take_while(begins_within).count()
+}
+
 /// XREADGROUP on one stream, whose group exists.
 struct GroupRead<'r, 'c, 'a> {
     change: &'r mut Change<'c, 'a>,
@@ -288,11 +309,19 @@ struct GroupRead<'r, 'c, 'a> {
 impl GroupRead<'_, '_, '_> {
     /// Delivers new entries. False: there are none. `is_retry`: a blocked client runs the command again.
     fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
-        let ((name, consumer), count) = (self.reader, self.request.count);
+        let ((name, consumer), mut count) = (self.reader, self.request.count);
+        if reply.len() >= DELIVERY_BYTES {
+            return Ok(false);
+        }
         let is_gapless = self.change.writer().is_gapless;
         let stream = self.change.stream();
         let before = stream.group(name)?.unwrap_or_default();
-        let (entries, mut group) = (before.undelivered(stream, count)?, before.clone());
+        let (mut entries, mut group) = (before.undelivered(stream, count)?, before.clone());
+        let fitting = fitting(&entries, DELIVERY_BYTES - reply.len());
+        if fitting < entries.len() {
+            entries.truncate(fitting);
+            count = fitting;
+        }
         group.deliver(stream, (&entries, count), is_gapless)?;
         let is_fresh = |seen_ms: u64| self.now_ms < seen_ms.saturating_add(SEEN_INTERVAL_MS);
         let is_quiet = is_retry

@@ -89,6 +89,24 @@ fn consumers_are_seen_when_they_ask_and_active_when_they_get_entries() {
 }
 
 #[test]
+fn long_names_of_groups_and_consumers_are_refused() {
+    let mut bench = Bench::new();
+    bench.run("XGROUP CREATE x g $ MKSTREAM");
+    for command in [
+        "XGROUP CREATE x NAME $",
+        "XGROUP CREATECONSUMER x g NAME",
+        "XREADGROUP GROUP g NAME STREAMS x >",
+        "XCLAIM x g NAME 0 1",
+        "XAUTOCLAIM x g NAME 0 0",
+    ] {
+        for (bytes, is_refused) in [(1_024, false), (1_025, true)] {
+            let reply = bench.run(&command.replace("NAME", &"n".repeat(bytes)));
+            assert_eq!(reply.starts_with('-'), is_refused, "{command}: {reply}");
+        }
+    }
+}
+
+#[test]
 fn a_damaged_payload_is_refused_or_gives_a_stream_that_dumps_again() {
     let mut bench = Bench::new();
     for line in filling(4).chain(["XADD x 9 a 1 b 2".to_owned()]) {

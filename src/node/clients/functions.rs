@@ -31,7 +31,7 @@ const VERSION: u8 = 1;
 const PART_BYTES: usize = MAX_VALUE_BYTES - 16;
 
 /// Every node rewrites all libraries whenever a cluster setting changes.
-const LIBRARY_BYTES_MAX: usize = 1 << 20;
+pub(crate) const LIBRARY_BYTES_MAX: usize = 1 << 20;
 
 /// The flags of a function, by bit.
 pub(crate) const FLAGS: [&str; 5] = [

@@ -11,6 +11,25 @@ fn check(cases: &[(&str, &str)]) {
     }
 }
 
+#[test]
+fn setresp_runs_no_metamethod() {
+    check(&[(
+        "redis.setresp(setmetatable({}, {__tostring = function() redis.call('PING') return '3' end}))",
+        "-ERR RESP version must be 2 or 3",
+    )]);
+}
+
+#[test]
+fn a_description_that_many_functions_share_is_not_copied_without_bound() {
+    let code = "#!lua name=x\nlocal d, f = string.rep('a', 1e7), function() end for i = 1, 10000 do \
+                redis.register_function{function_name = 'f' .. i, callback = f, description = d} end";
+    let reply = Bench::new().run_words(&["FUNCTION", "LOAD", code]);
+    assert!(
+        reply.starts_with("-ERR a library can have at most"),
+        "{reply}"
+    );
+}
+
 /// CVE-2025-46817.
 #[test]
 fn unpack_refuses_ranges_that_overflow() {
