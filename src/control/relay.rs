@@ -117,7 +117,12 @@ async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Pa
     // The first to succeed is the nearest.
     while let Some(tried) = trials.join_next().await {
         if let Ok((via, true)) = tried {
-            return via;
+            // A peer that was paused may have resumed since the first test. A needless relay is one more node to fail.
+            return if trial(node, to, None, limit).await {
+                None
+            } else {
+                via
+            };
         }
     }
     None

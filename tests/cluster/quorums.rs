@@ -91,7 +91,11 @@ fn a_write_at_a_paused_seat_does_not_erase_the_next_one() {
             for (mut wire, [first, later]) in wires.into_iter().zip(&cases) {
                 scope.spawn(move || {
                     wire.ask(first).unwrap();
-                    assert!((0..20).any(|_| !wire.ask(later).unwrap().is_error()));
+                    let mut replies = (0..200).map(|tries| {
+                        std::thread::sleep(Duration::from_millis(tries));
+                        wire.ask(later).unwrap()
+                    });
+                    assert!(replies.any(|reply| !reply.is_error()));
                 });
             }
             std::thread::sleep(Duration::from_millis(pause_ms));

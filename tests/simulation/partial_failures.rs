@@ -183,6 +183,22 @@ fn two_halves_talk_through_their_bridge() {
 }
 
 #[test]
+fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
+    for pause_ms in (500..800).step_by(60) {
+        deployment(3, 1, move |cluster| async move {
+            let clients = load(&[0, 1], Pace::Every(20), 1_500);
+            tokio::join!(clients, cluster.stand_still(2, pause_ms));
+            for node in 0..3 {
+                assert!(
+                    !finds(&cluster, node, "link-relayed").await,
+                    "{pause_ms} ms"
+                );
+            }
+        });
+    }
+}
+
+#[test]
 fn a_node_whose_links_flap_keeps_no_seats() {
     for (down_ms, up_ms) in [(1_000, 1_000), (600, 3_000)] {
         deployment(3, 1, move |cluster| async move {
