@@ -430,6 +430,7 @@ mod tests {
         match command {
             "RING, STATUS" => STATUS.into(),
             "RING, MAP" => MAP.into(),
+            "FUNCTION, LIST, WITHCODE" => b"*0\r\n".to_vec(),
             "RING, BACKUP, HINTS" => {
                 let (mut entries, record) = (Vec::new(), [&BY_ONE[..], &STRING].concat());
                 append_saved(&mut entries, Database(0), b"k", &record);

@@ -324,7 +324,7 @@ fn every_other_spelling_is_refused() {
         "a dot twice"
     );
     assert_eq!(
-        canonical(&[1, 0, 0, 1, 7, 0, 1, 0, 7, 9, 0]),
+        canonical(&[1, 0, 0, 1, 99, 0, 1, 0, 7, 9, 0]),
         Err(CodecError::Unknown),
         "a kind"
     );
