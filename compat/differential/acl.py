@@ -74,6 +74,7 @@ class Comparison:
         self.admins = [Connection(oracle_port), Connection(ports[0], timeout=60)]
         self.nodes = [Connection(port, timeout=60) for port in ports]
         self.history: list[str] = []
+        self.permissions = PERMISSIONS
         self.passed = self.failed = 0
         oracle, ours = (table(admin) for admin in self.admins)
         # The number of words that both accept: COMMAND GETKEYS needs one fewer since Redis 7.2.
@@ -99,9 +100,9 @@ class Comparison:
         if draw < 0.2:
             return [self.random.choice(ACCOUNT)]
         if draw < 0.3:
-            selector = f"({' '.join(self.random.choices(PERMISSIONS, k=4))})"
+            selector = f"({' '.join(self.random.choices(self.permissions, k=4))})"
             return self.random.choice([[selector], selector.split()])
-        return [self.random.choice(PERMISSIONS)]
+        return [self.random.choice(self.permissions)]
 
     def set_user(self, *rules: str) -> None:
         self.history.append(" ".join(rules))
@@ -122,6 +123,9 @@ class Comparison:
 
     def user(self) -> None:
         self.history = []
+        # These two together are `allkeys` here, and not in Redis (docs/commands.md), so each user gets at most one.
+        left_out = self.random.choice(["%R~*", "%w~*"])
+        self.permissions = [rule for rule in PERMISSIONS if rule != left_out]
         self.both(self.admins, "ACL", "DELUSER", "u")
         self.set_user(*self.random.choice([["+@all"], ["+@all", "~a"], ["allkeys"], []]))
         for _ in range(4):
