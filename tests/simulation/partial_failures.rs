@@ -186,8 +186,10 @@ fn two_halves_talk_through_their_bridge() {
 fn a_node_that_resumes_during_the_search_for_a_relay_is_not_relayed() {
     for pause_ms in (500..800).step_by(60) {
         deployment(3, 1, move |cluster| async move {
-            let clients = load(&[0, 1], Pace::Every(20), 1_500);
-            tokio::join!(clients, cluster.stand_still(2, pause_ms));
+            // Only node 0 asks the paused node, so node 1 still offers to relay.
+            let set = format!("SET {} v", key_of(&cluster, |owners| owners[0] == 2));
+            tokio::join!(cluster.stand_still(2, pause_ms), cluster.ask(0, &set));
+            cluster.wait_ms(1_000).await;
             for node in 0..3 {
                 assert!(
                     !finds(&cluster, node, "link-relayed").await,
