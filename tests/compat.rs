@@ -143,55 +143,42 @@ fn those_who_wait_are_served_as_redis_serves_them() {
 /// Random ACL rules allow and deny the same calls as in Redis, on one node and on three.
 #[test]
 fn users_may_do_what_redis_lets_them_do() {
-    set_up();
-    for (nodes, users) in [("1", "60"), ("3", "15")] {
-        run(Command::new("python3")
-            .arg(compat().join("differential").join("acl.py"))
-            .arg("--oracle")
-            .arg(root().join("target/compat/bin/redis-server"))
-            .arg("--binary")
-            .arg(common::server::binary())
-            .args(["--nodes", nodes, "--users", users]));
-    }
+    compare_on_one_and_three_nodes("acl.py", [&["--users", "60"], &["--users", "15"]]);
 }
 
 /// A subscriber on any node hears the keyspace notifications that it would hear from Redis.
 #[test]
 fn keyspace_notifications_are_those_of_redis() {
-    compare_on_one_and_three_nodes("notifications.py");
+    compare_on_one_and_three_nodes("notifications.py", [&[], &[]]);
 }
 
 /// Lua's libraries and FUNCTION answer as in Redis.
 #[test]
 fn scripts_and_functions_are_those_of_redis() {
-    compare_on_one_and_three_nodes("scripting.py");
+    compare_on_one_and_three_nodes("scripting.py", [&[], &[]]);
 }
 
 /// Random stream commands, blocking reads and DUMP payloads agree with Redis, on one node and on three.
 #[test]
 fn streams_behave_as_in_redis() {
-    set_up();
-    for (nodes, sequences) in [("1", "60"), ("3", "15")] {
-        run(Command::new("python3")
-            .arg(compat().join("differential").join("streams.py"))
-            .arg("--oracle")
-            .arg(root().join("target/compat/bin/redis-server"))
-            .arg("--binary")
-            .arg(common::server::binary())
-            .args(["--nodes", nodes, "--sequences", sequences]));
-    }
+    compare_on_one_and_three_nodes(
+        "streams.py",
+        [&["--sequences", "60"], &["--sequences", "15"]],
+    );
 }
 
-fn compare_on_one_and_three_nodes(program: &str) {
+/// `flags` has the further arguments of each of the two runs.
+fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
     set_up();
-    for nodes in ["1", "3"] {
+    for (nodes, flags) in ["1", "3"].into_iter().zip(flags) {
         run(Command::new("python3")
             .arg(compat().join("differential").join(program))
             .arg("--oracle")
             .arg(root().join("target/compat/bin/redis-server"))
             .arg("--binary")
             .arg(common::server::binary())
-            .args(["--nodes", nodes]));
+            .args(["--nodes", nodes])
+            .args(flags));
     }
 }
 

@@ -6,9 +6,6 @@
 Redis 7.2 reworded the denials, so those are compared by reason and, where both name it, by object.
 """
 
-import argparse
-import contextlib
-import os
 import random
 import re
 import sys
@@ -16,13 +13,10 @@ import time
 from typing import Any
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-sys.path.append(os.path.dirname(sys.path[0]))
 
-from cluster import Cluster  # noqa: E402
 from command_table import CALLS, plain, table  # noqa: E402
+from pair import arguments, started  # noqa: E402
 from resp import Connection, parse  # noqa: E402
-from servers import start_oracle, start_ours  # noqa: E402
 
 HASH = "ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"  # Of the password "a".
 PERMISSIONS = """
@@ -165,21 +159,12 @@ def denials(servers: list[Connection]) -> set[tuple[bytes, ...]]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--oracle", required=True, help="redis-server 7.0")
-    parser.add_argument("--binary", required=True, help="our binary")
-    parser.add_argument("--nodes", type=int, default=1)
+    parser = arguments(__doc__)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--users", type=int, default=60, help="random users to compare")
     options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        oracle = stack.enter_context(contextlib.closing(start_oracle(options.oracle)))
-        if options.nodes > 1:
-            cluster = Cluster(os.path.abspath(options.binary), options.nodes, "memory").start()
-            ports = stack.enter_context(contextlib.closing(cluster)).ports
-        else:
-            ports = [stack.enter_context(contextlib.closing(start_ours(options.binary))).port]
-        comparison = Comparison(oracle.port, ports, options.seed)
+    with started(options) as (oracle_port, ports):
+        comparison = Comparison(oracle_port, ports, options.seed)
         comparison.categories()
         for _ in range(options.users):
             if comparison.failed < 20:

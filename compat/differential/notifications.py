@@ -1,21 +1,13 @@
 #!/usr/bin/env python3
 """Compares keyspace notifications with Redis's. On a cluster, a subscriber on each node must hear each event once."""
 
-import argparse
-import contextlib
-import os
 import sys
 import time
 from collections import defaultdict
-from pathlib import Path
 
 from command_table import plain
+from pair import arguments, started
 from resp import Connection, parse
-from servers import start_oracle, start_ours
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from cluster import Cluster
 
 TIMEOUT_S = 120
 WRITES = """
@@ -110,20 +102,10 @@ def compare(oracle_port, ports, classes, lines):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--oracle", required=True, help="redis-server")
-    parser.add_argument("--binary", required=True, help="our binary")
-    parser.add_argument("--nodes", type=int, default=1)
-    options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        oracle = stack.enter_context(contextlib.closing(start_oracle(options.oracle)))
-        if options.nodes > 1:
-            cluster = Cluster(os.path.abspath(options.binary), options.nodes, "memory").start()
-            ports = stack.enter_context(contextlib.closing(cluster)).ports
-        else:
-            ports = [stack.enter_context(contextlib.closing(start_ours(options.binary))).port]
+    options = arguments(__doc__).parse_args()
+    with started(options) as (oracle_port, ports):
         rounds = [("KEAn", WRITES), ("Em", MISSES), ("Kl", "set six 1,rpush seven 1"), ("", "rpush seven 1")]
-        failed = [compare(oracle.port, ports, classes, lines) > 0 for classes, lines in rounds]
+        failed = [compare(oracle_port, ports, classes, lines) > 0 for classes, lines in rounds]
     print(f"{failed.count(False)} passed, {failed.count(True)} failed, 0 skipped")
     return any(failed)
 

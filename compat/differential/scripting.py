@@ -1,19 +1,11 @@
 #!/usr/bin/env python3
 """Compares Lua's libraries and FUNCTION with Redis, byte for byte."""
 
-import argparse
-import contextlib
-import os
 import sys
 import time
-from pathlib import Path
 
+from pair import arguments, started
 from resp import Connection
-from servers import start_oracle, start_ours
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from cluster import Cluster
 
 NESTED = "local t = {} for i = 2, %d do t = {t} end "
 SCRIPTS = [
@@ -179,19 +171,9 @@ class Comparison:
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--oracle", required=True, help="redis-server")
-    parser.add_argument("--binary", required=True, help="our binary")
-    parser.add_argument("--nodes", type=int, default=1)
-    options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        oracle = stack.enter_context(contextlib.closing(start_oracle(options.oracle)))
-        if options.nodes > 1:
-            cluster = Cluster(os.path.abspath(options.binary), options.nodes, "memory").start()
-            ports = stack.enter_context(contextlib.closing(cluster)).ports
-        else:
-            ports = [stack.enter_context(contextlib.closing(start_ours(options.binary))).port]
-        comparison = Comparison(oracle.port, ports)
+    options = arguments(__doc__).parse_args()
+    with started(options) as (oracle_port, ports):
+        comparison = Comparison(oracle_port, ports)
         comparison.run()
     print(f"{comparison.passed} passed, {comparison.failed} failed, 0 skipped")
     return comparison.failed > 0

@@ -8,21 +8,15 @@ a later Redis or Valkey checks that too, but not what changed after 7.2.
 Some sequences exchange DUMP payloads between the two servers.
 """
 
-import argparse
-import contextlib
-import os
 import random
 import sys
 import time
 from typing import Any
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-sys.path.append(os.path.dirname(sys.path[0]))
 
-from cluster import Cluster  # noqa: E402
+from pair import arguments, started  # noqa: E402
 from resp import Connection, encode, parse  # noqa: E402
-from servers import start_oracle, start_ours  # noqa: E402
 
 MAX = "18446744073709551615"
 # Each word in capitals and braces is drawn from its usual values, and now and then from its odd ones.
@@ -216,21 +210,12 @@ class Comparison:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--oracle", required=True, help="redis-server 7.0 or later, or valkey-server")
-    parser.add_argument("--binary", required=True, help="our binary")
-    parser.add_argument("--nodes", type=int, default=1)
+    parser = arguments(__doc__)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--sequences", type=int, default=60)
     options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        oracle = stack.enter_context(contextlib.closing(start_oracle(options.oracle)))
-        if options.nodes > 1:
-            cluster = Cluster(os.path.abspath(options.binary), options.nodes, "memory").start()
-            ports = stack.enter_context(contextlib.closing(cluster)).ports
-        else:
-            ports = [stack.enter_context(contextlib.closing(start_ours(options.binary))).port]
-        comparison = Comparison(oracle.port, ports, options.seed)
+    with started(options) as (oracle_port, ports):
+        comparison = Comparison(oracle_port, ports, options.seed)
         for number in range(options.sequences):
             if comparison.failed < 10:
                 comparison.sequence(number)
