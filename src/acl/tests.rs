@@ -140,7 +140,7 @@ impl Replica {
         self.history.current(catalog())
     }
 
-    /// The clock stands still, so only the version vectors order the changes.
+    /// All changes have the same timestamp, so only the version vectors order them.
     fn write(&mut self, node: usize, user: Option<User>) -> Bytes {
         let version = self.history.next(NodeId(node as u128), 0, user);
         let encoded = version.encoded().clone();

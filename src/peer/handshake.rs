@@ -19,8 +19,8 @@
 //! (reflection), or for another version. Whatever is wrong, the other side sees the connection close
 //! and no more; the [`Refusal`] is for our log.
 //!
-//! The three messages prove who is at the other end when they are sent. They do not protect the
-//! frames after them from whoever owns the wire: on a network that others can write to, set `peer.tls`.
+//! The three messages authenticate both nodes. They do not authenticate later frames, so an attacker on the network
+//! can read or change those unless `peer.tls` is set.
 
 use thiserror::Error;
 

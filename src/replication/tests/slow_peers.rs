@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::*;
 use crate::membership::Impairment;
 
-/// A hedge used to discard the first request, so on a long link no answer ever counted.
+/// On a long link every read is hedged, so the answer to the first request must still count.
 #[test]
 fn the_first_request_of_a_hedged_read_still_counts() {
     let mut world = World::of_three();
