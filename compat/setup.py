@@ -3,7 +3,7 @@
 
 Everything is pinned and nothing is installed on the machine: Debian packages are downloaded and
 unpacked, Python packages go to a virtual environment, Node.js packages to a folder. Sources are
-apt, PyPI and npm only. Each part leaves a stamp with the hash of what it was made from; a second
+apt, PyPI, npm and conda-forge. Each part leaves a stamp with the hash of what it was made from; a second
 run does nothing. Needs no root: without package lists, apt gets private ones.
 
 Layout made: bin/ (redis-cli, redis-benchmark, redis-server, valkey-server, ruby), venv/, node/.
@@ -42,6 +42,8 @@ LIBRARY_PACKAGES = {
     "libzstd.so.1": "libzstd1",
 }
 PROGRAMS = ["redis-cli", "redis-benchmark", "redis-server"]
+CURRENT_REDIS = "redis-server=8.8.0"
+CURRENT_VALKEY = "valkey-server=9.1.0"
 SIDEKIQ_VERSION = "6.4.1"
 # Sidekiq, its gems, Ruby, and the shared libraries of Ruby that apt itself does not need.
 SIDEKIQ_PACKAGES = [
@@ -290,6 +292,28 @@ def make_valkey(root):
     run([root / "bin" / "valkey-server", "--version"])
 
 
+# --- conda-forge packages -------------------------------------------------------------------------
+
+
+def conda_install(root: Path, name: str, packages: list[str]) -> Path:
+    """Installs packages from conda-forge into a prefix of their own, and returns the prefix."""
+    if shutil.which("micromamba") is None:
+        raise Unavailable("there is no micromamba on this machine")
+    prefix = root / "conda" / name
+    shutil.rmtree(prefix, ignore_errors=True)
+    run(["micromamba", "create", "-q", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", *packages])
+    return prefix
+
+
+def make_current_servers(root: Path) -> None:
+    # Both packages have a program named redis-server, so each gets its own prefix.
+    redis = conda_install(root, "redis", [CURRENT_REDIS]) / "bin"
+    valkey = conda_install(root, "valkey", [CURRENT_VALKEY]) / "bin"
+    wrap(root, "redis-server-8", redis / "redis-server")
+    wrap(root, "valkey-server-9", valkey / "valkey-server")
+    wrap(root, "valkey-benchmark", valkey / "valkey-benchmark")
+
+
 # --- Node.js packages -----------------------------------------------------------------------------
 
 
@@ -322,6 +346,7 @@ def parts(root):
         Part(root, "python", clients, make_clients),
         Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
         Part(root, "valkey", [*clients, text("python/valkey.txt")], make_valkey, optional=True),
+        Part(root, "current", [str(root), CURRENT_REDIS, CURRENT_VALKEY], make_current_servers, optional=True),
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
     ]
