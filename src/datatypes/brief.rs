@@ -1,6 +1,5 @@
-//! Bytes that are kept by the million and are mostly brief: names of elements, values of fields. Up to
-//! 22 of them stand in the place itself, without an allocation and without a line of memory more to
-//! read; longer ones stand apart, and are shared by whoever copies them.
+//! A byte string for the names and values of elements, which are many and mostly short. Up to 22 bytes are stored
+//! inline, without an allocation. Longer ones are on the heap.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -12,7 +11,10 @@ use crate::types::fetch_all;
 /// So many bytes need no allocation.
 const WITHIN: usize = 22;
 
-/// See the module's head.
+/// Up to this length, a copy is cheap, and the two reference counts of a shared string are a large part of it.
+const UNSHARED_MAX: usize = 256;
+
+/// An immutable byte string of three words.
 #[derive(Clone)]
 pub struct Brief(Form);
 
@@ -20,10 +22,22 @@ pub struct Brief(Form);
 enum Form {
     /// The length, and the bytes with zeros behind them.
     Within(u8, [u8; WITHIN]),
+    /// Shared between clones.
     Apart(Arc<[u8]>),
+    /// Copied by each clone.
+    Unshared(Box<[u8]>),
 }
 
 impl Brief {
+    /// For a string that is kept long and cloned only briefly. It takes 16 bytes less, unless it is long.
+    pub(crate) fn unshared(bytes: &[u8]) -> Self {
+        if (WITHIN + 1..=UNSHARED_MAX).contains(&bytes.len()) {
+            Self(Form::Unshared(bytes.into()))
+        } else {
+            bytes.into()
+        }
+    }
+
     /// The first bytes of some words, each with its greatest byte first: 22 at most, and the others are zeros.
     #[inline]
     pub(super) fn of_words(words: [u64; 3], len: usize) -> Self {
@@ -32,20 +46,21 @@ impl Brief {
         Self(Form::Within(len as u8, within))
     }
 
-    /// Asks for the beginning of what stands apart.
+    /// Prefetches the first bytes, if they are on the heap.
     #[inline]
     pub fn fetch(&self) {
-        if let Form::Apart(bytes) = &self.0 {
-            fetch_all(bytes.get(..1).unwrap_or_default());
+        if !matches!(self.0, Form::Within(..)) {
+            fetch_all(self.get(..1).unwrap_or_default());
         }
     }
 
-    /// What it takes in memory beside itself.
+    /// Its size on the heap.
     pub fn apart_bytes(&self) -> usize {
         match &self.0 {
             Form::Within(..) => 0,
             // Two counts stand before the bytes.
             Form::Apart(bytes) => bytes.len() + 2 * size_of::<usize>(),
+            Form::Unshared(bytes) => bytes.len(),
         }
     }
 }
@@ -78,6 +93,7 @@ impl Deref for Brief {
         match &self.0 {
             Form::Within(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
             Form::Apart(bytes) => bytes,
+            Form::Unshared(bytes) => bytes,
         }
     }
 }
@@ -125,6 +141,21 @@ mod tests {
         }
         assert!(Brief::from(&b"b"[..]) > Brief::from(&long[..]));
         assert_eq!(Brief::default(), Brief::from(&b""[..]));
+    }
+
+    #[test]
+    fn an_unshared_string_has_the_same_bytes_in_less_memory() {
+        for (len, saved) in [
+            (WITHIN, 0),
+            (WITHIN + 1, 16),
+            (UNSHARED_MAX, 16),
+            (UNSHARED_MAX + 1, 0),
+        ] {
+            let bytes = vec![7; len];
+            let (shared, unshared) = (Brief::from(&*bytes), Brief::unshared(&bytes));
+            assert_eq!(unshared, shared);
+            assert_eq!(shared.apart_bytes() - unshared.apart_bytes(), saved);
+        }
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Encoder {
     }
 
     fn finish(self) -> Brief {
-        Brief::from(&*self.0)
+        Brief::unshared(&self.0)
     }
 }
 
