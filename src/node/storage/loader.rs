@@ -232,7 +232,7 @@ impl Loader {
         }
     }
 
-    /// The same of a key that is not here at all, for the sweep.
+    /// The same of a key that is not here at all, for the sweep. Of a large collection it reads only the header.
     pub(super) fn load_detached(&self, keyspace: &Arc<Keyspace>, database: Database, key: &[u8]) {
         let place = keyspace.place(key);
         let mut partition = keyspace.lock(place.partition);
@@ -245,7 +245,7 @@ impl Loader {
             keyspace,
             &mut partition,
             ((place, database, key), one),
-            Extent::Whole,
+            Extent::Cells(Vec::new(), serial()),
         );
         drop(waiting);
         drop(partition);
