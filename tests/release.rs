@@ -16,6 +16,8 @@ mod cluster;
 mod common;
 #[path = "release/data.rs"]
 mod data;
+#[path = "release/field_expiry.rs"]
+mod field_expiry;
 #[path = "release/interface.rs"]
 mod interface;
 #[path = "release/streams.rs"]

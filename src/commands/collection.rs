@@ -179,7 +179,11 @@ impl Draw {
     }
 
     /// Ranks below `len`: every choice is as likely as any other. The distinct ones ascend.
-    fn ranks(self, len: usize, sampler: &mut Sampler) -> Result<Vec<usize>, CommandError> {
+    pub(super) fn ranks(
+        self,
+        len: usize,
+        sampler: &mut Sampler,
+    ) -> Result<Vec<usize>, CommandError> {
         match self {
             Self::Repeated(count) if count > REPEATED_MAX => Err(CommandError::text(
                 "ERR value is out of range, at most 1048576 elements can be returned with repetition",

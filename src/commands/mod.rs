@@ -63,6 +63,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     string::COMMANDS,
     bitmap::COMMANDS,
     hash::COMMANDS,
+    hash::EXPIRY,
     list::COMMANDS,
     list::ENDS,
     list::BLOCKING,

@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use super::dispatch::named;
 use super::{Command, Context, Flag, Flow, Group, Outcome, is_script, pubsub};
 use crate::node::Locked;
-use crate::node::keyspace::events::{EXPIRED, EventKind, KEY_MISS};
+use crate::node::keyspace::events::{DELETED, EXPIRED, EventKind, FIELD_EXPIRED, KEY_MISS};
 use crate::resp::Argv;
 use crate::types::Database;
 
-const DEL: EventKind = ('g', "del");
 const EXPIRE: EventKind = ('g', "expire");
 const SET: EventKind = ('$', "set");
 
@@ -23,6 +22,8 @@ struct Key<'a> {
     name: &'a [u8],
     existed: bool,
     was_unreaped: bool,
+    /// It had expired with the last of its hash fields.
+    by_fields: bool,
     exists: bool,
     has_ttl: bool,
 }
@@ -35,6 +36,7 @@ struct Write<'a> {
     replied_zero: bool,
     only_rewrote: bool,
     has_trimmed: bool,
+    field_events: &'static [&'static str],
 }
 
 /// Runs a command and publishes its events.
@@ -70,6 +72,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         replied_zero: context.reply.written_from(from) == b":0\r\n",
         only_rewrote: context.session.only_rewrote,
         has_trimmed: context.session.has_trimmed,
+        field_events: context.session.field_events,
     };
     for (kind, key) in write.events() {
         publish(context, kind, &key);
@@ -81,12 +84,14 @@ fn look_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8
     let selected = std::mem::replace(&mut locked.database, database);
     let existed = locked.exists(name).unwrap_or(true);
     let was_unreaped = !existed && locked.is_unreaped(name);
+    let by_fields = was_unreaped && locked.has_only_expired_fields(name);
     locked.database = selected;
     Key {
         database,
         name,
         existed,
         was_unreaped,
+        by_fields,
         exists: existed,
         has_ttl: false,
     }
@@ -147,8 +152,10 @@ impl<'a> Write<'a> {
             keys.map(move |key| (kind, *key))
         };
         let is_moved = matches!(self.command.spec.name, "rename" | "renamenx" | "move");
-        let deleted = of(DEL, |key| key.existed && !key.exists).filter(|_| !is_moved);
-        of(EXPIRED, |key| key.was_unreaped)
+        let deleted = of(DELETED, |key| key.existed && !key.exists).filter(|_| !is_moved);
+        of(EXPIRED, |key| key.was_unreaped && !key.by_fields)
+            .chain(of(FIELD_EXPIRED, |key| key.was_unreaped && key.by_fields))
+            .chain(of(DELETED, |key| key.was_unreaped && key.by_fields))
             .chain(of(('n', "new"), |key| !key.existed && key.exists))
             .chain(self.own_events().unwrap_or_default())
             .chain(deleted)
@@ -198,6 +205,11 @@ impl<'a> Write<'a> {
             ],
             "smove" if self.only_rewrote => vec![(('s', "srem"), first)],
             "smove" => vec![(('s', "srem"), first), (('s', "sadd"), last)],
+            "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hgetex"
+            | "hsetex" | "hgetdel" => {
+                let names = self.field_events.iter();
+                names.map(|name| (('h', *name), first)).collect()
+            }
             "xadd" if self.has_trimmed => vec![(('t', "xadd"), first), (('t', "xtrim"), first)],
             _ if self.command.full_name.starts_with('x') => {
                 vec![(('t', self.stream_event()?), first)]

@@ -9,11 +9,12 @@ use super::dispatch::{Dispatch, Ended};
 use super::elsewhere::Alone;
 use crate::config::{Config, Engine};
 use crate::env::Clock;
+use crate::node::keyspace::expiry::reap_due;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Incoming, Locked, Node, Stage};
 use crate::resp::{Limits, Progress, Request, RequestReader};
 use crate::session::{ClientHandle, Session};
-use crate::store::log::{Body, DeltaRef, Entries};
+use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
 use crate::types::{ActorIndex, MAX_BULK_BYTES};
 
 /// A node with one connection, its clock moved by hand.
@@ -54,6 +55,26 @@ impl Bench {
         self.time.fetch_add(millis, Ordering::Relaxed);
     }
 
+    /// Removes expired hash fields as the seat does, and returns how many. A hash that ends counts as one.
+    pub(super) fn reclaim_fields(&mut self) -> usize {
+        let (node, now, mut due) = (&self.node, self.node.clock.wall(), Vec::new());
+        reap_due(&node.keyspace, &mut self.stage, now, 100, &mut due);
+        let mut removed = 0;
+        for one in due {
+            let mut keys = Locked::new(&node.keyspace, one.database, now, &mut self.stage);
+            keys.lock_at(one.partition);
+            removed += loop {
+                match keys.reclaim_fields(&one.key, usize::MAX) {
+                    Some(count) => break count,
+                    None => keys
+                        .read_in_place(node, one.database, &one.key)
+                        .expect("it is readable"),
+                }
+            };
+        }
+        removed
+    }
+
     /// Two empty nodes that hear of each other's writes only when told to.
     pub(super) fn apart() -> [Self; 2] {
         let mut pair = [Self::new(), Self::new()];
@@ -85,6 +106,8 @@ impl Bench {
             let entry = entry.expect("what was staged");
             let (key, record, is_delta) = match entry.body {
                 Body::Record { key, record, .. } => (key, record, false),
+                // For this node's log alone.
+                Body::Opaque(_) if entry.kind == EntryKind::BESIDE => continue,
                 Body::Opaque(bytes) => {
                     let delta = DeltaRef::parse(bytes).expect("a delta");
                     (delta.key, delta.delta, true)

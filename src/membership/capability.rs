@@ -32,6 +32,8 @@ pub(crate) enum Capability {
     Streams = 8,
     /// Function libraries.
     Functions = 10,
+    /// Hash fields with a TTL, in records, excerpts and the effects of transactions.
+    FieldExpiry = 12,
 }
 
 impl Capability {
@@ -43,6 +45,7 @@ impl Capability {
         Self::Users,
         Self::Streams,
         Self::Functions,
+        Self::FieldExpiry,
     ];
 
     /// The name that operators see.
@@ -54,6 +57,7 @@ impl Capability {
             Self::Users => "users",
             Self::Streams => "streams",
             Self::Functions => "functions",
+            Self::FieldExpiry => "field-expiry",
         }
     }
 
@@ -167,6 +171,10 @@ mod tests {
         assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
         assert_eq!(Capabilities::decode(&[0x80, 2]).to_string(), "streams");
         assert_eq!(Capabilities::decode(&[0x80, 8]).to_string(), "functions");
+        assert_eq!(
+            Capabilities::decode(&[0x80, 32]).to_string(),
+            "field-expiry"
+        );
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);
     }

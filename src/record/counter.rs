@@ -153,6 +153,8 @@ fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
 /// The values of a cell as readers see them: each with all increments that nobody who wrote a value has
 /// seen. Increments alone are a value too, and so they are on a deleted one; text takes none.
 pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) -> Versions {
+    let counting = without_hidden_sums(kind, versions, actors);
+    let versions = counting.as_deref().unwrap_or(versions);
     let mut runs = standing(versions);
     if kind != Kind::String {
         // The sum of doubles depends on their order, and what came back on its first run: the same on
@@ -200,6 +202,31 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
         });
     }
     read
+}
+
+/// The versions of a hash field without the values that HEXPIRE or HPERSIST wrote and that have lost to another. The
+/// increments in those sums count again. `None`: there is no such value.
+fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) -> Option<Versions> {
+    let is_retimed = |version: &Version| version.stamp != version.dot.hlc;
+    if kind != Kind::Hash || !versions.iter().any(is_retimed) {
+        return None;
+    }
+    let values = versions.iter().filter(|it| it.counts.run.is_none());
+    let shown = winner(values, actors)?.dot;
+    let counting = versions
+        .iter()
+        .filter(|it| !is_retimed(it) || it.dot == shown);
+    Some(counting.cloned().collect())
+}
+
+/// What a value notes that is the sum of these versions, and leaves the runs in place with their receipts.
+pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]> {
+    let values = || versions.iter().filter(|it| it.counts.run.is_none());
+    let mut notes = noted(kind, versions, &History::default(), by, Floor::NONE).into_vec();
+    notes.retain(|seen| {
+        seen.receipt().is_none() || values().any(|it| it.counts.seen.contains(seen))
+    });
+    notes.into()
 }
 
 /// What a write notes of the versions that it replaces: how far it has seen runs that may go on without

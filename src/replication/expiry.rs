@@ -16,15 +16,20 @@ use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, WallMs};
 
+/// Expired hash fields that one call removes, shared among its hashes. Each hash gets at least the second number.
+const FIELDS_AT_ONCE: usize = 1_000;
+const FIELDS_PER_HASH: usize = 8;
+
 impl Plane {
     /// Deletes those that this node coordinates and whose deadline was `grace_ms` ago. What goes to other nodes goes
     /// with the group that is being filled. How many were there? Where keys are evicted, those of others go as evicted
-    /// ones do, if nobody has ended them.
+    /// ones do, if nobody has ended them. It also removes expired hash fields, and counts each as one.
     pub fn end(&mut self, stage: &mut Stage, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(stage);
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
-        let mut ended = 0;
+        let (mut ended, mut fields) = (0, 0);
+        let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
         for one in overdue {
             let mut locked = Locked::new(&node.keyspace, one.database, now, stage);
             locked.lock_at(one.partition);
@@ -42,7 +47,13 @@ impl Plane {
                 continue;
             }
             locked.stage.fan_out(true);
-            let outcome = locked.end(one, grace_ms);
+            let mut outcome = locked.end(one, grace_ms);
+            if outcome == Ended::Not {
+                match locked.reclaim_fields(&one.key, share) {
+                    Some(removed) => fields += removed as u64,
+                    None => outcome = Ended::Cold,
+                }
+            }
             locked.stage.fan_out(false);
             drop(locked);
             match outcome {
@@ -56,7 +67,7 @@ impl Plane {
         }
         let expired = &node.keyspace.sums.expired_keys;
         expired.fetch_add(ended, Ordering::Relaxed);
-        ended
+        ended + fields
     }
 
     /// Publishes the queued keyspace notifications that are this node's to announce. True: there were some.

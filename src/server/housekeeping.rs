@@ -285,17 +285,19 @@ fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
     let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
+    let mut ended = 0;
     if !overdue.is_empty() {
         // The very first view is that of a node on its own, whatever it is a part of.
         let view = worker.node.view.load();
         let all_there =
             view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
         let grace = if all_there { 0 } else { keyspace.grace_ms() };
-        if worker.plane.borrow_mut().end(stage, &overdue, grace) > 0 {
+        ended = worker.plane.borrow_mut().end(stage, &overdue, grace);
+        if ended > 0 {
             worker.want_fan_out();
         }
     }
-    reaped + overdue.len()
+    reaped + overdue.len().max(ended as usize)
 }
 
 #[cfg(test)]

@@ -172,6 +172,8 @@ pub struct Session {
     pub(crate) only_rewrote: bool,
     /// The last XADD also removed entries, which is a keyspace event of its own.
     pub(crate) has_trimmed: bool,
+    /// The keyspace events of the last command on the TTLs of hash fields.
+    pub(crate) field_events: &'static [&'static str],
     /// A script fails with the error of a command that it called, which INFO has counted already.
     pub(crate) is_error_counted: bool,
     /// Close after the replies so far are written.
@@ -208,6 +210,7 @@ impl Session {
             timing: None,
             only_rewrote: false,
             has_trimmed: false,
+            field_events: &[],
             is_error_counted: false,
             closing: false,
         }

@@ -103,7 +103,7 @@ pub(super) fn hdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut change = context.keys.change(args.bytes()?, Kind::Hash)?;
     let mut removed = 0;
     while !args.is_done() {
-        removed += i64::from(change.remove(args.bytes()?).is_some());
+        removed += i64::from(change.remove_field(args.bytes()?).is_some());
     }
     drop(change);
     context.reply.integer(removed);

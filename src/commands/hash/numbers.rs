@@ -40,7 +40,8 @@ pub(super) fn hincrbyfloat(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         FloatError::NotAFloat => CommandError::text("ERR hash value is not a float"),
         FloatError::NotFinite => CommandError::from(error.to_string()),
     })?;
-    change.put_field(field, &sum);
+    let deadline = change.hash().deadline(field);
+    change.put_expiring(field, &sum, deadline);
     drop(change);
     context.reply.bulk(&sum);
     Ok(Flow::Done)

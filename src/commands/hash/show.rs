@@ -1,5 +1,7 @@
 //! HKEYS HVALS HGETALL HSCAN HRANDFIELD: many fields of a hash, all of them or by chance.
 
+use std::collections::BTreeMap;
+
 use crate::commands::args::Args;
 use crate::commands::collection::{Draw, ScanOptions, cursor, looked_up};
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -97,9 +99,7 @@ pub(super) fn hrandfield(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if with_values {
         draw = draw.in_pairs()?;
     }
-    let len = context.keys.hash(key)?.map_or(0, |hash| hash.len());
-    looked_up(context.stats, len > 0);
-    let ranks = draw.among(&mut context.keys, (key, Kind::Hash), len)?;
+    let ranks = draw_fields(context, key, draw)?;
     let Some(hash) = context.keys.hash(key)? else {
         context.reply.array(0);
         return Ok(Flow::Done);
@@ -122,10 +122,38 @@ pub(super) fn hrandfield(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-fn one_by_chance(context: &mut Context<'_>, key: &[u8]) -> Outcome {
-    let len = context.keys.hash(key)?.map_or(0, |hash| hash.len());
+/// The ranks of random fields that have not expired.
+fn draw_fields(
+    context: &mut Context<'_>,
+    key: &[u8],
+    draw: Draw,
+) -> Result<Vec<usize>, CommandError> {
+    let keys = &mut context.keys;
+    let (len, expired) = keys
+        .hash(key)?
+        .map_or((0, 0), |hash| (hash.len(), hash.expired()));
     looked_up(context.stats, len > 0);
-    let ranks = Draw::Distinct(1).among(&mut context.keys, (key, Kind::Hash), len)?;
+    if expired == 0 {
+        return draw.among(keys, (key, Kind::Hash), len);
+    }
+    // Each distinct pick among the live fields takes one from a sample that is large enough to hold that many.
+    let picks = draw.ranks(len, &mut keys.stage.sampler)?;
+    let mut ranks: BTreeMap<usize, usize> = picks.iter().map(|pick| (*pick, 0)).collect();
+    let sample = Draw::Distinct((ranks.len() + expired) as u64);
+    let mut sample = sample.among(keys, (key, Kind::Hash), len + expired)?;
+    let hash = keys.hash(key)?;
+    sample.retain(|rank| hash.is_some_and(|hash| hash.at(*rank).is_some()));
+    for rank in ranks.values_mut().take(sample.len()) {
+        *rank = sample.swap_remove(keys.stage.sampler.below(sample.len()));
+    }
+    Ok(picks
+        .iter()
+        .filter_map(|pick| ranks.get(pick).copied())
+        .collect())
+}
+
+fn one_by_chance(context: &mut Context<'_>, key: &[u8]) -> Outcome {
+    let ranks = draw_fields(context, key, Draw::Distinct(1))?;
     let hash = context.keys.hash(key)?;
     let drawn = ranks.first().and_then(|rank| hash?.at(*rank));
     bulk_or_null(&mut context.reply, drawn.map(|(field, _)| field));

@@ -4,6 +4,7 @@ use super::{fields, numbers, show};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 use crate::record::Kind;
+use crate::record::collection::Reach;
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -274,7 +275,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             step: 1,
             usage: &["RO"],
         },
-        cells: Cells::None,
+        cells: Cells::Reach(|_| Ok(Reach::Len)),
         acl: &[Acl::Hash],
         summary: "Counts the fields of a hash.",
         complexity: "O(1)",

@@ -1,5 +1,7 @@
 //! Hashes through the dispatcher, as Redis 7.2 answers.
 
+pub(in crate::commands) mod expiry;
+
 use crate::commands::testing::Bench;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";

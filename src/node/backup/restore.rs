@@ -85,7 +85,13 @@ impl Node {
 
     /// Can every member store this record?
     fn check_capabilities(&self, portable: &Portable<'_>) -> Result<(), String> {
-        match portable.decoded.cells().last() {
+        let cells = portable.decoded.cells();
+        let fields = cells.iter().filter(|cell| cell.kind == Kind::Hash);
+        let mut versions = fields.flat_map(|cell| &cell.versions);
+        if versions.any(|it| it.expires(Kind::Hash).is_some() || it.stamp != it.dot.hlc) {
+            self.view.load().require(Capability::FieldExpiry)?;
+        }
+        match cells.last() {
             Some(cell) if cell.kind == Kind::Stream => {
                 self.view.load().require(Capability::Streams)
             }

@@ -19,6 +19,8 @@ const QUEUED_BYTES_MAX: usize = 32 << 20;
 pub(crate) type EventKind = (char, &'static str);
 
 pub(crate) const EXPIRED: EventKind = ('x', "expired");
+pub(crate) const FIELD_EXPIRED: EventKind = ('h', "hexpired");
+pub(crate) const DELETED: EventKind = ('g', "del");
 pub(crate) const EVICTED: EventKind = ('e', "evicted");
 pub(crate) const SIBLINGS: EventKind = ('v', "siblings");
 /// Only the node that ran the read notes this one, so it publishes it too.
@@ -103,5 +105,12 @@ impl Locked<'_> {
         let space = self.partition(place.partition).space(self.database);
         let found = space.and_then(|space| space.table.get(place.token, key));
         found.is_some_and(|it| it.is(entry::COUNTED)) && self.exists(key) == Ok(false)
+    }
+
+    /// Is the key a hash whose fields have all expired?
+    pub(crate) fn has_only_expired_fields(&mut self, key: &[u8]) -> bool {
+        let place = self.place(key);
+        let hash = self.tree_at(place, key);
+        hash.is_some_and(|hash| hash.has_only_expired_fields(self.now))
     }
 }

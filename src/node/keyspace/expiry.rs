@@ -5,6 +5,7 @@
 //! replica sees a difference. Collections have an end of their own (`overdue`).
 
 mod collections;
+pub(in crate::node) mod fields;
 pub(super) mod index;
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 pub use collections::{Ended, Overdue};
 
 /// Reaps keys that are past their deadline, at most `budget`; how many? Collections are found `overdue`, and looked
-/// at again later.
+/// at again later. So are hashes with expired fields.
 pub fn reap_due(
     keyspace: &Keyspace,
     stage: &mut Stage,
@@ -74,6 +75,15 @@ pub fn reap_due(
             for due in skipped {
                 space.expiring.insert(due);
             }
+            let left = budget.saturating_sub(reaped + overdue.len() - before);
+            let is_held = |token| prepared.contains(&LockId { database, token });
+            let hashes = space.check_fields((now, left), is_held).into_iter();
+            overdue.extend(hashes.map(|key| Overdue {
+                partition: id,
+                database,
+                key,
+                since: now,
+            }));
         }
         if reaped + overdue.len() - before >= budget {
             break;

@@ -237,7 +237,7 @@ impl Locked<'_> {
                 keep(slot, left);
             }
         }
-        for (token, key, collection) in partial {
+        for (token, key, mut collection) in partial {
             let Some(mut entry) = emptied.table.remove(token, &key) else {
                 continue;
             };
@@ -249,6 +249,7 @@ impl Locked<'_> {
             if let Some(at) = collection.indexed() {
                 space.expiring.insert((at, token));
             }
+            space.field_checks.loaded(token, &mut collection);
             let mark = record::collection_mark(space.collections.add(collection));
             entry.set_record(mark.len(), |to| to.copy_from_slice(&mark));
             space.keys += 1;

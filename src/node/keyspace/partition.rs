@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use super::blocked::Waiting;
 use super::cold_filter::ColdFilter;
 use super::collection::slab::Collections;
+use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
 use crate::node::repair::anti_entropy::Hashes;
@@ -40,6 +41,8 @@ pub struct Space {
     pub keys: u64,
     /// Deadlines of hot keys, soonest first.
     pub expiring: Deadlines,
+    /// When to look for expired fields in which hot hash.
+    pub(in crate::node) field_checks: FieldChecks,
     /// Tombstones and expired stubs, waiting for the floor.
     pub dead: Dead,
     /// Who waits for something to come into which key.

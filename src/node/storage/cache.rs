@@ -298,15 +298,18 @@ pub(super) fn index_collections(keyspace: &Keyspace, space: &mut Space) {
         table,
         collections,
         expiring,
+        field_checks,
         ..
     } = space;
     for slot in table.iter() {
         if let Ok(Peek::Collection(number)) = record::peek(slot.entry.record())
             && let Some(collection) = collections.get_mut(number)
-            && let Some(at) = collection.deadline(|| keyspace.actors.lock().clone())
         {
-            collection.index(Some(at));
-            expiring.insert((at, slot.token));
+            field_checks.loaded(slot.token, collection);
+            if let Some(at) = collection.deadline(|| keyspace.actors.lock().clone()) {
+                collection.index(Some(at));
+                expiring.insert((at, slot.token));
+            }
         }
     }
 }

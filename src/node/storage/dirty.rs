@@ -90,9 +90,11 @@ impl Durable {
                         return;
                     };
                     *collected += collection.take_dirty() as i64;
-                    *sweep |= collection.indexed().is_some();
+                    *sweep |=
+                        collection.indexed().is_some() || collection.field_deadlines().is_some();
                     self.applier.cells.store(true, Ordering::Relaxed);
-                    let indexed = collection.take_indexed();
+                    let mut indexed = collection.take_indexed();
+                    indexed.extend(collection.take_deadline_entries());
                     changes.push(head_change(collection, &name, key));
                     cells.push(TakenCells {
                         name,

@@ -302,6 +302,7 @@ fn cold_collection(
     }
     keyspace.add_sums(collection.settle_bytes() as isize, 0);
     space.hashes.met(token, &mut collection);
+    space.field_checks.loaded(token, &mut collection);
     let mark = record::collection_mark(space.collections.add(collection));
     let state = entry::COUNTED | entry::COLLECTION;
     let mut entry = Entry::new(key, state, mark.len(), |to| to.copy_from_slice(&mark));

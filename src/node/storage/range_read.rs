@@ -5,7 +5,9 @@
 use std::ops::ControlFlow;
 
 use super::cells::{Read, learn, read_cells};
-use crate::record::collection::{LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span};
+use crate::record::collection::{
+    LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span, indexed_kind,
+};
 use crate::record::{Collection, Kind};
 use crate::store::key::{
     parse_cell_name, parse_record_value, parse_score_entry, places_range, score_name,
@@ -38,7 +40,7 @@ impl Part {
             Lack::Cells(names) => (names, None),
             Lack::Scores(span) => {
                 let mut names = Vec::new();
-                let take = |member: &[u8]| names.push((Kind::SortedSet, member.into()));
+                let take = |score, member: &[u8]| names.push((indexed_kind(score), member.into()));
                 let marks = read_scores(tree, of, span, take)?;
                 (names, Some(marks))
             }
@@ -73,7 +75,7 @@ fn read_scores(
     tree: &dyn Tree,
     (name, collection): Named<'_>,
     span: Span,
-    mut take: impl FnMut(&[u8]),
+    mut take: impl FnMut(u64, &[u8]),
 ) -> Result<(Mark, Mark), TreeError> {
     let at = |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
     let (mut count, mut last, mut stop) = (0, None, None);
@@ -90,7 +92,7 @@ fn read_scores(
             stop = behind.or(Some(mark));
             return ControlFlow::Break(());
         }
-        take(member);
+        take(score, member);
         (count, last) = (count + 1, Some(mark));
         ControlFlow::Continue(())
     };

@@ -230,14 +230,19 @@ impl Durable {
     fn judge_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8], now: WallMs) -> Verdict {
         if unflushed(&self.keyspace, place.database, bytes).is_some() {
             let actors = || self.keyspace.actors.lock().clone();
-            let deadline = Head::decode(bytes)
-                .ok()
-                .and_then(|head| head.deadline(actors));
             // Brought in earlier, it would only leave again.
-            let is_due = |at: WallMs| at.0.saturating_add(self.keyspace.grace_ms()) <= now.0;
-            return match deadline {
+            let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
+            let due = Head::decode(bytes).ok().and_then(|head| {
+                let fields = head.field_deadlines.map(|fields| fields.first);
+                head.deadline(actors)
+                    .map(late)
+                    .into_iter()
+                    .chain(fields)
+                    .min()
+            });
+            return match due {
                 None => Verdict::Keep,
-                Some(at) if is_due(at) => Verdict::Reap(place.database, key.to_vec()),
+                Some(at) if at <= now => Verdict::Reap(place.database, key.to_vec()),
                 Some(_) => Verdict::Later,
             };
         }

@@ -122,8 +122,31 @@ impl Applier {
                 }
                 Ok(())
             }
+            Operation::ExpireField { name, value, at } => {
+                self.expire_field(keys, key, (name, value.as_deref()), *at)
+            }
             Operation::Replay { .. } => Ok(()),
         }
+    }
+
+    fn expire_field(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        (name, value): (&[u8], Option<&[u8]>),
+        at: Option<WallMs>,
+    ) -> Result<(), Refusal> {
+        let mut change = keys.change(key, Kind::Hash)?;
+        let is_overwritten = self.late.as_ref().is_some_and(|late| {
+            let versions = change.collection().versions(Kind::Hash, name);
+            versions.iter().any(|version| late.precedes(version))
+        });
+        match value {
+            _ if is_overwritten => {}
+            Some(value) => change.put_expiring(name, value, at),
+            None => change.expire_field(name, at),
+        }
+        Ok(())
     }
 
     fn replace(

@@ -3,17 +3,20 @@
 //! The write path marks what it touches in the draft. At the end each changed key becomes an effect, made from those
 //! marks and from what the copy holds by then.
 
-use std::collections::BTreeMap;
+mod elements;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::elements::element_operations;
 use super::{own_actor, select, snapshot};
 use crate::env::rng::Sampler;
 use crate::node::{Founding, Keyspace, Locked, Refusal, Stage};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::protocol::transaction::message::{Content, Snapshot};
-use crate::record::collection::{Element, Value};
-use crate::record::stream::{self, Writer};
+use crate::record::collection::Value;
+use crate::record::stream::Writer;
 use crate::record::{CodecError, Kind};
 use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, Hlc, WallMs};
@@ -44,6 +47,8 @@ struct Marks {
     /// Touched elements. One that was only incremented has its earlier value. A counter is the element "" of
     /// [`Kind::String`].
     elements: BTreeMap<(Kind, Text), Option<Text>>,
+    /// Hash fields whose TTL has changed.
+    retimed: BTreeSet<Text>,
 }
 
 /// What a copy was like at some point.
@@ -106,7 +111,7 @@ impl Draft {
     pub(in crate::node) fn replaced(&mut self, database: Database, name: &[u8]) {
         *self.marks(database, name) = Marks {
             is_replaced: true,
-            elements: BTreeMap::new(),
+            ..Marks::default()
         };
     }
 
@@ -137,6 +142,12 @@ impl Draft {
         };
         let marks = &mut self.marks(database, name).elements;
         marks.entry((kind, element.into())).or_insert(Some(before));
+    }
+
+    /// The TTL of a hash field has changed.
+    #[cold]
+    pub(in crate::node) fn retimed(&mut self, (database, name): (Database, &[u8]), field: &[u8]) {
+        self.marks(database, name).retimed.insert(field.into());
     }
 
     /// What a write to the stream of a key may assume.
@@ -342,56 +353,4 @@ fn effect_of(keys: &mut Locked<'_>, key: &Key, tracked: &mut Tracked) -> Option<
         existed: before.exists,
         operations,
     })
-}
-
-/// Removals come first, because the key may have been emptied and begun again with another type.
-fn element_operations(
-    keys: &mut Locked<'_>,
-    name: &[u8],
-    marks: Marks,
-    string: Option<&[u8]>,
-) -> Vec<Operation> {
-    let collection = keys.shown_collection(name).ok().flatten();
-    let mut removed: BTreeMap<Kind, Vec<Text>> = BTreeMap::new();
-    let mut writes: Vec<Operation> = Vec::new();
-    let mut elements: Vec<_> = marks.elements.into_iter().collect();
-    // The seat creates new fields in the order of these writes.
-    let ordered = collection.filter(|all| all.keeps_order(Kind::Hash));
-    elements.sort_by_cached_key(|((kind, name), before)| {
-        let field = ordered.and_then(|all| all.element(*kind, name));
-        let field = field.filter(|_| *kind == Kind::Hash);
-        let is_summary = *kind == Kind::Stream && stream::name::is_summary(name);
-        (field.map(Element::created), before.is_some(), is_summary)
-    });
-    for ((kind, name), before) in elements {
-        let value = match kind {
-            Kind::String => string.map(Text::from),
-            _ => collection.and_then(|all| Some(encoded(all.element(kind, &name)?.value()))),
-        };
-        match (value, before) {
-            (Some(to), Some(from)) if !marks.is_replaced => {
-                writes.push(Operation::Increment {
-                    kind,
-                    name,
-                    from,
-                    to,
-                });
-            }
-            (Some(value), _) => match writes.last_mut() {
-                Some(Operation::Put { kind: of, elements }) if *of == kind => {
-                    elements.push((name, value));
-                }
-                _ => writes.push(Operation::Put {
-                    kind,
-                    elements: vec![(name, value)],
-                }),
-            },
-            (None, _) if marks.is_replaced || kind == Kind::String => {}
-            (None, _) => removed.entry(kind).or_default().push(name),
-        }
-    }
-    let removed = removed
-        .into_iter()
-        .map(|(kind, names)| Operation::Remove { kind, names });
-    removed.chain(writes).collect()
 }

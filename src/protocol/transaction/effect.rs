@@ -47,6 +47,12 @@ pub(crate) enum Operation {
         protocol: u8,
         words: Vec<Text>,
     },
+    /// Sets when a hash field expires, and its value if there is one. Needs the capability `field-expiry`.
+    ExpireField {
+        name: Text,
+        value: Option<Text>,
+        at: Option<WallMs>,
+    },
 }
 
 wire_enum!(Operation {
@@ -57,6 +63,7 @@ wire_enum!(Operation {
     4 => Increment { kind, name, from, to },
     5 => Expire { at, is_changed },
     6 => Replay { number, protocol, words },
+    7 => ExpireField { name, value, at },
 });
 
 /// All that a transaction did to one key.
@@ -107,6 +114,9 @@ impl Effect {
                     .map(|(name, value)| name.len() + value.len());
                 each.sum::<usize>() + elements.len() * ELEMENT_BYTES
             }
+            Operation::ExpireField { name, value, .. } => {
+                name.len() + value.as_ref().map_or(0, |value| value.len()) + ELEMENT_BYTES
+            }
             Operation::Delete | Operation::Increment { .. } | Operation::Expire { .. } => {
                 ELEMENT_BYTES
             }
@@ -128,6 +138,7 @@ impl Effect {
                 Operation::Increment { kind, name, .. } if *kind != Kind::String => {
                     all.push((*kind, name));
                 }
+                Operation::ExpireField { name, .. } => all.push((Kind::Hash, name)),
                 _ => {}
             }
         }

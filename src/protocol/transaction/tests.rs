@@ -520,6 +520,17 @@ fn the_encoding_is_frozen() {
 }
 
 #[test]
+fn the_ttl_of_a_hash_field_keeps_its_encoding() {
+    let operation = Operation::ExpireField {
+        name: b"f"[..].into(),
+        value: Some(b"v"[..].into()),
+        at: Some(WallMs(5)),
+    };
+    assert_eq!(hex(&encode(&operation)), "010701660101760105");
+    assert_eq!(decode(&encode(&operation)), Ok(operation));
+}
+
+#[test]
 fn damaged_bytes_are_refused() {
     let bytes = encode(&request());
     let read = |bytes: &[u8]| decode::<(Terms, Steps)>(bytes);

@@ -250,7 +250,11 @@ pub(in crate::record) fn decode_cell(
     let length = reader.varint()?;
     let element = Bytes::copy_from_slice(reader.bytes(length)?);
     let versions = decode_versions(reader)?;
-    if versions.is_empty() && !in_delta {
+    // Only the runs of a hash field have an expiry time.
+    let is_expiring_run = |it: &Version| it.counts.run.is_some() && it.expiry.is_some();
+    if versions.is_empty() && !in_delta
+        || kind != Kind::Hash && versions.iter().any(is_expiring_run)
+    {
         return Err(CodecError::NotCanonical);
     }
     Ok(Cell {
@@ -314,7 +318,7 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
     if flags & !(EXPIRY | TOMBSTONE | STAMP | RUN | SEEN) != 0 {
         return Err(CodecError::Unknown);
     }
-    if flags & RUN != 0 && flags & (EXPIRY | TOMBSTONE | STAMP) != 0 {
+    if flags & RUN != 0 && flags & (TOMBSTONE | STAMP) != 0 {
         return Err(CodecError::NotCanonical);
     }
     let actor = decode_actor(reader)?;

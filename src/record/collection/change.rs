@@ -153,12 +153,13 @@ impl Collection {
         } else {
             element.dots().for_each(|dot| self.digest.toggle(dot));
         }
+        let deadline = element.deadline().filter(|_| kind == Kind::Hash);
         if self.stays_packed(kind)
             && let Some(Small { packed, .. }) = &mut self.small
         {
             let (name, value) = element.pair();
             let item = packed.find(name);
-            if packed.admits(name, value, item.is_none()) {
+            if deadline.is_none() && packed.admits(name, value, item.is_none()) {
                 let old = item.map(|item| item.element(&self.element_key));
                 let created = item.map(|item| (item.at(), item.stamps().created));
                 element.with_packed(kind, |new| {
@@ -178,7 +179,15 @@ impl Collection {
         }
         let is_indexed = kind == Kind::SortedSet && self.index.is_kept();
         let member = is_indexed.then(|| element.shared_name());
+        let field = deadline.map(|_| element.shared_name());
         let old = self.part_mut(kind).insert(element, is_last);
+        let before = old.as_ref().and_then(Element::deadline);
+        if kind == Kind::Hash
+            && before != deadline
+            && let Some(field) = field.as_ref().or(old.as_ref().map(Element::shared))
+        {
+            self.move_deadline(field, before, deadline);
+        }
         if let Some(member) = member {
             let before = old.as_ref().map(|old| old.value().score());
             self.index.note(&member, before);
@@ -240,6 +249,8 @@ impl Collection {
         self.notes.note(kind, old.shared());
         if kind == Kind::SortedSet {
             self.index.note(old.shared(), Some(old.value().score()));
+        } else if kind == Kind::Hash && old.deadline().is_some() {
+            self.move_deadline(old.shared(), old.deadline(), None);
         }
         self.drop_empty(kind);
         if let Some(rest) = &mut self.rest {

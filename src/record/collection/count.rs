@@ -54,6 +54,7 @@ impl Collection {
         self.cover(mint);
         let before = self.versions(kind, name);
         let mut versions = before.clone();
+        let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
         let increment = Increment {
             kind,
             to: to.with_bytes(Bytes::copy_from_slice),
@@ -64,8 +65,13 @@ impl Collection {
             receipts,
         };
         increment.add_to(&mut versions, actors);
+        // A run has the field's deadline, so that it does not live for ever if it outlives the value.
+        if let Some(run) = versions.iter_mut().find(|version| version.dot == mint.dot) {
+            run.expiry = deadline;
+        }
         // Where the increment has replaced all versions by one, that one keeps the field's place: it becomes a value.
         if let [only] = versions.as_mut_slice()
+            && deadline.is_none()
             && self.keeps_order(kind)
             && let Some(created) = order::created(&before)
             && only.counts.run.is_some_and(|run| run.began > created)

@@ -152,7 +152,7 @@ impl Collection {
     }
 
     /// Its clock, and the cells that are one to a kind, but for its deadline.
-    fn without_parts(&self) -> Record {
+    pub(crate) fn without_parts(&self) -> Record {
         let single = self.single.iter();
         let left = single.filter(|cell| cell.kind != Kind::Deadline).cloned();
         Record::from_parts(self.clock.clone(), left.collect())

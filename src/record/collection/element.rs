@@ -5,7 +5,7 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use super::packed::{New, Stamps};
-use super::{ElementKey, order};
+use super::{ElementKey, Value, field_index, field_ttl, order};
 use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item;
 use crate::record::codec::general;
@@ -15,64 +15,13 @@ use crate::types::{Hlc, WallMs};
 use crate::version::wire::put_varint;
 use crate::version::{ActorTable, Dot};
 
-/// The value of an element.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Value {
-    /// A hash's or a list's; empty in a set.
-    Bytes(Brief),
-    /// A sorted set's.
-    Score(f64),
-}
-
-impl Value {
-    /// The value of a set's member.
-    pub fn none() -> Self {
-        Self::Bytes(Brief::default())
-    }
-
-    /// The value that versions carry as these bytes. Scores that are none read as 0.
-    pub fn from_bytes(kind: Kind, bytes: &[u8]) -> Self {
-        if kind == Kind::SortedSet {
-            let bits = bytes.try_into().map_or(0, u64::from_le_bytes);
-            let score = f64::from_bits(bits);
-            return Self::Score(if score.is_nan() { 0.0 } else { score });
-        }
-        if kind == Kind::Stream {
-            return Self::Bytes(Brief::unshared(bytes));
-        }
-        Self::Bytes(bytes.into())
-    }
-
-    /// The bytes that versions carry.
-    pub fn with_bytes<T>(&self, take: impl FnOnce(&[u8]) -> T) -> T {
-        match self {
-            Self::Bytes(bytes) => take(bytes),
-            Self::Score(score) => take(&score.to_bits().to_le_bytes()),
-        }
-    }
-
-    /// The bytes; none of a score.
-    pub fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Bytes(bytes) => bytes,
-            Self::Score(_) => &[],
-        }
-    }
-
-    /// The score; 0 for bytes. A version may carry the zero below 0, which nobody is shown.
-    pub fn score(&self) -> f64 {
-        match self {
-            Self::Bytes(_) => 0.0,
-            Self::Score(score) => *score + 0.0,
-        }
-    }
-}
-
 /// What few elements have.
 #[derive(Clone, Debug)]
 enum Extra {
     /// Its one version has overwritten a hash field that was created at this time.
     Created(Hlc),
+    /// Its one version is a hash field with a TTL.
+    Expiring { stamp: Hlc, at: WallMs },
     /// Its one version is a run of increments that nobody else has a part in.
     Run(Run),
     /// Siblings, or more about its one version.
@@ -212,10 +161,19 @@ impl Element {
         {
             return self.created_at(created);
         }
+        if let [only] = versions.as_slice()
+            && let Some(at) = field_ttl::deadline(only.expiry)
+            && only.value.is_some()
+            && only.counts.is_none()
+        {
+            let stamp = only.stamp;
+            self.extra = Some(Box::new(Extra::Expiring { stamp, at }));
+            return self;
+        }
         let is_counted = versions.iter().any(|version| !version.counts.is_none());
         let shown = versions.iter().position(|version| version.dot == self.dot);
         let only_run = match versions.as_slice() {
-            [only] if only.counts.seen.is_empty() => only.counts.run,
+            [only] if only.counts.seen.is_empty() && only.expiry.is_none() => only.counts.run,
             _ => None,
         };
         let extra = match (only_run, shown) {
@@ -245,7 +203,20 @@ impl Element {
             Some(Extra::Counted(all) | Extra::Joined(all)) => {
                 order::created(all).unwrap_or(self.dot.hlc)
             }
-            Some(Extra::Siblings(_)) => order::created(&self.versions()).unwrap_or(self.dot.hlc),
+            Some(Extra::Siblings(_) | Extra::Expiring { .. }) => {
+                order::created(&self.versions()).unwrap_or(self.dot.hlc)
+            }
+        }
+    }
+
+    /// When a hash field expires.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<WallMs> {
+        match self.extra.as_deref()? {
+            Extra::Expiring { at, .. } => Some(*at),
+            Extra::Siblings(siblings) => field_ttl::deadline(siblings.expiry),
+            Extra::Counted(all) => field_ttl::deadline_of_counter(all, self.dot),
+            Extra::Created(_) | Extra::Run(_) | Extra::Joined(_) => None,
         }
     }
 
@@ -278,7 +249,7 @@ impl Element {
     fn siblings(&self) -> Option<&Siblings> {
         match self.extra.as_deref()? {
             Extra::Siblings(siblings) => Some(siblings),
-            Extra::Created(_) | Extra::Run(_) | Extra::Counted(_) | Extra::Joined(_) => None,
+            _ => None,
         }
     }
 
@@ -301,17 +272,18 @@ impl Element {
         if let Some(Extra::Counted(all) | Extra::Joined(all)) = self.extra.as_deref() {
             return all.iter().cloned().collect();
         }
-        let (run, expiry) = match self.extra.as_deref() {
-            Some(Extra::Run(run)) => (Some(*run), None),
-            Some(Extra::Created(created)) => (None, order::to_expiry(*created, self.dot.hlc)),
-            Some(Extra::Siblings(siblings)) => (None, siblings.expiry),
-            _ => (None, None),
+        let (run, expiry, stamp) = match self.extra.as_deref() {
+            Some(Extra::Run(run)) => (Some(*run), None, None),
+            Some(Extra::Created(created)) => (None, order::to_expiry(*created, self.dot.hlc), None),
+            Some(Extra::Expiring { stamp, at }) => (None, Some(*at), Some(*stamp)),
+            Some(Extra::Siblings(siblings)) => (None, siblings.expiry, siblings.stamp),
+            _ => (None, None, None),
         };
         let siblings = self.siblings();
         let dropped = siblings.is_some_and(|siblings| siblings.dropped);
         let shown = Version {
             dot: self.dot,
-            stamp: siblings.and_then(|s| s.stamp).unwrap_or(self.dot.hlc),
+            stamp: stamp.unwrap_or(self.dot.hlc),
             expiry,
             value: (!dropped).then(|| self.value.with_bytes(Bytes::copy_from_slice)),
             counts: Counts {
@@ -365,7 +337,9 @@ impl Element {
     /// All live dots.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         let (shown, others): (_, &[Version]) = match self.extra.as_deref() {
-            None | Some(Extra::Created(_) | Extra::Run(_)) => (Some(self.dot), &[]),
+            None | Some(Extra::Created(_) | Extra::Run(_) | Extra::Expiring { .. }) => {
+                (Some(self.dot), &[])
+            }
             Some(Extra::Siblings(siblings)) => (Some(self.dot), &siblings.others),
             Some(Extra::Counted(all) | Extra::Joined(all)) => (None, all),
         };
@@ -389,6 +363,7 @@ impl Element {
         let extra = match self.extra.as_deref() {
             None => 0,
             Some(Extra::Created(_) | Extra::Run(_)) => size_of::<Extra>(),
+            Some(Extra::Expiring { .. }) => size_of::<Extra>() + field_index::ENTRY_BYTES,
             Some(Extra::Siblings(siblings)) => {
                 let others = siblings.others.iter().map(of).sum::<usize>();
                 size_of::<Extra>() + size_of::<Siblings>() + others

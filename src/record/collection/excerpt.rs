@@ -12,11 +12,14 @@
 //!          | 3 | mark | mark |                    the same by score
 //!          | 4 | kind | back | cells | place 8 |  lacked: a stretch
 //!          | 5 | back | members | mark | mark |   lacked: the same by score
+//!          | 6 | name | deadline | value |        a hash field with a TTL
+//!          | 7 | count | first | last |           all fields with a TTL; it is the first item
 //! ```
 //!
 //! Names and values have their lengths before them; a lacked name its kind, too. No payload of DUMP begins with 255.
 //! Frozen: `tests/fixtures/excerpt_v1.hex`.
 
+use super::field_index::{FieldIndex, Summary};
 use super::ranks::Landmarks;
 use super::reach::{Lack, Lacking};
 use super::stored::{Head, encode_versions};
@@ -24,7 +27,7 @@ use super::{Changed, Collection, Element, ElementKey, Mark, Span, Value, is_sing
 use crate::datatypes::ordered::Item as _;
 use crate::datatypes::position;
 use crate::record::{CodecError, Counts, Kind, Version};
-use crate::types::Hlc;
+use crate::types::{Hlc, WallMs};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{ActorTable, Dot, Floor, History};
 
@@ -36,6 +39,8 @@ const PLACES: u8 = 2;
 const MARKS: u8 = 3;
 const STRETCH: u8 = 4;
 const SPAN: u8 = 5;
+const EXPIRING: u8 = 6;
+const DEADLINES: u8 = 7;
 
 /// Elements that were put, each with its value, or removed.
 pub type Changes<'b> = Vec<(&'b [u8], Option<Value>)>;
@@ -117,6 +122,10 @@ impl Collection {
         let mut out = [&BEGINNING[..], &[kind as u8]].concat();
         put_varint(&mut out, self.count(kind) as u64);
         self.landmarks().encode(&mut out);
+        if let Some(summary) = self.field_deadlines() {
+            out.push(DEADLINES);
+            summary.encode(&mut out);
+        }
         // The key may have had another type when something was lacked.
         for lack in lacks {
             match lack {
@@ -129,6 +138,7 @@ impl Collection {
                     self.put_stretch(lacking, &mut out);
                 }
                 Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, &mut out),
+                Lack::Scores(span) if span.is_of_deadlines() => self.put_deadlines(span, &mut out),
                 Lack::Stretch(_) | Lack::Scores(_) | Lack::All => {}
             }
         }
@@ -173,6 +183,27 @@ impl Collection {
         to.encode(out);
     }
 
+    /// The same of hash fields by their deadlines.
+    fn put_deadlines(&self, span: &Span, out: &mut Vec<u8>) {
+        let (mut from, mut to) = (span.from.clone(), span.to.clone());
+        let mut all = self.fields_between(&from, &to);
+        if span.is_back {
+            from = all
+                .nth_back(span.most - 1)
+                .map_or(from, |(at, field)| Mark::before(at, field));
+        } else {
+            to = all
+                .nth(span.most - 1)
+                .map_or(to, |(at, field)| Mark::behind(at, field));
+        }
+        for (_, field) in self.fields_between(&from, &to) {
+            put_element(out, field, self.element(Kind::Hash, field));
+        }
+        out.push(MARKS);
+        from.encode(out);
+        to.encode(out);
+    }
+
     /// The collection of an excerpt, in part: all of it as if it had been written with one dot. `serial`: a number by
     /// chance, by which it is known again and its elements are drawn.
     pub fn from_excerpt(
@@ -191,6 +222,7 @@ impl Collection {
             is_indexed: kind == Kind::SortedSet,
             digest: None,
             packed: None,
+            field_deadlines: None,
             landmarks: Landmarks::decode(reader, count)?,
         };
         head.clock.insert_dot(dot);
@@ -203,12 +235,14 @@ impl Collection {
         while !reader.is_empty() {
             match reader.byte()? {
                 NAME => made.learn((kind, take_bytes(reader)?), None, actors)?,
-                ELEMENT => {
+                DEADLINES => made.field_index = Some(FieldIndex::unread(Summary::decode(reader)?)),
+                item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;
+                    let expiry = (item == EXPIRING).then(|| reader.varint().map(WallMs));
                     let cell = encode_versions(&[Version {
                         dot,
                         stamp: dot.hlc,
-                        expiry: None,
+                        expiry: expiry.transpose()?,
                         value: Some(take_bytes(reader)?.to_vec().into()),
                         counts: Counts::default(),
                     }]);
@@ -281,8 +315,12 @@ fn begin(bytes: &[u8]) -> Result<(Kind, Reader<'_>), CodecError> {
 }
 
 fn put_element(out: &mut Vec<u8>, name: &[u8], element: Option<&Element>) {
-    out.push(element.map_or(NAME, |_| ELEMENT));
+    let deadline = element.and_then(Element::deadline);
+    out.push(element.map_or(NAME, |_| deadline.map_or(ELEMENT, |_| EXPIRING)));
     put_bytes(out, name);
+    if let Some(at) = deadline {
+        put_varint(out, at.0);
+    }
     if let Some(element) = element {
         element.value().with_bytes(|value| put_bytes(out, value));
     }

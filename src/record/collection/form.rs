@@ -166,7 +166,7 @@ impl Collection {
     pub(crate) fn pack(&mut self) -> bool {
         // These hold state that a record has no room for.
         let is_busy = self.rest.is_some() || self.has_sieve() || self.miscount.get() > 0;
-        if is_busy || !self.is_small() {
+        if is_busy || self.field_deadlines().is_some() || !self.is_small() {
             return false;
         }
         if let Some(part) = self.parts.pop() {

@@ -6,6 +6,7 @@ use super::packed::{Item, Packed};
 use super::{Brief, Collection, Element, score_prefix};
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
+use crate::types::WallMs;
 
 /// A name and its value.
 type Pair<'a> = (&'a [u8], &'a [u8]);
@@ -45,6 +46,20 @@ impl Collection {
         };
         let pairs: Vec<_> = part.by_creation().into_iter().map(Element::pair).collect();
         Either::Collected(pairs.into_iter())
+    }
+
+    /// Those of a listing's fields that have not expired.
+    #[inline]
+    pub(crate) fn unexpired<'a, I: Listing<Item = Pair<'a>>>(
+        &self,
+        fields: I,
+        now: WallMs,
+    ) -> impl Listing<Item = Pair<'a>> + use<'a, I> {
+        if self.expired_count(now) == 0 {
+            return Either::Tree(fields);
+        }
+        let live = fields.filter(|(field, _)| !self.is_field_expired(field, now));
+        Either::Collected(live.collect::<Vec<_>>().into_iter())
     }
 
     /// The members of a set that have these ranks by hash.

@@ -20,6 +20,8 @@ mod digest;
 mod element;
 mod end;
 pub mod excerpt;
+mod field_index;
+mod field_ttl;
 mod form;
 mod kept;
 mod list;
@@ -40,6 +42,7 @@ mod sieve;
 mod single;
 pub mod stored;
 mod stretch;
+mod value;
 
 use smallvec::SmallVec;
 
@@ -51,7 +54,9 @@ use crate::types::planted::Miscount;
 use crate::version::{ActorTable, History, Mint};
 pub use change::Stood;
 use digest::Digest;
-pub use element::{Element, Value};
+pub use element::Element;
+use field_index::FieldIndex;
+pub(crate) use field_index::{FIELD_DEADLINE_MAX, indexed_kind};
 use form::Small;
 use kept::Notes;
 pub use kept::{Changed, Unkept};
@@ -66,6 +71,7 @@ use scores::Index;
 pub use scores::{Indexed, MARK_BYTES, Mark, Span, marked};
 pub use single::is_single;
 pub use stretch::Places;
+pub use value::Value;
 
 /// The key of the hash by which elements are ordered: the cluster's own.
 pub type ElementKey = [u8; 16];
@@ -91,6 +97,8 @@ pub struct Collection {
     notes: Notes,
     /// What the tree has of a sorted set's order by score.
     index: Index,
+    /// The fields of a hash that have a TTL.
+    field_index: Option<Box<FieldIndex>>,
     /// Logical bytes that the table's sum has of it.
     settled: usize,
     /// Under which deadline its key stands in the index of its space.
@@ -121,6 +129,7 @@ impl Collection {
             bytes: BASE_BYTES,
             notes: Notes::default(),
             index: Index::None,
+            field_index: None,
             settled: 0,
             indexed: None,
             dirty: 0,

@@ -57,8 +57,11 @@ pub(super) fn created(versions: &[Version]) -> Option<Hlc> {
         if let Some(run) = version.counts.run {
             return run.began;
         }
+        // A field with a TTL has no room for the time, and takes that of its value.
         let written = version.dot.hlc;
-        from_expiry(Kind::Hash, version.expiry, written).unwrap_or(written)
+        let valued = Some(version.stamp).filter(|stamp| *stamp > Hlc(0));
+        let created = from_expiry(Kind::Hash, version.expiry, written);
+        created.or(valued).unwrap_or(written)
     };
     versions.iter().map(of).min()
 }

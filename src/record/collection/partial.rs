@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use super::field_index::FieldIndex;
 use super::lots::Deck;
 use super::ranks::Landmarks;
 use super::reach::{Known, LEAST_CELLS};
@@ -84,7 +85,9 @@ impl Collection {
             return None;
         }
         let (counts, landmarks) = (head.counts.clone(), std::mem::take(&mut head.landmarks));
+        let field_index = head.field_deadlines.map(FieldIndex::unread);
         let mut collection = Self::from_head(head, element_key);
+        collection.field_index = field_index;
         collection.digest = digest;
         collection.bytes += landmarks.bytes();
         collection.rest = Some(Box::new(Rest {
@@ -199,6 +202,11 @@ impl Collection {
             Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),
             _ => (prefix, &[]),
         });
+        if let (Kind::Hash, Some(at), Some(index)) =
+            (kind, element.deadline(), &mut self.field_index)
+        {
+            index.learn(element.shared().clone(), at);
+        }
         self.bytes += element.bytes();
         self.part_mut(kind).insert(element, false);
         Ok(())
@@ -238,6 +246,9 @@ impl Collection {
         let kinds = (0..).map_while(Kind::from_code);
         for kind in kinds.filter(|kind| is_single(*kind)) {
             whole.set_single(kind, self.versions(kind, b""));
+        }
+        if let Some(index) = &mut self.field_index {
+            index.complete(whole.field_index);
         }
         self.parts = whole.parts;
         self.digest = whole.digest;

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::{Collection, Places, Span};
 use crate::record::Kind;
 use crate::record::codec::CodecError;
+use crate::types::WallMs;
 use crate::version::ActorTable;
 
 /// A stretch begins and ends with places that differ in more than these bits, the last of their 64: whoever goes
@@ -25,6 +26,8 @@ pub const MOST_CELLS: usize = 16_384;
 pub enum Reach {
     /// Nothing.
     Head,
+    /// The number of fields of a hash, without those that have expired.
+    Len,
     /// The cells of these names.
     Named(Kind, Vec<Box<[u8]>>),
     /// So many elements at the front and at the back: of a list, or of a sorted set by score.
@@ -119,7 +122,7 @@ impl Collection {
     /// What must be read next before a command may run that needs this much; `None`: it may.
     pub fn lacking(&self, reach: Reach) -> Option<Lack> {
         match reach {
-            Reach::Head => None,
+            Reach::Head | Reach::Len => None,
             Reach::Named(kind, names) => {
                 let names = names.into_iter().filter(|name| !self.knows(kind, name));
                 let cells: Vec<_> = names.map(|name| (kind, name)).take(MOST_CELLS).collect();
@@ -142,6 +145,21 @@ impl Collection {
             Reach::Draws(kind, draws) => self.lacking_draws(kind, draws),
             Reach::Lacked(lacks) => lacks.into_iter().find_map(|lack| self.lacking_too(lack)),
             Reach::All => self.is_partial().then_some(Lack::All),
+        }
+    }
+
+    /// The same at a time. A command that counts or draws hash fields also needs those that have expired.
+    pub(crate) fn lacking_at(&self, reach: Reach, now: WallMs) -> Option<Lack> {
+        let expired = || {
+            let lack = self.lacking_deadlines(&Span::expired(now));
+            lack.filter(|_| !self.has_only_expired_fields(now))
+        };
+        match reach {
+            Reach::Len => expired(),
+            Reach::Draws(Kind::Hash, draws) => expired().or_else(|| {
+                self.lacking_draws(Kind::Hash, draws.saturating_add(self.expired_count(now)))
+            }),
+            reach => self.lacking(reach),
         }
     }
 

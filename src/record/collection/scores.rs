@@ -210,6 +210,9 @@ impl Collection {
 
     /// What must be read for the members of a span to be here.
     pub(super) fn lacking_scores(&self, span: Span) -> Option<Lack> {
+        if span.is_of_deadlines() {
+            return self.lacking_deadlines(&span);
+        }
         let rest = self.rest.as_ref();
         let rest = rest.filter(|rest| rest.count(Kind::SortedSet) > 0 && span.from < span.to)?;
         let Span {
@@ -242,6 +245,13 @@ impl Collection {
 
     /// All members that the index has between two marks were given to [`Self::learn`].
     pub fn learned_scores(&mut self, from: Mark, to: Mark) {
+        if self
+            .field_index
+            .as_mut()
+            .is_some_and(|index| !index.learned(&from, &to))
+        {
+            self.doubt();
+        }
         let Some(rest) = &mut self.rest else {
             return;
         };

@@ -18,6 +18,7 @@ impl Collection {
             None => self.first_kind_here(),
             Some(_) => self.kinds().next(),
         };
+        let first = first.filter(|_| !self.has_only_expired_fields(now));
         if self.single.is_empty() {
             return first;
         }
@@ -113,7 +114,16 @@ impl Collection {
 impl Head {
     /// The type that the key shows, as [`Collection::shown_kind`] has it.
     pub fn shown_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
-        let kinds = self.counts.iter().map(|(kind, _)| *kind);
+        let len = self
+            .counts
+            .iter()
+            .fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
+        let is_empty = self.field_deadlines.is_some_and(|it| it.covers(len, now));
+        let kinds = self
+            .counts
+            .iter()
+            .map(|(kind, _)| *kind)
+            .filter(|_| !is_empty);
         shown_kind(&self.single, kinds, now, actors)
     }
 

@@ -3,7 +3,7 @@
 //! arrive in one ingestion.
 //!
 //! ```text
-//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind | digest | landmarks |
+//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind | digest | landmarks | field TTLs |
 //! cell: | format 1 or 2 | number of versions | versions ... |
 //! ```
 //!
@@ -12,6 +12,7 @@
 //! others have neither. The head of a large collection has the flag 2 and the digest of all its live dots,
 //! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`);
 //! the flag 8 that landmarks follow (`ranks`): their number, and of each `| score or place 8 | length | member | elements since the last |`.
+//! The flag 16 says that hash fields have a TTL (`field_index`): `| their number | first deadline | last deadline |`.
 //! Frozen: `tests/fixtures/collection_v2_*.hex` must open for ever.
 //! A cell of another generation than the head's is of a former life of the key, and waits for the
 //! sweep.
@@ -21,6 +22,7 @@
 use smallvec::SmallVec;
 
 use super::digest::Digest;
+use super::field_index::Summary;
 use super::packed::Packed;
 use super::packed::record::Opened;
 use super::ranks::Landmarks;
@@ -46,6 +48,9 @@ const INDEXED: u8 = 4;
 
 /// The flag of a head with landmarks.
 const RANKED: u8 = 8;
+
+/// The flag of a head of a hash with field TTLs.
+const EXPIRING: u8 = 16;
 
 /// From so many cells on it has a digest, and an index: fewer are read together.
 pub(super) const DIGESTED_CELLS: usize = 1_024;
@@ -73,6 +78,8 @@ pub struct Head {
     pub(super) digest: Option<Digest>,
     /// Of a large list or sorted set, if it has nothing else.
     pub(super) landmarks: Landmarks,
+    /// Of a hash with field TTLs.
+    pub(crate) field_deadlines: Option<Summary>,
     /// The elements of a packed record, which has no cells and generation 0.
     pub(super) packed: Option<Packed>,
 }
@@ -100,7 +107,11 @@ impl Head {
         let digested = self.digest.as_ref().map_or(0, |_| DIGESTED);
         let indexed = if self.is_indexed { INDEXED } else { 0 };
         let ranked = if self.landmarks.is_empty() { 0 } else { RANKED };
-        out.extend_from_slice(&[HEAD_FORMAT, counting | digested | indexed | ranked]);
+        let expiring = self.field_deadlines.map_or(0, |_| EXPIRING);
+        out.extend_from_slice(&[
+            HEAD_FORMAT,
+            counting | digested | indexed | ranked | expiring,
+        ]);
         out.extend_from_slice(&self.generation.to_le_bytes());
         general::encode_history(&self.clock, out);
         put_varint(out, self.counts.len() as u64);
@@ -115,6 +126,9 @@ impl Head {
         if ranked != 0 {
             self.landmarks.encode(out);
         }
+        if let Some(summary) = self.field_deadlines {
+            summary.encode(out);
+        }
     }
 
     /// The head that the bytes stand for.
@@ -124,7 +138,7 @@ impl Head {
         }
         let mut reader = Reader::new(bytes);
         let flags = match (reader.byte()?, reader.byte()?) {
-            (HEAD_FORMAT, flags) if flags & !(COUNTING | DIGESTED | INDEXED | RANKED) == 0 => flags,
+            (HEAD_FORMAT, flags) if flags < 2 * EXPIRING => flags,
             (HEAD_FORMAT, _) => return Err(CodecError::Unknown),
             (format, _) => return Err(CodecError::UnknownFormat(format)),
         };
@@ -146,6 +160,8 @@ impl Head {
             [(_, count)] if flags & RANKED != 0 => Landmarks::decode(&mut reader, *count)?,
             _ => Landmarks::default(),
         };
+        let field_deadlines = (flags & EXPIRING != 0).then(|| Summary::decode(&mut reader));
+        let field_deadlines = field_deadlines.transpose()?;
         let is_as_flagged = (flags & COUNTING != 0) == single.iter().any(Cell::is_counted)
             && (flags & RANKED == 0) == landmarks.is_empty();
         if !reader.is_empty() || !is_as_flagged {
@@ -159,6 +175,7 @@ impl Head {
             is_indexed: flags & INDEXED != 0,
             digest,
             landmarks,
+            field_deadlines,
             packed: None,
         })
     }
@@ -175,6 +192,7 @@ impl Head {
             is_indexed: false,
             digest: None,
             landmarks: Landmarks::default(),
+            field_deadlines: None,
             packed: Some(packed),
         })
     }
@@ -273,6 +291,7 @@ impl Collection {
             is_indexed: self.index.is_kept(),
             digest: (self.len() >= DIGESTED_CELLS).then(|| self.digest.clone()),
             landmarks: self.landmarks(),
+            field_deadlines: self.field_deadlines(),
             packed: None,
         }
     }
@@ -317,6 +336,9 @@ impl Collection {
         let index = std::mem::replace(&mut self.index, Index::None);
         self.set_cell(kind, element, versions, actors);
         self.index = index;
+        if let Some(index) = &mut self.field_index {
+            index.forget_moves();
+        }
         self.notes.unkept = Unkept::Some(Vec::new());
         Ok(())
     }

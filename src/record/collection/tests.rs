@@ -2,6 +2,7 @@
 //! come late, twice and in any order, whole records in between.
 
 mod excerpts;
+mod field_expiry;
 mod packed;
 mod sieve;
 

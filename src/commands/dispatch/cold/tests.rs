@@ -2,6 +2,7 @@
 //! little more than they show.
 
 mod excerpts;
+mod field_expiry;
 mod little;
 mod streams;
 

@@ -1,5 +1,6 @@
 //! Commands on copies, with their effects applied, must do what they do in place.
 
+mod field_expiry;
 mod streams;
 
 use proptest::prelude::*;

@@ -125,6 +125,7 @@ impl Settled<'_> {
         if pack(&mut collection, self.database) {
             return self.settle_packed(space, stage, collection, shape);
         }
+        space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
             let change = self.settle_again(space, stage, (number, collection), shape);
             space.keys = space.keys.saturating_add_signed(i64::from(change));

@@ -27,6 +27,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::collection::{Reach, STEP_BITS};
 use crate::record::{self, Collection, Kind, Peek};
+use crate::types::WallMs;
 
 /// Elements that a step of a scan shows, and where the next step begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +81,10 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
 impl Locked<'_> {
     /// A hash to read; `None`: there is no such key.
     pub fn hash(&mut self, key: &[u8]) -> Result<Option<HashView<'_>>, Refusal> {
-        Ok(self.collection(key, Kind::Hash)?.map(HashView))
+        let now = self.now;
+        Ok(self
+            .collection(key, Kind::Hash)?
+            .map(|hash| HashView(hash, now)))
     }
 
     /// A set to read.
@@ -142,19 +146,43 @@ impl Locked<'_> {
     }
 }
 
-/// A hash.
+/// A hash at a time. It shows no field that has expired by then, but those keep their ranks until they are removed.
 #[derive(Clone, Copy, Debug)]
-pub struct HashView<'v>(pub(in crate::node) &'v Collection);
+pub struct HashView<'v>(pub(in crate::node) &'v Collection, WallMs);
 
 impl<'v> HashView<'v> {
     /// The value of a field.
     pub fn get(&self, field: &[u8]) -> Option<&'v [u8]> {
-        self.0.value(Kind::Hash, field)
+        let value = self.0.value(Kind::Hash, field);
+        value.filter(|_| !self.0.is_field_expired(field, self.1))
+    }
+
+    /// When a field expires. `None`: it has no TTL, or is missing.
+    pub(crate) fn deadline(self, field: &[u8]) -> Option<WallMs> {
+        self.0.field_deadline(field).filter(|at| *at > self.1)
+    }
+
+    /// Does any field have a TTL?
+    pub(crate) fn has_deadlines(self) -> bool {
+        self.0.field_deadlines().is_some()
+    }
+
+    /// All fields with their values and deadlines, as [`Locked::put_hash`] takes them.
+    pub(crate) fn with_deadlines(
+        self,
+    ) -> impl ExactSizeIterator<Item = (&'v [u8], &'v [u8], Option<WallMs>)> + Clone {
+        self.iter()
+            .map(move |(field, value)| (field, value, self.deadline(field)))
+    }
+
+    /// How many expired fields still have a rank.
+    pub(crate) fn expired(self) -> usize {
+        self.0.expired_count(self.1)
     }
 
     /// How many fields there are.
     pub fn len(&self) -> usize {
-        self.0.count(Kind::Hash)
+        self.0.count(Kind::Hash) - self.expired()
     }
 
     /// Is there none?
@@ -169,7 +197,8 @@ impl<'v> HashView<'v> {
     ) -> impl DoubleEndedIterator<Item = (&'v [u8], &'v [u8])> + ExactSizeIterator + Clone + use<'v>
     {
         let elements = self.0.elements(Kind::Hash, ranks);
-        elements.map(|element| (element.element(), element.value().bytes()))
+        let fields = elements.map(|element| (element.element(), element.value().bytes()));
+        self.0.unexpired(fields, self.1)
     }
 
     /// All fields and values. Those of a small hash are in insertion order.
@@ -177,7 +206,7 @@ impl<'v> HashView<'v> {
         &self,
     ) -> impl DoubleEndedIterator<Item = (&'v [u8], &'v [u8])> + ExactSizeIterator + Clone + use<'v>
     {
-        self.0.fields()
+        self.0.unexpired(self.0.fields(), self.1)
     }
 
     /// Whether it is small enough to be packed. A new HSCAN then returns all of it in one step, as in Redis.
@@ -188,7 +217,8 @@ impl<'v> HashView<'v> {
     /// The field of a rank: with a rank by chance, one by chance.
     pub fn at(&self, rank: usize) -> Option<(&'v [u8], &'v [u8])> {
         let element = self.0.element_at(Kind::Hash, rank)?;
-        Some((element.element(), element.value().bytes()))
+        let is_live = element.deadline().is_none_or(|at| at > self.1);
+        is_live.then(|| (element.element(), element.value().bytes()))
     }
 
     /// One step of HSCAN: about `count` fields.

@@ -10,6 +10,7 @@
 mod begin;
 mod deadline;
 mod delta;
+mod fields;
 mod stream;
 
 use smallvec::SmallVec;

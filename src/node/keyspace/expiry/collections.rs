@@ -99,7 +99,11 @@ impl Locked<'_> {
         let Some(collection) = self.collection_at(place, key) else {
             return;
         };
-        let mut left = collection.past_deadline(&self.keyspace.actors.lock());
+        let mut left = if collection.has_only_expired_fields(self.now) {
+            collection.without_parts()
+        } else {
+            collection.past_deadline(&self.keyspace.actors.lock())
+        };
         let mint = self.mint_for(place, key, left.history());
         left.cover(mint);
         self.put_record(place, key, &left, mint.dot.hlc);

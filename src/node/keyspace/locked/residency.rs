@@ -57,7 +57,11 @@ impl Locked<'_> {
                 let lacking = cells.filter(|(kind, name)| !collection.knows(*kind, name));
                 let lacking: Cells = lacking.map(|(kind, name)| (kind, name.into())).collect();
                 if lacking.is_empty() {
-                    return false;
+                    let Some(lack) = collection.lacking_live_field(self.now) else {
+                        return false;
+                    };
+                    self.want((place, key), lack);
+                    return true;
                 }
                 lacking
             }
@@ -72,8 +76,8 @@ impl Locked<'_> {
         if self.lacks_cells_at((place, key), std::iter::empty()) {
             return true;
         }
-        let partly = self.partly(key);
-        let Some(lack) = partly.and_then(|partly| partly.lacking(reach(partly))) else {
+        let (now, partly) = (self.now, self.partly(key));
+        let Some(lack) = partly.and_then(|partly| partly.lacking_at(reach(partly), now)) else {
             return false;
         };
         self.want((place, key), lack);

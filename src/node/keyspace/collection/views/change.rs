@@ -13,7 +13,7 @@ use crate::record::collection::{Brief, Value};
 impl Change<'_, '_> {
     /// The hash as it is now.
     pub fn hash(&self) -> HashView<'_> {
-        HashView(self.collection())
+        HashView(self.collection(), self.now())
     }
 
     /// The set as it is now.
@@ -33,11 +33,13 @@ impl Change<'_, '_> {
 
     /// HSET: puts a field. True: it is new.
     pub fn put_field(&mut self, field: &[u8], value: &[u8]) -> bool {
+        self.drop_if_expired(field);
         self.put(field, Value::Bytes(value.into()))
     }
 
     /// HINCRBY: a field has come to `sum`. Unseen increments add up.
     pub fn increment_field(&mut self, field: &[u8], sum: i64) {
+        self.drop_if_expired(field);
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(sum).as_bytes();
         self.increment(field, &Value::Bytes(digits.into()), None);

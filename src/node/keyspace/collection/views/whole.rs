@@ -1,8 +1,9 @@
 //! Copies a whole collection to another key, for RENAME and COPY.
 
+use super::HashView;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::Kind;
-use crate::record::collection::{Brief, Value};
+use crate::record::collection::{Brief, FIELD_DEADLINE_MAX, Value};
 use crate::types::WallMs;
 
 /// All that a key of a collection's type shows.
@@ -10,7 +11,18 @@ use crate::types::WallMs;
 pub struct Whole {
     kind: Kind,
     elements: Vec<(Brief, Value)>,
+    /// One for each element of a hash that has field TTLs. Otherwise empty.
+    deadlines: Vec<Option<WallMs>>,
     expiry: Option<WallMs>,
+}
+
+impl Whole {
+    /// About how many bytes it takes in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let each = self.elements.iter();
+        let apart = each.map(|(name, value)| name.len() + value.bytes().len());
+        size_of_val(&*self.elements) + apart.sum::<usize>()
+    }
 }
 
 impl Locked<'_> {
@@ -20,10 +32,18 @@ impl Locked<'_> {
             return Ok(None);
         };
         let expiry = self.expiry_of(key)?.flatten();
+        let now = self.now;
         let Some(collection) = self.collection(key, kind)? else {
             return Ok(None);
         };
-        let elements = if collection.keeps_order(kind) {
+        let (hash, mut deadlines) = (HashView(collection, now), Vec::new());
+        let elements = if kind == Kind::Hash && hash.has_deadlines() {
+            let fields = hash.with_deadlines().map(|(field, value, at)| {
+                deadlines.push(at);
+                (field.into(), Value::Bytes(value.into()))
+            });
+            fields.collect()
+        } else if collection.keeps_order(kind) {
             let owned = |(field, value): (&[u8], &[u8])| (field.into(), Value::Bytes(value.into()));
             collection.fields().map(owned).collect()
         } else {
@@ -34,18 +54,44 @@ impl Locked<'_> {
         Ok(Some(Whole {
             kind,
             elements,
+            deadlines,
             expiry,
         }))
     }
 
     /// Puts a collection in the place of whatever the key shows: every element under a dot of its own.
     pub fn put_all(&mut self, key: &[u8], whole: Whole) -> Result<(), Refusal> {
+        if !whole.deadlines.is_empty() {
+            let fields = whole.elements.iter().zip(whole.deadlines);
+            let fields = fields.map(|((field, value), at)| (&**field, value.bytes(), at));
+            return self.put_hash(key, fields, whole.expiry);
+        }
         self.delete(key)?;
         let mut change = self.change(key, whole.kind)?;
         for (element, value) in whole.elements {
             change.push(&element, value);
         }
         change.set_deadline(whole.expiry);
+        Ok(())
+    }
+
+    /// Replaces a key by a hash that expires at `expiry`. Each field has its value and its deadline; expired ones are
+    /// skipped. If any has a deadline, the cluster must have the capability `field-expiry`.
+    pub(crate) fn put_hash<'f>(
+        &mut self,
+        key: &[u8],
+        fields: impl Iterator<Item = (&'f [u8], &'f [u8], Option<WallMs>)>,
+        expiry: Option<WallMs>,
+    ) -> Result<(), Refusal> {
+        self.delete(key)?;
+        let now = self.now;
+        let mut change = self.change(key, Kind::Hash)?;
+        for (field, value, at) in fields.filter(|(.., at)| at.is_none_or(|at| at > now)) {
+            change.put_expiring(field, value, at.map(|at| at.min(FIELD_DEADLINE_MAX)));
+        }
+        if !change.is_empty() {
+            change.set_deadline(expiry);
+        }
         Ok(())
     }
 }

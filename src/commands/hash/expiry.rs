@@ -1,0 +1,188 @@
+//! HEXPIRE, HTTL and their variants, HPERSIST, HGETEX, HSETEX and HGETDEL: the TTLs of hash fields.
+
+use super::expiry_args::{Fields, Options, Ttl, Unit, of_expire};
+use super::show::bulk_or_null;
+use crate::commands::collection::looked_up;
+use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::membership::Capability;
+use crate::node::{Change, Node};
+use crate::record::Kind;
+use crate::record::collection::Value;
+use crate::resp::Argv;
+use crate::types::WallMs;
+
+// What the commands answer for one field.
+const NO_FIELD: i64 = -2;
+const NO_TTL: i64 = -1;
+const CONDITION_FAILED: i64 = 0;
+const CHANGED: i64 = 1;
+const DELETED: i64 = 2;
+
+/// An older node would show a field for ever, so none gets a TTL while the cluster has such a member.
+fn check_capability(node: &Node) -> Result<(), CommandError> {
+    Ok(node.view.load().require(Capability::FieldExpiry)?)
+}
+
+/// Changes the TTL of a field that exists. Returns the reply for the field, and the event if something has changed.
+fn apply(
+    change: &mut Change<'_, '_>,
+    field: &[u8],
+    ttl: Ttl,
+    now: WallMs,
+) -> (i64, &'static [&'static str]) {
+    match ttl {
+        Ttl::Until(at) if at <= now => {
+            change.remove_field(field);
+            (DELETED, &["hdel"])
+        }
+        Ttl::Until(at) => {
+            change.expire_field(field, Some(at));
+            (CHANGED, &["hexpire"])
+        }
+        Ttl::Clear if change.hash().deadline(field).is_some() => {
+            change.expire_field(field, None);
+            (CHANGED, &["hpersist"])
+        }
+        Ttl::Clear | Ttl::Keep => (NO_TTL, &[]),
+    }
+}
+
+/// Changes the TTL of each field whose present deadline `allows` accepts, and answers with a number for each.
+fn change_ttls(
+    context: &mut Context<'_>,
+    (key, fields): (&[u8], Fields<'_>),
+    ttl: Ttl,
+    allows: impl Fn(Option<WallMs>) -> bool,
+) -> Outcome {
+    let now = context.keys.now;
+    let mut change = context.keys.change(key, Kind::Hash)?;
+    context.session.field_events = &[];
+    context.reply.array(fields.count);
+    for field in fields.names() {
+        let (answer, events) = match change.hash().get(field) {
+            None => (NO_FIELD, &[][..]),
+            Some(_) if !allows(change.hash().deadline(field)) => (CONDITION_FAILED, &[][..]),
+            Some(_) => apply(&mut change, field, ttl, now),
+        };
+        if !events.is_empty() {
+            context.session.field_events = events;
+        }
+        context.reply.integer(answer);
+    }
+    Ok(Flow::Done)
+}
+
+/// The key. Redis checks its type before the other arguments.
+fn hash_key<'a>(context: &mut Context<'_>, argv: Argv<'a>) -> Result<&'a [u8], CommandError> {
+    let key = argv.get(1).unwrap_or_default();
+    context.keys.hash(key)?;
+    Ok(key)
+}
+
+pub(super) fn expire(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> Outcome {
+    let key = hash_key(context, argv)?;
+    let at = unit.read(argv.get(2).unwrap_or_default(), context.keys.now, argv)?;
+    let (fields, condition) = of_expire(argv)?;
+    check_capability(context.node)?;
+    let allows = |old| condition.is_none_or(|condition| condition.allows(old, at));
+    change_ttls(context, (key, fields), Ttl::Until(at), allows)
+}
+
+pub(super) fn hpersist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let key = hash_key(context, argv)?;
+    change_ttls(context, (key, Fields::alone(argv)?), Ttl::Clear, |_| true)
+}
+
+pub(super) fn ttl(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> Outcome {
+    let now = context.keys.now;
+    let hash = context.keys.hash(argv.get(1).unwrap_or_default())?;
+    looked_up(context.stats, hash.is_some());
+    let fields = Fields::alone(argv)?;
+    context.reply.array(fields.count);
+    for field in fields.names() {
+        let hash = hash.filter(|hash| hash.get(field).is_some());
+        context
+            .reply
+            .integer(match hash.map(|hash| hash.deadline(field)) {
+                None => NO_FIELD,
+                Some(None) => NO_TTL,
+                Some(Some(at)) => unit.show(at, now),
+            });
+    }
+    Ok(Flow::Done)
+}
+
+pub(super) fn hgetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (key, now) = (hash_key(context, argv)?, context.keys.now);
+    let Options { fields, ttl, .. } = Options::read(argv, false, now)?;
+    if matches!(ttl, Ttl::Until(_)) {
+        check_capability(context.node)?;
+    }
+    let mut change = context.keys.change(key, Kind::Hash)?;
+    context.session.field_events = &[];
+    context.reply.array(fields.count);
+    for field in fields.names() {
+        let value = change.hash().get(field);
+        bulk_or_null(&mut context.reply, value);
+        if value.is_some()
+            && let (_, events @ [_]) = apply(&mut change, field, ttl, now)
+        {
+            context.session.field_events = events;
+        }
+    }
+    Ok(Flow::Done)
+}
+
+pub(super) fn hsetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (key, now) = (argv.get(1).unwrap_or_default(), context.keys.now);
+    let Options {
+        fields,
+        ttl,
+        must_exist,
+    } = Options::read(argv, true, now)?;
+    if matches!(ttl, Ttl::Until(_)) {
+        check_capability(context.node)?;
+    }
+    let mut change = context.keys.change(key, Kind::Hash)?;
+    let exists = |field| change.hash().get(field).is_some();
+    if must_exist.is_some_and(|wanted| fields.names().any(|field| exists(field) != wanted)) {
+        context.reply.integer(0);
+        return Ok(Flow::Done);
+    }
+    for (field, value) in fields.pairs() {
+        let at = match ttl {
+            Ttl::Keep => change.hash().deadline(field),
+            Ttl::Clear => None,
+            Ttl::Until(at) if at <= now => {
+                change.remove_field(field);
+                continue;
+            }
+            Ttl::Until(at) => Some(at),
+        };
+        change.put_expiring(field, value, at);
+    }
+    context.session.field_events = match ttl {
+        Ttl::Keep | Ttl::Clear => &["hset"],
+        Ttl::Until(at) if at <= now => &["hset", "hdel"],
+        Ttl::Until(_) => &["hset", "hexpire"],
+    };
+    context.reply.integer(1);
+    Ok(Flow::Done)
+}
+
+pub(super) fn hgetdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let mut change = context
+        .keys
+        .change(argv.get(1).unwrap_or_default(), Kind::Hash)?;
+    let fields = Fields::alone(argv)?;
+    context.session.field_events = &[];
+    context.reply.array(fields.count);
+    for field in fields.names() {
+        let value = change.remove_field(field);
+        if value.is_some() {
+            context.session.field_events = &["hdel"];
+        }
+        bulk_or_null(&mut context.reply, value.as_ref().map(Value::bytes));
+    }
+    Ok(Flow::Done)
+}

@@ -1,0 +1,297 @@
+//! The arguments of the commands on the TTLs of hash fields. The errors are those of Redis 8.8.
+
+use crate::commands::CommandError;
+use crate::commands::args::{Args, integer};
+use crate::node::Locked;
+use crate::record::Kind;
+use crate::record::collection::FIELD_DEADLINE_MAX;
+use crate::resp::Argv;
+use crate::types::WallMs;
+
+/// How a command gives or returns a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Unit {
+    millis: u64,
+    is_relative: bool,
+}
+
+impl Unit {
+    pub(super) const EX: Self = Self::new(1_000, true);
+    pub(super) const PX: Self = Self::new(1, true);
+    pub(super) const EXAT: Self = Self::new(1_000, false);
+    pub(super) const PXAT: Self = Self::new(1, false);
+
+    const fn new(millis: u64, is_relative: bool) -> Self {
+        Self {
+            millis,
+            is_relative,
+        }
+    }
+
+    fn base(self, now: WallMs) -> u64 {
+        if self.is_relative { now.0 } else { 0 }
+    }
+
+    /// The deadline that an argument of `command` gives.
+    pub(super) fn read(
+        self,
+        text: &[u8],
+        now: WallMs,
+        command: Argv<'_>,
+    ) -> Result<WallMs, CommandError> {
+        let time = u64::try_from(integer(text)?)
+            .map_err(|_| CommandError::text("ERR invalid expire time, must be >= 0"))?;
+        let at = WallMs(
+            time.saturating_mul(self.millis)
+                .saturating_add(self.base(now)),
+        );
+        if at > FIELD_DEADLINE_MAX {
+            return Err(format!("ERR invalid expire time in '{}' command", name(command)).into());
+        }
+        Ok(at)
+    }
+
+    /// A deadline in this unit, rounded up.
+    pub(super) fn show(self, at: WallMs, now: WallMs) -> i64 {
+        at.0.saturating_sub(self.base(now)).div_ceil(self.millis) as i64
+    }
+}
+
+/// The fields of a call, each followed by its value in HSETEX.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fields<'a> {
+    from: Argv<'a>,
+    pub(super) count: usize,
+    step: usize,
+}
+
+impl<'a> Fields<'a> {
+    pub(super) fn names(self) -> impl Iterator<Item = &'a [u8]> {
+        self.from.iter().step_by(self.step).take(self.count)
+    }
+
+    pub(super) fn pairs(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.names()
+            .zip(self.from.iter().skip(1).step_by(self.step))
+    }
+
+    /// `FIELDS numfields field ...` as all that follows the key.
+    pub(super) fn alone(argv: Argv<'a>) -> Result<Self, CommandError> {
+        let mut args = Args::new(argv, 2);
+        if !args.take("FIELDS") {
+            return Err(CommandError::text(
+                "ERR Mandatory argument FIELDS is missing or not at the right position",
+            ));
+        }
+        let count = positive(args.bytes()?).ok_or(CommandError::text(
+            "ERR Number of fields must be a positive integer",
+        ))?;
+        if count != args.left() {
+            return Err(CommandError::text(
+                "ERR The `numfields` parameter must match the number of arguments",
+            ));
+        }
+        let from = argv.from(4);
+        Ok(Self {
+            from,
+            count,
+            step: 1,
+        })
+    }
+
+    /// The same among options, from argument `first` on. `option` takes one option, or returns false.
+    fn among(
+        (argv, first): (Argv<'a>, usize),
+        syntax: &Syntax,
+        mut option: impl FnMut(&mut Args<'a>) -> Result<bool, CommandError>,
+    ) -> Result<Self, CommandError> {
+        let (mut args, mut fields, step) = (Args::new(argv, first), None, syntax.step);
+        while let Some(word) = args.peek() {
+            if !args.take("FIELDS") {
+                if option(&mut args)? {
+                    continue;
+                }
+                return Err(CommandError::Quoted(
+                    [b"ERR unknown argument: ", word].concat(),
+                ));
+            }
+            if fields.is_some() {
+                return Err(CommandError::text(
+                    "ERR FIELDS keyword specified multiple times",
+                ));
+            }
+            if args.left() < syntax.least {
+                return Err(syntax.too_few.map_or_else(
+                    || CommandError::Arity(name(argv).into()),
+                    CommandError::text,
+                ));
+            }
+            let count = positive(args.bytes()?).ok_or(CommandError::text(syntax.bad_count))?;
+            if count > args.left() / step {
+                return Err(CommandError::text("ERR wrong number of arguments"));
+            }
+            let at = argv.len() - args.left();
+            let from = argv.from(at);
+            (fields, args) = (
+                Some(Self { from, count, step }),
+                Args::new(argv, at + count * step),
+            );
+        }
+        fields.ok_or(CommandError::text("ERR missing FIELDS argument"))
+    }
+}
+
+/// What differs between the commands that take FIELDS among options.
+struct Syntax {
+    /// Arguments per field.
+    step: usize,
+    /// Arguments that must follow FIELDS, and the error otherwise if it is not that of the arity.
+    least: usize,
+    too_few: Option<&'static str>,
+    bad_count: &'static str,
+}
+
+const EXPIRE: Syntax = Syntax {
+    step: 1,
+    least: 2,
+    too_few: Some("ERR FIELDS requires at least numfields and one field argument"),
+    bad_count: "ERR Parameter `numFields` should be greater than 0",
+};
+
+const GET: Syntax = Syntax {
+    step: 1,
+    least: 1,
+    too_few: None,
+    bad_count: "ERR invalid number of fields",
+};
+
+const SET: Syntax = Syntax { step: 2, ..GET };
+
+/// NX, XX, GT or LT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Condition {
+    Nx,
+    Xx,
+    Gt,
+    Lt,
+}
+
+impl Condition {
+    /// May a field that has this deadline get the new one? No deadline counts as the latest.
+    pub(super) fn allows(self, old: Option<WallMs>, new: WallMs) -> bool {
+        match self {
+            Self::Nx => old.is_none(),
+            Self::Xx => old.is_some(),
+            Self::Gt => old.is_some_and(|old| new > old),
+            Self::Lt => old.is_none_or(|old| new < old),
+        }
+    }
+}
+
+/// What follows the time in HEXPIRE.
+pub(super) fn of_expire(argv: Argv<'_>) -> Result<(Fields<'_>, Option<Condition>), CommandError> {
+    use Condition::{Gt, Lt, Nx, Xx};
+    let (mut condition, mut has_several) = (None, false);
+    let fields = Fields::among((argv, 3), &EXPIRE, |args| {
+        let Some(new) = one_of(args, [("NX", Nx), ("XX", Xx), ("GT", Gt), ("LT", Lt)]) else {
+            return Ok(false);
+        };
+        has_several |= condition.replace(new).is_some_and(|old| old != new);
+        Ok(true)
+    })?;
+    if has_several {
+        return Err(CommandError::text("ERR Multiple condition flags specified"));
+    }
+    Ok((fields, condition))
+}
+
+/// What HGETEX or HSETEX does to a field's TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ttl {
+    Keep,
+    Clear,
+    Until(WallMs),
+}
+
+/// The options of HGETEX and HSETEX.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options<'a> {
+    pub(super) fields: Fields<'a>,
+    pub(super) ttl: Ttl,
+    /// FXX or FNX.
+    pub(super) must_exist: Option<bool>,
+}
+
+impl<'a> Options<'a> {
+    pub(super) fn read(argv: Argv<'a>, is_set: bool, now: WallMs) -> Result<Self, CommandError> {
+        const UNITS: [(&str, Unit); 4] = [
+            ("EX", Unit::EX),
+            ("PX", Unit::PX),
+            ("EXAT", Unit::EXAT),
+            ("PXAT", Unit::PXAT),
+        ];
+        let (syntax, default, word, other) = if is_set {
+            (&SET, Ttl::Clear, "KEEPTTL", Ttl::Keep)
+        } else {
+            (&GET, Ttl::Keep, "PERSIST", Ttl::Clear)
+        };
+        let (mut ttl, mut must_exist) = (None, None);
+        let fields = Fields::among((argv, 2), syntax, |args| {
+            if is_set && let Some(wanted) = one_of(args, [("FXX", true), ("FNX", false)]) {
+                let twice =
+                    CommandError::text("ERR Only one of FXX or FNX arguments can be specified");
+                return must_exist.replace(wanted).map_or(Ok(true), |_| Err(twice));
+            }
+            let unit = one_of(args, UNITS);
+            if unit.is_none() && !args.take(word) {
+                return Ok(false);
+            }
+            if ttl.is_some() {
+                return Err(format!(
+                    "ERR Only one of EX, PX, EXAT, PXAT or {word} arguments can be specified"
+                )
+                .into());
+            }
+            ttl = Some(match unit.map(|unit| (unit, args.bytes())) {
+                None => other,
+                Some((unit, Ok(time))) => Ttl::Until(unit.read(time, now, argv)?),
+                Some(_) => return Err(CommandError::text("ERR missing expire time")),
+            });
+            Ok(true)
+        })?;
+        let ttl = ttl.unwrap_or(default);
+        Ok(Self {
+            fields,
+            ttl,
+            must_exist,
+        })
+    }
+}
+
+/// The key of a call with FIELDS among its options, if it or one of these fields must be loaded.
+pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
+    let (key, name) = (argv.get(1)?, argv.get(0)?);
+    let is_set = name.eq_ignore_ascii_case(b"hsetex");
+    let fields = if is_set || name.eq_ignore_ascii_case(b"hgetex") {
+        Options::read(argv, is_set, keys.now).map(|options| options.fields)
+    } else {
+        of_expire(argv).map(|(fields, _)| fields)
+    };
+    let names = fields.ok().into_iter().flat_map(Fields::names);
+    let cells = names.map(|field| (Kind::Hash, field));
+    keys.lacks_cells(key, cells).then_some(key)
+}
+
+fn one_of<T, const N: usize>(args: &mut Args<'_>, words: [(&str, T); N]) -> Option<T> {
+    let found = words.into_iter().find(|(word, _)| args.take(word));
+    found.map(|(_, meaning)| meaning)
+}
+
+fn positive(text: &[u8]) -> Option<usize> {
+    let count = usize::try_from(integer(text).ok()?).ok();
+    count.filter(|count| *count > 0)
+}
+
+fn name(argv: Argv<'_>) -> String {
+    String::from_utf8_lossy(argv.get(0).unwrap_or_default()).to_ascii_lowercase()
+}

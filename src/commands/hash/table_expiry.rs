@@ -1,0 +1,192 @@
+//! The TTLs of hash fields: the table.
+
+use super::expiry;
+use super::expiry_args::{Unit, first_cold};
+use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::record::Kind;
+
+const KEY: Arg = Arg::key("key");
+const FIELD: Arg = Arg::new("field", ArgKind::String);
+const COUNT: Arg = Arg::new("numfields", ArgKind::Integer);
+const FIELDS: Arg = Arg::block("fields", &[COUNT, FIELD.many()]).with("FIELDS");
+const PAIR: Arg = Arg::block("data", &[FIELD, Arg::new("value", ArgKind::String)]);
+const SECONDS: Arg = Arg::new("seconds", ArgKind::Integer);
+const MILLISECONDS: Arg = Arg::new("milliseconds", ArgKind::Integer);
+const UNIX_SECONDS: Arg = Arg::new("unix-time-seconds", ArgKind::UnixTime);
+const UNIX_MILLISECONDS: Arg = Arg::new("unix-time-milliseconds", ArgKind::UnixTime);
+
+const CONDITION: Arg = Arg::one_of(
+    "condition",
+    &[
+        Arg::word("nx", "NX"),
+        Arg::word("xx", "XX"),
+        Arg::word("gt", "GT"),
+        Arg::word("lt", "LT"),
+    ],
+)
+.maybe();
+
+const fn key(usage: &'static [&'static str]) -> KeySpec {
+    KeySpec::Range {
+        first: 1,
+        last: 1,
+        step: 1,
+        usage,
+    }
+}
+
+const WRITE: CommandSpec = CommandSpec {
+    group: Group::Hash,
+    since: "7.4.0",
+    arity: -6,
+    flags: &[Flag::Write, Flag::Fast],
+    keys: key(&["RW", "update"]),
+    cells: Cells::Own(first_cold),
+    acl: &[Acl::Hash],
+    complexity: "O(N) where N is the number of specified fields",
+    semantics: Semantics::ReadModifyWrite,
+    ..CommandSpec::DEFAULT
+};
+
+const READ: CommandSpec = CommandSpec {
+    arity: -5,
+    flags: &[Flag::Readonly, Flag::Fast],
+    keys: key(&["RO", "access"]),
+    cells: Cells::at(Kind::Hash, 4, -1, 1),
+    args: &[KEY, FIELDS],
+    semantics: Semantics::QuorumRead,
+    ..WRITE
+};
+
+/// The table.
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "hexpire",
+        summary: "Sets the TTL of hash fields in seconds.",
+        args: &[KEY, SECONDS, CONDITION, FIELDS],
+        run: |context, argv| expiry::expire(context, argv, Unit::EX),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hpexpire",
+        summary: "Sets the TTL of hash fields in milliseconds.",
+        args: &[KEY, MILLISECONDS, CONDITION, FIELDS],
+        run: |context, argv| expiry::expire(context, argv, Unit::PX),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hexpireat",
+        summary: "Sets the expiry time of hash fields as a Unix time in seconds.",
+        args: &[KEY, UNIX_SECONDS, CONDITION, FIELDS],
+        run: |context, argv| expiry::expire(context, argv, Unit::EXAT),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hpexpireat",
+        summary: "Sets the expiry time of hash fields as a Unix time in milliseconds.",
+        args: &[KEY, UNIX_MILLISECONDS, CONDITION, FIELDS],
+        run: |context, argv| expiry::expire(context, argv, Unit::PXAT),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "httl",
+        summary: "Returns the TTL of hash fields in seconds.",
+        tips: &["nondeterministic_output"],
+        run: |context, argv| expiry::ttl(context, argv, Unit::EX),
+        ..READ
+    },
+    CommandSpec {
+        name: "hpttl",
+        summary: "Returns the TTL of hash fields in milliseconds.",
+        tips: &["nondeterministic_output"],
+        run: |context, argv| expiry::ttl(context, argv, Unit::PX),
+        ..READ
+    },
+    CommandSpec {
+        name: "hexpiretime",
+        summary: "Returns the expiry time of hash fields as a Unix time in seconds.",
+        run: |context, argv| expiry::ttl(context, argv, Unit::EXAT),
+        ..READ
+    },
+    CommandSpec {
+        name: "hpexpiretime",
+        summary: "Returns the expiry time of hash fields as a Unix time in milliseconds.",
+        run: |context, argv| expiry::ttl(context, argv, Unit::PXAT),
+        ..READ
+    },
+    CommandSpec {
+        name: "hpersist",
+        arity: -5,
+        cells: READ.cells,
+        summary: "Removes the TTL of hash fields.",
+        args: &[KEY, FIELDS],
+        run: expiry::hpersist,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hgetex",
+        since: "8.0.0",
+        arity: -5,
+        keys: key(&["RW", "access", "update"]),
+        summary: "Returns the values of hash fields, and may set or remove their TTL.",
+        args: &[
+            KEY,
+            Arg::one_of(
+                "expiration",
+                &[
+                    SECONDS.with("EX"),
+                    MILLISECONDS.with("PX"),
+                    UNIX_SECONDS.with("EXAT"),
+                    UNIX_MILLISECONDS.with("PXAT"),
+                    Arg::word("persist", "PERSIST"),
+                ],
+            )
+            .maybe(),
+            FIELDS,
+        ],
+        run: expiry::hgetex,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hsetex",
+        since: "8.0.0",
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
+        summary: "Sets hash fields, and may set or keep their TTL.",
+        args: &[
+            KEY,
+            Arg::one_of(
+                "condition",
+                &[Arg::word("fnx", "FNX"), Arg::word("fxx", "FXX")],
+            )
+            .maybe(),
+            Arg::one_of(
+                "expiration",
+                &[
+                    SECONDS.with("EX"),
+                    MILLISECONDS.with("PX"),
+                    UNIX_SECONDS.with("EXAT"),
+                    UNIX_MILLISECONDS.with("PXAT"),
+                    Arg::word("keepttl", "KEEPTTL"),
+                ],
+            )
+            .maybe(),
+            Arg::block("fields", &[COUNT, PAIR.many()]).with("FIELDS"),
+        ],
+        divergence: Some(
+            "With a time in the past, it sends no notification unless it removes a field.",
+        ),
+        run: expiry::hsetex,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "hgetdel",
+        since: "8.0.0",
+        arity: -5,
+        keys: key(&["RW", "access", "delete"]),
+        cells: READ.cells,
+        summary: "Returns the values of hash fields, and deletes the fields.",
+        args: &[KEY, FIELDS],
+        run: expiry::hgetdel,
+        ..WRITE
+    },
+];

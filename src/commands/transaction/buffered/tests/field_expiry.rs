@@ -1,0 +1,60 @@
+//! The TTLs of hash fields in transactions.
+
+use super::*;
+use crate::commands::hash::tests::expiry::{all_ttls, by_chance, filling};
+use crate::env::rng::Sampler;
+
+fn filled(fields: usize) -> Bench {
+    let mut bench = Bench::new();
+    filling(fields).for_each(|line| drop(bench.run(&line)));
+    bench
+}
+
+#[test]
+fn commands_on_records_and_excerpts_do_what_they_do_in_place() {
+    for (fields, among) in [(5, 5), (2_000, 2_000), (2_000, 10)] {
+        let ([mut seat, mut model], mut chance) =
+            ([filled(fields), filled(fields)], Sampler::seeded(3));
+        for _ in 0..40 {
+            let lines = [(); 4].map(|()| by_chance(among, &mut chance));
+            let lines = lines.each_ref().map(String::as_str);
+            assert_eq!(
+                transact(&mut seat, &split(&lines), false),
+                lines.map(|line| model.run(line)),
+                "{lines:?}"
+            );
+            seat.pass(30);
+            model.pass(30);
+            seat.reclaim_fields();
+        }
+        transact(&mut seat, &split(&["COPY h copy"]), false);
+        let expected = model.run(&all_ttls("h", fields));
+        seat.check(&[
+            (&all_ttls("h", fields), &expected),
+            (&all_ttls("copy", fields), &expected),
+        ]);
+    }
+}
+
+#[test]
+fn a_large_hash_is_counted_from_an_excerpt() {
+    let mut seat = filled(20_000);
+    seat.pass(10);
+    let jobs = [job(&seat, &split(&["HLEN h"]))];
+    let want = Want {
+        key: Key::new(Database(0), b"h"),
+        parts: Some(Text::default()),
+    };
+    let snapshots = read(&mut seat, vec![want]);
+    let mut workspace = Workspace::new(&seat.node, snapshots);
+    let reply = (0..10).find_map(|_| {
+        let trial = workspace.run((&seat.node, &seat.stats), jobs.iter());
+        let Ok(Trial::Ran { wanted, result, .. }) = trial else {
+            panic!("{trial:?}");
+        };
+        assert!(wanted.iter().all(|want| want.parts.is_some()));
+        workspace.learn(read(&mut seat, wanted));
+        Some(render(&result?.results.pop()??.pop()?.reply).0)
+    });
+    assert_eq!(reply.as_deref(), Some(":19800"));
+}

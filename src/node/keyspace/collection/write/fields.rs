@@ -1,0 +1,56 @@
+//! Writes to hash fields that have a TTL, or get one.
+
+use super::Change;
+use crate::node::keyspace::events::FIELD_EXPIRED;
+use crate::record::collection::Value;
+use crate::types::WallMs;
+
+impl Change<'_, '_> {
+    /// Removes a field if it has expired. Every write to a field begins with this.
+    #[inline]
+    pub(in crate::node) fn drop_if_expired(&mut self, field: &[u8]) {
+        if self.collection().is_field_expired(field, self.locked.now) {
+            self.remove(field);
+            let events = &self.locked.keyspace.events;
+            events.note(FIELD_EXPIRED, self.locked.database, self.key);
+        }
+    }
+
+    /// HDEL: removes a field, and returns the value that it showed.
+    #[inline]
+    pub(crate) fn remove_field(&mut self, field: &[u8]) -> Option<Value> {
+        self.drop_if_expired(field);
+        self.remove(field)
+    }
+
+    /// HSETEX: puts a field that expires at this time, or never.
+    pub(crate) fn put_expiring(&mut self, field: &[u8], value: &[u8], at: Option<WallMs>) {
+        self.put_field(field, value);
+        if let Some(at) = at {
+            self.plain = None;
+            self.parts().0.attach_deadline(field, at);
+        }
+    }
+
+    /// HEXPIRE, HPERSIST: changes when a field expires. A missing field stays missing.
+    pub(crate) fn expire_field(&mut self, field: &[u8], at: Option<WallMs>) {
+        if self.hash().get(field).is_none() {
+            return;
+        }
+        let (mint, keyspace) = (self.mint(), self.locked.keyspace);
+        self.adds_only = false;
+        let (collection, history) = self.parts();
+        let known = |dot| history.insert_dot(dot);
+        collection.retime_field((field, at), mint, &keyspace.actors.lock(), known);
+        match &mut self.locked.stage.draft {
+            Some(draft) => draft.retimed((self.locked.database, self.key), field),
+            None => self.note(field),
+        }
+    }
+
+    /// The time of the write.
+    #[inline]
+    pub(in crate::node) fn now(&self) -> WallMs {
+        self.locked.now
+    }
+}

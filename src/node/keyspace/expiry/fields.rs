@@ -1,0 +1,145 @@
+//! Active expiry of hash fields.
+//!
+//! Every node hides an expired field. The seat removes it, as HDEL would. That needs no grace period: a write that has
+//! extended the TTL has a dot of its own, which the removal does not cover.
+
+use std::collections::BTreeSet;
+
+use crate::node::keyspace::events::{DELETED, FIELD_EXPIRED};
+use crate::node::keyspace::locked::Locked;
+use crate::node::keyspace::partition::Space;
+use crate::record::collection::{Brief, Lack, Reach, Span};
+use crate::record::{Collection, Kind};
+use crate::types::{Token, WallMs};
+
+/// The longest time until a hash is checked. It bounds how long the entry of a deleted or evicted hash stays.
+const CHECK_MAX_MS: u64 = 600_000;
+
+/// A hash whose expired fields were not removed is checked again after this time. Another node has its seat.
+const AGAIN_MS: u64 = 10_000;
+
+/// Expired fields that are read from disk at a time.
+const READ_FIELDS: usize = 4_096;
+
+/// When to check which hash in memory. An entry counts only while the hash has the same time, so none is ever removed.
+///
+/// It is apart from the index of key TTLs, which also tells eviction and INFO which keys are volatile.
+#[derive(Debug, Default)]
+pub(in crate::node) struct FieldChecks(BTreeSet<(WallMs, Token)>);
+
+impl FieldChecks {
+    /// A collection has changed.
+    #[inline]
+    pub(in crate::node) fn changed(&mut self, token: Token, hash: &mut Collection, now: WallMs) {
+        if let Some(deadlines) = hash.field_deadlines() {
+            let latest = WallMs(now.0 + CHECK_MAX_MS);
+            self.schedule(token, hash, deadlines.first.min(latest));
+        }
+    }
+
+    /// A collection has come into the memtable.
+    pub(in crate::node) fn loaded(&mut self, token: Token, hash: &mut Collection) {
+        if let Some(check) = hash.field_check() {
+            *check = None;
+            self.schedule(token, hash, WallMs(0));
+        }
+    }
+
+    /// The hash is checked at this time, or earlier.
+    fn schedule(&mut self, token: Token, hash: &mut Collection, at: WallMs) {
+        let check = hash.field_check();
+        if let Some(check) = check.filter(|check| check.is_none_or(|planned| at < planned)) {
+            *check = Some(at);
+            self.0.insert((at, token));
+        }
+    }
+
+    fn pop_due(&mut self, now: WallMs) -> Option<(WallMs, Token)> {
+        self.0.first().filter(|(at, _)| *at <= now)?;
+        self.0.pop_first()
+    }
+}
+
+impl Space {
+    /// Runs up to `budget` checks, and returns the hashes that may have expired fields. A hash that `is_held` waits.
+    pub(super) fn check_fields(
+        &mut self,
+        (now, budget): (WallMs, usize),
+        is_held: impl Fn(Token) -> bool,
+    ) -> Vec<Box<[u8]>> {
+        let mut due = Vec::new();
+        for _ in 0..budget {
+            let Some((at, token)) = self.field_checks.pop_due(now) else {
+                break;
+            };
+            for key in self.table.keys_of(token) {
+                let number = self.number_of(token, &key);
+                let Some(hash) = number.and_then(|number| self.collections.get_mut(number)) else {
+                    continue;
+                };
+                let check = hash.field_check();
+                if check.and_then(|it| it.take_if(|it| *it == at)).is_none() {
+                    continue;
+                }
+                if hash.field_deadlines().is_none_or(|it| it.first > now) {
+                    self.field_checks.changed(token, hash, now);
+                } else if is_held(token) {
+                    self.field_checks.schedule(token, hash, WallMs(now.0 + 1));
+                } else {
+                    let again = WallMs(now.0 + AGAIN_MS);
+                    self.field_checks.schedule(token, hash, again);
+                    due.push(key);
+                }
+            }
+        }
+        due
+    }
+}
+
+impl Locked<'_> {
+    /// Removes up to `limit` expired fields of a hash, and returns how many. A hash that has no others is deleted, and
+    /// counts as one. `None`: the key must be loaded first. The caller coordinates its partition, and has locked it.
+    pub(crate) fn reclaim_fields(&mut self, key: &[u8], limit: usize) -> Option<usize> {
+        let (place, now, database) = (self.place(key), self.now, self.database);
+        let deadlines = self
+            .tree_at(place, key)
+            .and_then(Collection::field_deadlines);
+        if deadlines.is_none_or(|deadlines| deadlines.first > now) {
+            return Some(0);
+        }
+        if self.lacks_reach(key, |hash| reach_of_reclaim(hash, now)) {
+            let space = self.partition_mut(place.partition).space_mut(database);
+            let number = space.number_of(place.token, key)?;
+            let (hash, soon) = (space.collections.get_mut(number)?, WallMs(now.0 + 1));
+            space.field_checks.schedule(place.token, hash, soon);
+            return None;
+        }
+        let (hash, events) = (self.tree_at(place, key)?, &self.keyspace.events);
+        if hash.has_only_expired_fields(now) {
+            self.end_at(place, key);
+            events.note(FIELD_EXPIRED, database, key);
+            events.note(DELETED, database, key);
+            return Some(1);
+        }
+        let fields: Vec<Brief> = hash.expired_fields(now).take(limit).cloned().collect();
+        let Ok(Some(mut change)) = self.change_there(key, Kind::Hash) else {
+            return Some(0);
+        };
+        for field in &fields {
+            change.remove(field);
+        }
+        if !fields.is_empty() {
+            events.note(FIELD_EXPIRED, database, key);
+        }
+        Some(fields.len())
+    }
+}
+
+/// More is read only when the expired fields in memory are gone.
+fn reach_of_reclaim(hash: &Collection, now: WallMs) -> Reach {
+    if hash.expired_count(now) > 0 || hash.has_only_expired_fields(now) {
+        return Reach::Head;
+    }
+    let earliest = Span::expired(now).limited(false, READ_FIELDS);
+    Reach::Lacked(vec![Lack::Scores(earliest)])
+}

@@ -1,0 +1,78 @@
+//! Turns the marks of a collection's elements into operations.
+
+use std::collections::BTreeMap;
+
+use super::{Marks, encoded};
+use crate::node::Locked;
+use crate::protocol::transaction::effect::{Operation, Text};
+use crate::record::collection::Element;
+use crate::record::{Kind, stream};
+
+/// Removals come first, because the key may have been emptied and begun again with another type.
+pub(super) fn element_operations(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+    marks: Marks,
+    string: Option<&[u8]>,
+) -> Vec<Operation> {
+    let collection = keys.shown_collection(name).ok().flatten();
+    let mut removed: BTreeMap<Kind, Vec<Text>> = BTreeMap::new();
+    let mut writes: Vec<Operation> = Vec::new();
+    let deadline = |field: &[u8]| collection.and_then(|all| all.field_deadline(field));
+    // A field that is put gets its deadline with its value.
+    let is_put = |field: &Text| marks.elements.get(&(Kind::Hash, field.clone())) == Some(&None);
+    let retimed = marks
+        .retimed
+        .into_iter()
+        .filter(|field| !marks.is_replaced && !is_put(field));
+    let retimed = retimed.map(|name| Operation::ExpireField {
+        at: deadline(&name),
+        value: None,
+        name,
+    });
+    let retimed: Vec<Operation> = retimed.collect();
+    let mut elements: Vec<_> = marks.elements.into_iter().collect();
+    // The seat creates new fields in the order of these writes.
+    let ordered = collection.filter(|all| all.keeps_order(Kind::Hash));
+    elements.sort_by_cached_key(|((kind, name), before)| {
+        let field = ordered.and_then(|all| all.element(*kind, name));
+        let field = field.filter(|_| *kind == Kind::Hash);
+        let is_summary = *kind == Kind::Stream && stream::name::is_summary(name);
+        (field.map(Element::created), before.is_some(), is_summary)
+    });
+    for ((kind, name), before) in elements {
+        let value = match kind {
+            Kind::String => string.map(Text::from),
+            _ => collection.and_then(|all| Some(encoded(all.element(kind, &name)?.value()))),
+        };
+        match (value, before) {
+            (Some(to), Some(from)) if !marks.is_replaced => {
+                writes.push(Operation::Increment {
+                    kind,
+                    name,
+                    from,
+                    to,
+                });
+            }
+            (value @ Some(_), _) if kind == Kind::Hash && deadline(&name).is_some() => {
+                let at = deadline(&name);
+                writes.push(Operation::ExpireField { name, value, at });
+            }
+            (Some(value), _) => match writes.last_mut() {
+                Some(Operation::Put { kind: of, elements }) if *of == kind => {
+                    elements.push((name, value));
+                }
+                _ => writes.push(Operation::Put {
+                    kind,
+                    elements: vec![(name, value)],
+                }),
+            },
+            (None, _) if marks.is_replaced || kind == Kind::String => {}
+            (None, _) => removed.entry(kind).or_default().push(name),
+        }
+    }
+    let removed = removed
+        .into_iter()
+        .map(|(kind, names)| Operation::Remove { kind, names });
+    removed.chain(writes).chain(retimed).collect()
+}

@@ -1,0 +1,68 @@
+//! The stored forms of field TTLs.
+
+use crate::record::collection::delta::{Delta, encode_changed};
+use crate::record::collection::stored::Head;
+use crate::record::collection::{Lack, Span, Value};
+use crate::record::{Collection, Kind};
+use crate::types::{Actor, ActorIndex, Hlc, WallMs, hex};
+use crate::version::{ActorTable, Dot, Floor, History, Mint};
+
+fn mint(hlc: u64) -> Mint {
+    Mint {
+        dot: Dot::new(ActorIndex(0), Hlc(hlc)),
+        interval_from: Hlc(0),
+    }
+}
+
+/// The delta, the header and an excerpt of a hash with an expiring value and an expiring counter.
+#[test]
+fn field_ttls_are_written_as_the_fixture_has_them() {
+    let actors = ActorTable::from_entries([Actor(0xA1)]).expect("one");
+    let mut hash = Collection::new(History::default(), 1, [7; 16]);
+    let number = |digits: &[u8]| Value::Bytes(digits.into());
+    hash.put(
+        (Kind::Hash, b"a"),
+        number(b"1"),
+        mint(1),
+        Floor::default,
+        drop,
+    );
+    hash.attach_deadline(b"a", WallMs(1_000));
+    hash.increment(
+        (Kind::Hash, b"n"),
+        &number(b"2"),
+        mint(2),
+        Floor::NONE,
+        &actors,
+        drop,
+    );
+    hash.retime_field((b"n", Some(WallMs(2_000))), mint(3), &actors, drop);
+    hash.increment(
+        (Kind::Hash, b"n"),
+        &number(b"5"),
+        mint(4),
+        Floor::NONE,
+        &actors,
+        drop,
+    );
+
+    let (mut delta, mut head) = (Vec::new(), Vec::new());
+    let names = [(Kind::Hash, &b"a"[..]), (Kind::Hash, &b"n"[..])];
+    encode_changed(&hash, hash.clock(), names.into_iter(), &mut delta);
+    hash.head().encode(&mut head);
+    let excerpt = hash.excerpt(Kind::Hash, &[Lack::Scores(Span::expired(WallMs(1_000)))]);
+    let frozen = include_str!("../../../../tests/fixtures/field_expiry_v1.hex");
+    let frozen: Vec<&str> = frozen.lines().collect();
+    assert_eq!(frozen, [hex(&delta), hex(&head), hex(&excerpt)]);
+
+    assert_eq!(Head::decode(&head), Ok(hash.head()));
+    let record = Delta::decode(&delta).expect("it decodes").record();
+    let copy = Collection::from_record(record, 1, [7; 16], &actors);
+    assert_eq!(copy.value(Kind::Hash, b"n"), Some(&b"5"[..]));
+    assert_eq!(copy.field_deadline(b"n"), Some(WallMs(2_000)));
+    let part = Collection::from_excerpt(&excerpt, (mint(1).dot, &actors), 1, [7; 16]);
+    assert_eq!(
+        part.expect("it decodes").field_deadlines(),
+        hash.field_deadlines()
+    );
+}
