@@ -19,6 +19,7 @@ ALLOWED = {
     "fcall": (SCRIPTS, "flags"), "fcall_ro": (SCRIPTS, "flags"),
     "georadius": (NO_STORE, "flags", "categories", "keys"),
     "georadiusbymember": (NO_STORE, "flags", "categories", "keys"),
+    "migrate": ("It is refused in MULTI and scripts, and only the server finds the keys after KEYS.", "flags", "keys"),
     "readonly": (QUORUMS, "categories"), "readwrite": (QUORUMS, "categories"),
     "config|resetstat": (SEVEN_TWO, "tips"), "config|rewrite": (SEVEN_TWO, "tips"),
     # Scripts may call them: they answer at once.
@@ -69,6 +70,7 @@ lpush a b
 mget a b
 mset a 1 b 2
 msetnx a 1 b 2
+migrate h 1 a 0 1
 move a 1
 memory usage a
 object encoding a

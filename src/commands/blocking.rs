@@ -110,6 +110,7 @@ pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
         KeySpec::None
         | KeySpec::All
         | KeySpec::Streams { .. }
+        | KeySpec::Migrated
         | KeySpec::Sorted { .. }
         | KeySpec::Storing { .. } => (argv.len(), None),
     };

@@ -25,6 +25,7 @@ use super::context::{Context, Flow, Outcome, Wait};
 use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
+use super::spec::KeySpec;
 use super::transaction;
 use super::{blocking, cluster, notifications, scripting, sort};
 use crate::node::status::stats::WorkerStats;
@@ -172,6 +173,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             || scripting::moves(self.node, session, (command, argv), self.instant)
         {
             return Ended::Hold;
+        }
+        if matches!(command.spec.keys, KeySpec::Migrated) {
+            return Ended::Split;
         }
         if let Some(elsewhere) = &mut self.elsewhere {
             let routed = if transaction::is_exec(command) {

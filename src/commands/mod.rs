@@ -81,6 +81,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     generic::KEYS,
     generic::EXPIRY,
     generic::VALUES,
+    generic::migrate::COMMANDS,
     sort::COMMANDS,
     connection::COMMANDS,
     pubsub::COMMANDS,

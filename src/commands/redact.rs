@@ -23,7 +23,7 @@ fn is_secret_setting(name: &str) -> bool {
 pub(super) fn may_hold_secrets(full_name: &str) -> bool {
     matches!(
         full_name,
-        "auth" | "hello" | "config|set" | "acl|setuser" | "acl|dryrun"
+        "auth" | "hello" | "migrate" | "config|set" | "acl|setuser" | "acl|dryrun"
     )
 }
 
@@ -38,6 +38,7 @@ pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
     };
     let is_secret = |index: usize| match command.spec.name {
         "auth" => index > 0,
+        "migrate" => super::generic::migrate::is_secret(argv, index),
         "setuser" => index > 1,
         "dryrun" => index > 3 && resolve(argv.from(3)).is_none_or(|tried| tried.secrets),
         "hello" => (1..=2).any(|by| before(index, by).eq_ignore_ascii_case(b"auth")),
@@ -59,6 +60,18 @@ pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
 #[cfg(test)]
 mod tests {
     use crate::commands::testing::Bench;
+
+    #[test]
+    fn the_credentials_of_migrate_are_hidden() {
+        let words = "MIGRATE host 1 auth 0 5 AUTH keys AUTH2 user word KEYS auth key".split(' ');
+        let words = crate::resp::OwnedArgv::from_words(words.map(str::as_bytes));
+        let command = super::resolve(words.argv()).unwrap();
+        let shown = super::redacted(command, words.argv()).unwrap();
+        assert_eq!(
+            shown.argv().iter().collect::<Vec<_>>().join(&b' '),
+            b"MIGRATE host 1 auth 0 5 AUTH (redacted) AUTH2 (redacted) (redacted) KEYS auth key"
+        );
+    }
 
     #[test]
     fn the_slow_log_and_monitors_see_no_secrets() {

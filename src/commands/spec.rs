@@ -270,6 +270,8 @@ pub enum KeySpec {
         /// The first argument that may be that word.
         from: u8,
     },
+    /// MIGRATE: the third argument, or all that follow KEYS. Dispatch leaves the command to the connection.
+    Migrated,
     /// The whole keyspace (SCAN, FLUSHALL, ...): it locks what it visits by itself.
     All,
 }

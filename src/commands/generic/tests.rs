@@ -159,6 +159,6 @@ fn copy_and_move_check_where_to() {
 
 #[test]
 fn what_this_server_does_not_have_is_unknown() {
-    let reply = Bench::new().run("MIGRATE h 1 k 0 1");
+    let reply = Bench::new().run("REPLICAOF h 1");
     assert!(reply.starts_with("-ERR unknown command"), "{reply}");
 }

@@ -2,7 +2,7 @@
 
 use super::Command;
 use crate::commands::spec::KeySpec;
-use crate::commands::{sort, stream};
+use crate::commands::{generic, sort, stream};
 use crate::resp::Argv;
 
 /// The keys of a call, in the order of its fields. 0, where the name stands, means none.
@@ -125,6 +125,10 @@ impl Command {
             }
             KeySpec::Streams { .. } => {
                 let positions = stream::read::key_positions(argv);
+                keys.together = (positions.start, positions.end, 1);
+            }
+            KeySpec::Migrated => {
+                let positions = generic::migrate::key_positions(argv);
                 keys.together = (positions.start, positions.end, 1);
             }
             KeySpec::None | KeySpec::All => keys.together = (0, 0, 1),

@@ -52,6 +52,7 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
             (destination, destination as i8, 1)
         }
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } => (1, 1, 1),
+        KeySpec::Migrated => (3, 3, 1),
         KeySpec::Counted { .. } | KeySpec::Streams { .. } | KeySpec::None | KeySpec::All => {
             (0, 0, 0)
         }

@@ -12,6 +12,9 @@ const DESTINATION: &[&str] = &["OW", "update"];
 /// How a key is used that is only read.
 const READ: &[&str] = &["RO", "access"];
 
+/// How a key is used that MIGRATE moves.
+const MOVED: &[&str] = &["RW", "access", "delete"];
+
 const ONE_KEY: [(&str, i64); 3] = [("lastkey", 0), ("keystep", 1), ("limit", 0)];
 
 /// What a cluster client routes a command by: its keys, or its shard channels.
@@ -49,6 +52,12 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
                 begin_search_behind((word, from), DESTINATION, reply);
                 find_keys("range", &ONE_KEY, reply);
             }
+        }
+        KeySpec::Migrated => {
+            reply.set(2);
+            key_range(3, 3, 1, MOVED, reply);
+            // A password may be the word KEYS.
+            unknown(MOVED, reply);
         }
         KeySpec::Streams { from } => {
             reply.set(1);
@@ -249,6 +258,7 @@ pub(in crate::commands) fn usage_of(
         }
         KeySpec::Range { usage, .. } => usage,
         KeySpec::Streams { .. } => READ,
+        KeySpec::Migrated => MOVED,
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } if number == 0 => READ,
         KeySpec::Counted {
             destination, usage, ..

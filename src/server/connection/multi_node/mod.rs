@@ -2,6 +2,7 @@
 //!
 //! - `transaction`: commands, scripts and EXECs that run atomically across partitions.
 //! - `per_key`: MGET, MSET and DEL, split by key.
+//! - `migrate_keys`: MIGRATE, also on a single node.
 //! - `watch`: WATCH.
 //! - `scan`: SCAN, KEYS and DBSIZE.
 //! - `broadcast`: commands for every node.
@@ -10,6 +11,7 @@
 
 mod broadcast;
 pub(super) mod legacy;
+mod migrate_keys;
 mod per_key;
 pub(super) mod replies;
 mod rpc;

@@ -130,6 +130,7 @@ impl Connection {
             "config|set" | "policy|set" | "policy|del" | "acl|setuser" | "acl|deluser"
             | "acl|load" | "function|load" | "function|delete" | "function|flush"
             | "function|restore" => self.for_all(words).await,
+            "migrate" => Box::pin(self.migrate_keys(words)).await,
             "watch" => self.watch_apart(words).await,
             _ if !self.worker.node.view.load().has_transactions() => {
                 return Box::pin(self.without_transaction(command, words)).await;
