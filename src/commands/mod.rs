@@ -49,6 +49,7 @@ pub use scripting::named_script;
 pub(crate) use scripting::{
     Placement, begin_worker, end_trials, is_script, note_refusal, placement, preload_script,
 };
+pub(crate) use server::SWAPDB_ON_CLUSTER;
 pub use spec::{Acl, Arg, ArgKind, Asking, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{Complete, Executed, Job, Trial, Workspace};
@@ -88,6 +89,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     server::ABOUT,
     acl::COMMANDS,
     server::ADMIN,
+    server::SWAPDB,
     cluster::COMMANDS,
     sentinel::COMMANDS,
     causal::COMMANDS,

@@ -49,6 +49,10 @@ fn sample(command: &Command) -> Vec<String> {
     while words.len() < usize::from(command.spec.arity.unsigned_abs()) {
         words.push("1".to_owned());
     }
+    // With KEYS, the single key of MIGRATE must be empty.
+    if command.spec.keys == KeySpec::Migrated {
+        words[3].clear();
+    }
     words
 }
 
@@ -134,7 +138,7 @@ fn commands_over_all_keys_and_channels_are_accounted_for() {
     let is_admin = |command: &Command| command.spec.has(Flag::Admin);
     assert_eq!(
         names(&|it| it.spec.keys == KeySpec::All && !is_admin(it)),
-        "cluster|countkeysinslot cluster|getkeysinslot dbsize flushall flushdb info keys memory|stats randomkey scan"
+        "cluster|countkeysinslot cluster|getkeysinslot dbsize flushall flushdb info keys memory|stats randomkey scan swapdb"
     );
     assert_eq!(
         names(&|it| it.write && it.spec.keys == KeySpec::None && !is_admin(it)),

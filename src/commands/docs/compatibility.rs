@@ -18,7 +18,7 @@ const ABSENT: &[(&str, &str)] = &[
         "It is for debugging Redis.",
     ),
     (
-        "client|caching client|getredir client|tracking migrate swapdb",
+        "client|caching client|getredir client|tracking",
         "Not implemented yet.",
     ),
 ];

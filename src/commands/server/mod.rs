@@ -9,11 +9,14 @@ mod memory;
 mod node;
 mod refusal;
 mod slow;
+mod swapdb;
 mod table_about;
 mod table_admin;
 
 pub(super) use introspect::categories;
 pub(super) use keys::usage_of;
+pub(super) use swapdb::COMMANDS as SWAPDB;
+pub(crate) use swapdb::SWAPDB_ON_CLUSTER;
 pub(super) use table_about::COMMANDS as ABOUT;
 pub(super) use table_admin::COMMANDS as ADMIN;
 

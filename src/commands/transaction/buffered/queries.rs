@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::commands::acl::key_filter;
 use crate::commands::dispatch::Ended;
-use crate::commands::{Command, Context, KeySpec, Semantics};
+use crate::commands::{Command, Context, KeySpec, SWAPDB_ON_CLUSTER, Semantics};
 use crate::glob;
 use crate::node::transaction::{Copies, Text};
 use crate::record::Kind;
@@ -36,7 +36,9 @@ pub(super) fn answer(
     is_from_script: bool,
 ) -> Option<Ended> {
     if command.write {
-        context.reply.error(NO_FLUSH);
+        let is_swap = command.spec.name == "swapdb";
+        let refusal = if is_swap { SWAPDB_ON_CLUSTER } else { NO_FLUSH };
+        context.reply.error(refusal);
         return Some(Ended::Replied);
     }
     let (database, name) = (context.session.database, command.full_name.as_str());

@@ -131,6 +131,7 @@ impl Connection {
             | "acl|load" | "function|load" | "function|delete" | "function|flush"
             | "function|restore" => self.for_all(words).await,
             "migrate" => Box::pin(self.migrate_keys(words)).await,
+            "swapdb" => super::replies::error(crate::commands::SWAPDB_ON_CLUSTER),
             "watch" => self.watch_apart(words).await,
             _ if !self.worker.node.view.load().has_transactions() => {
                 return Box::pin(self.without_transaction(command, words)).await;

@@ -38,7 +38,7 @@ enum Role {
 
 fn role(command: &Command) -> Role {
     match command.spec.keys {
-        KeySpec::All if command.write => Role::Flush,
+        KeySpec::All if command.write && command.spec.name != "swapdb" => Role::Flush,
         _ if command.spec.semantics == Semantics::Coverage || is_script(command) => Role::Executor,
         KeySpec::None if command.spec.name == "select" => Role::Both,
         KeySpec::None | KeySpec::All => Role::Connection,

@@ -92,3 +92,17 @@ fn the_gc_scan_finds_expired_fields_that_are_only_on_disk() {
     pair.0.cool();
     pair.run("HLEN h");
 }
+
+#[test]
+fn swapdb_moves_keys_that_are_only_on_disk() {
+    let mut pair = filled();
+    pair.run("SET s 1 PX 500;SELECT 1;RPUSH s a b");
+    pair.0.cool();
+    pair.run("SWAPDB 0 1");
+    pair.0.cool();
+    pair.run(&format!(
+        "GET s;PTTL s;{};SELECT 0;LRANGE s 0 -1",
+        all_ttls("h", FIELDS)
+    ));
+    assert_eq!(pair.0.run("DBSIZE"), ":1");
+}
