@@ -167,6 +167,25 @@ fn streams_behave_as_in_redis() {
     );
 }
 
+/// The TTLs of hash fields agree with Redis 8, on one node and on three.
+#[test]
+fn hash_fields_expire_as_in_redis() {
+    set_up();
+    let oracle = root().join("target/compat/bin/redis-server-8");
+    if !oracle.exists() {
+        return skip("hash_fields.py: redis-server-8 is not installed");
+    }
+    // The later of two `--oracle` options counts.
+    let flags = |steps| ["--oracle", oracle.to_str().unwrap(), "--steps", steps];
+    compare_on_one_and_three_nodes("hash_fields.py", [&flags("1500"), &flags("500")]);
+}
+
+/// MIGRATE and SWAPDB agree with Redis, and MIGRATE keeps a key that changes meanwhile.
+#[test]
+fn keys_move_between_servers_and_databases_as_in_redis() {
+    compare_on_one_and_three_nodes("moves.py", [&[], &[]]);
+}
+
 /// `flags` has the further arguments of each of the two runs.
 fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
     set_up();
