@@ -17,10 +17,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tls", &["types"]),
     ("env", &["types", "tls"]),
     ("metrics", &["types"]),
-    ("config", &["types", "tls", "glob"]),
+    ("resp", &["types"]),
+    ("config", &["types", "tls", "glob", "resp"]),
     // Values: pure data and algebra.
     ("glob", &[]),
-    ("resp", &["types"]),
     ("datatypes", &["types", "resp"]),
     ("rdb", &["types", "datatypes", "resp"]),
     ("version", &["types"]),

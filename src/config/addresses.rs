@@ -40,6 +40,12 @@ fn port_or(given: u16, client: u16, above: u16) -> Option<u16> {
 }
 
 impl Config {
+    /// The addresses of `client.bind`, without the `-` that makes one optional.
+    pub(crate) fn client_hosts(&self) -> Vec<&str> {
+        let hosts = self.client.bind.iter();
+        hosts.map(|host| host.trim_start_matches('-')).collect()
+    }
+
     /// The plain client port, or the TLS port if the plain one is closed.
     pub(crate) fn client_port(&self) -> u16 {
         match self.client.port {
@@ -76,7 +82,7 @@ impl Config {
         }
         let peers = self.peer_address();
         let peer_host = host_of(&peers);
-        match self.client.bind.as_slice() {
+        match self.client_hosts().as_slice() {
             [one] if !is_any(one) && (!is_loopback(one) || is_loopback(peer_host)) => {
                 with_port(of_bind(one), port)
             }

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
+use super::Config;
 use super::idle::IDLE;
+use super::rewrite::literal;
 use super::settings::{SETTINGS, Setting};
 
 /// How wide a comment may be.
@@ -27,12 +29,12 @@ A setting has the same name everywhere. Later rows override earlier ones:
 
 | Source | Example |
 |---|---|
-| File, given with `--config` | `n = 3` under `[cluster]`. [dynamo.toml](../dynamo.toml) has all defaults |
+| File: `dynamo FILE` or `--config FILE` | `n = 3` under `[cluster]`. [dynamo.toml](../dynamo.toml) has all defaults. A [redis.conf](#redisconf) works too |
 | Environment | `DYNAMO_CLUSTER_N=3` |
-| Flag | `--set cluster.n=3` |
+| Flag | `--set cluster.n=3`. Redis's `-p`, `--bind`, `--dir`, `--maxmemory`, `--requirepass` and `--unixsocket` work too |
 | Command | `CONFIG SET cluster.n 3` |
 
-An unknown name in the file or a flag prevents startup. `dynamo check --config FILE` reports all problems at once.
+An unknown name in the file or a flag prevents startup. `dynamo check FILE` reports all problems at once.
 
 The Scope column says how a setting changes:
 
@@ -41,6 +43,55 @@ The Scope column says how a setting changes:
 - **cluster**: it is the same on all nodes. The node that creates the cluster takes it from its own configuration. After
   that, CONFIG SET on any node changes it for all, including nodes that are down. A file that disagrees causes a
   warning.
+
+## Values
+
+| Kind | Forms |
+|---|---|
+| Size | `1073741824`, `1gb`, `1 GB`, `1.5gb`, `512Mi`, `1GiB`, `1tb`, or `25%` of memory. As in Redis, `k`, `m`, `g` and `t` are powers of 1000. With `b`, `i` or `ib` they are powers of 1024 |
+| List | A TOML array, or items separated by commas or spaces: `DYNAMO_PEER_SEEDS=n1,n2` |
+| Path | A leading `~/` is the home directory, unless the path exists under a directory named `~` |
+
+A file is UTF-8 or UTF-16. Its comments may also be in a code page such as Latin-1. CONFIG REWRITE keeps the encoding.
+An empty `RUST_LOG` counts as unset.
+";
+
+const REDIS_CONF: &str = "
+## redis.conf
+
+`dynamo redis.conf` starts a node from the file of a Redis or Valkey server. `dynamo check redis.conf > dynamo.toml`
+converts it. The output includes the password and any flags, but not the environment. CONFIG REWRITE refuses to change a
+redis.conf. A file is read as TOML if it is named `*.toml` or starts with `[section]` or `key =`.
+
+Quoting, `include` and paths relative to `dir` work as in Redis. A directive in a Redis name column above sets that
+setting, and so does a setting's own name, as in `peer.seeds n1 n2`. These directives differ:
+
+| Directive | Effect |
+|---|---|
+| `bind` | Without it, the node listens on loopback only. Host names other than `localhost` are refused |
+| `dir` | The data directory. A `dump.rdb` or an append-only file in it is not loaded |
+| `save`, `appendonly` | Every write goes to the commit log. Only `save \"\"` without `appendonly yes` and with an evicting `maxmemory-policy` selects the memory engine |
+| `appendfsync no` | Applies only with `save \"\"`, because Redis fsyncs its snapshots. Otherwise `everysec` applies |
+| `maxmemory`, `maxmemory-policy` | The disk engine limits its memory and evicts nothing |
+| `tls-port` | Clients need a certificate unless `tls-auth-clients` says otherwise, as in Redis |
+| `tls-cluster`, `tls-replication` | `peer.tls` is on if either is |
+| `enable-debug-command local` | The same as `no` |
+| `daemonize`, `logfile`, `pidfile` | None. The node stays in the foreground and logs to standard error |
+
+One warning names all directives that have no effect. These prevent startup, because ignoring them would be unsafe:
+
+| Directive | Use instead |
+|---|---|
+| `rename-command` | An [ACL rule](users.md) that denies the command |
+| `user` | The same lines in an `aclfile`. The line that Redis's CONFIG REWRITE adds for an unchanged default user is accepted |
+| `replicaof`, `slaveof` | `dynamo admin import` to copy a Redis, or `--seed` to join a cluster |
+| `cluster-enabled yes` | `--seed`, and `client.cluster_port` for cluster clients |
+| `sentinel` | `client.sentinel_names` |
+| `min-replicas-to-write` above 0 | `cluster.w` |
+| `tls-protocols` without TLSv1.2 | Nothing: the node accepts TLS 1.2 and 1.3 |
+| `tls-auth-clients-user` | AUTH |
+| `loadmodule` | Nothing: there are no modules |
+| A likely typo, such as `requirepas` | The name that the error suggests |
 ";
 
 const POLICIES_AND_IGNORED: &str = "
@@ -92,7 +143,38 @@ pub fn shipped_file() -> String {
     out
 }
 
-/// What stands above a setting.
+/// A `dynamo.toml` with the settings that differ from their defaults.
+pub(super) fn equivalent_file(config: &Config) -> String {
+    let defaults = Config::default();
+    let mut out = String::from("# Settings that are not listed have their defaults.\n");
+    let mut section = "";
+    for setting in SETTINGS {
+        let value = setting.get(config);
+        if value == setting.get(&defaults) {
+            continue;
+        }
+        if setting.section() != section {
+            section = setting.section();
+            // Writing to a string does not fail.
+            let _ = write!(out, "\n[{section}]\n");
+        }
+        let size = value.parse().ok().filter(|_| setting.unit == "bytes");
+        let value = size
+            .and_then(with_unit)
+            .unwrap_or_else(|| literal(setting, &value));
+        let _ = writeln!(out, "{} = {value}", setting.key());
+    }
+    out
+}
+
+/// A size as a TOML string, if a unit divides it.
+fn with_unit(bytes: u64) -> Option<String> {
+    let mut units = [("gb", 1 << 30), ("mb", 1 << 20)].into_iter();
+    let (name, unit) = units.find(|(_, unit)| bytes > 0 && bytes.is_multiple_of(*unit))?;
+    Some(format!("\"{}{name}\"", bytes / unit))
+}
+
+/// The comment above a setting.
 fn explained(setting: &Setting) -> String {
     let mut text = setting.doc.to_owned();
     let free = setting.allowed == "a text" || setting.allowed.starts_with("true");
@@ -160,6 +242,7 @@ pub fn markdown() -> String {
     for idle in IDLE {
         let _ = writeln!(out, "- `{}`", idle.names.join("`, `"));
     }
+    out.push_str(REDIS_CONF);
     out
 }
 

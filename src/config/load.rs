@@ -1,13 +1,14 @@
-//! Where settings come from: default < file < environment < flags. Every problem is told at once,
-//! each on a line with where it stands and what was meant.
+//! Loads the settings: default < file < environment < flags. All problems are reported at once, each on a line with
+//! its location.
 
 use std::path::Path;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::encoding::{self, NOT_UTF8, has_escapes};
 use super::settings::{find, set};
-use super::{Config, PolicyConfig, rules, value};
+use super::{Config, PolicyConfig, redis_conf, rules, value};
 
 /// What is wrong with the configuration: one line a problem.
 #[derive(Debug, thiserror::Error)]
@@ -23,41 +24,56 @@ pub struct Loaded {
     pub warnings: Vec<String>,
 }
 
-/// Reads the configuration. `file`: a TOML file; `environment`: variables, of which those named
+/// Reads the configuration. `file`: a dynamo.toml or a redis.conf; `environment`: variables, of which those named
 /// `DYNAMO_SECTION_KEY` count; `flags`: `section.key=value`, last. Also reads the files that the settings name.
 pub fn load(
     file: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
     flags: &[String],
 ) -> Result<Loaded, LoadError> {
+    load_and_convert(file, environment, flags).map(|(loaded, _)| loaded)
+}
+
+/// Like [`load`]. Unless the file is TOML, also returns a dynamo.toml that is equivalent to the file and the flags.
+/// It leaves out the environment, where secrets are kept so that they are in no file.
+pub(crate) fn load_and_convert(
+    file: Option<&Path>,
+    environment: impl Iterator<Item = (String, String)>,
+    flags: &[String],
+) -> Result<(Loaded, Option<String>), LoadError> {
     let mut config = Config::default();
-    let mut problems = Vec::new();
-    let mut warnings = Vec::new();
+    let (mut problems, mut warnings) = (Vec::new(), Vec::new());
+    let mut is_toml = false;
     if let Some(path) = file {
-        from_file(&mut config, path, &mut problems);
+        match encoding::read(path) {
+            Ok((text, _)) if redis_conf::is_redis_conf(path, &text) => {
+                warnings = redis_conf::apply(&mut config, path, &text, &mut problems);
+            }
+            Ok((text, _)) => {
+                is_toml = true;
+                from_text(
+                    &mut config,
+                    &path.display().to_string(),
+                    &text,
+                    &mut problems,
+                );
+            }
+            Err(error) => problems.push(format!("{}: {error}", path.display())),
+        }
         config.file = std::path::absolute(path).ok();
     }
+    let without_environment = (!is_toml).then(|| config.clone());
     for (variable, text) in environment {
         match super::environment::apply(&mut config, &variable, &text) {
             Ok(warning) => warnings.extend(warning),
             Err(problem) => problems.push(problem),
         }
     }
-    for flag in flags {
-        // An error quotes only the name: what follows a wrong separator may be a secret.
-        let flag = flag.trim_start();
-        let is_in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
-        let rest = flag.trim_start_matches(is_in_name);
-        let name = flag.strip_suffix(rest).unwrap_or_default();
-        match rest.trim_start().strip_prefix('=') {
-            Some(text) => {
-                if let Err(reason) = set(&mut config, name, text) {
-                    problems.push(format!("--set {reason}"));
-                }
-            }
-            None => problems.push(format!("--set {name}: write section.key=value")),
-        }
-    }
+    problems.extend(from_flags(&mut config, flags));
+    let converted = without_environment.map(|mut config| {
+        from_flags(&mut config, flags);
+        super::document::equivalent_file(&config)
+    });
     if problems.is_empty() {
         problems = config.load_secrets();
     }
@@ -71,20 +87,33 @@ pub fn load(
         return Err(LoadError(problems));
     }
     warnings.extend(rules::warnings(&config));
-    // They rule only where a cluster begins, which is not known yet.
+    // The quorums apply only if this node creates a cluster, which is not known yet.
     warnings.extend(rules::quorum_problems(&config));
-    Ok(Loaded { config, warnings })
+    Ok((Loaded { config, warnings }, converted))
 }
 
-fn from_file(config: &mut Config, path: &Path, problems: &mut Vec<String>) {
-    let shown = path.display();
-    match std::fs::read_to_string(path) {
-        Ok(text) => from_text(config, &shown.to_string(), &text, problems),
-        Err(error) => problems.push(format!("{shown}: {error}")),
+/// Applies `section.key=value` flags, and returns the problems.
+fn from_flags(config: &mut Config, flags: &[String]) -> Vec<String> {
+    let mut problems = Vec::new();
+    for flag in flags {
+        // An error quotes only the name: what follows a wrong separator may be a secret.
+        let flag = flag.trim_start();
+        let is_in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
+        let rest = flag.trim_start_matches(is_in_name);
+        let name = flag.strip_suffix(rest).unwrap_or_default();
+        match rest.trim_start().strip_prefix('=') {
+            Some(text) => {
+                if let Err(reason) = set(config, name, text) {
+                    problems.push(format!("--set {reason}"));
+                }
+            }
+            None => problems.push(format!("--set {name}: write section.key=value")),
+        }
     }
+    problems
 }
 
-/// Takes over what a file says; `shown` is its name in what is wrong with it.
+/// Applies a TOML file. `shown` is its name in error messages.
 pub(super) fn from_text(config: &mut Config, shown: &str, text: &str, problems: &mut Vec<String>) {
     let line = |at: usize| {
         let before = text.get(..at).unwrap_or(text);
@@ -117,7 +146,12 @@ pub(super) fn from_text(config: &mut Config, shown: &str, text: &str, problems: 
                     let name = format!("{section}.{}", key.get_ref());
                     let done = plain(found.get_ref())
                         .ok_or_else(|| format!("{name}: must be a plain value"))
-                        .and_then(|text| set(config, &name, &text));
+                        .and_then(|text| {
+                            if has_escapes(&text) {
+                                return Err(format!("{name}: {NOT_UTF8}"));
+                            }
+                            set(config, &name, &text)
+                        });
                     done.unwrap_or_else(|reason| tell(key.span().start, reason));
                 }
             }
@@ -167,6 +201,9 @@ fn plain(found: &DeValue<'_>) -> Option<String> {
 
 /// One `[policy."prefix"]`.
 fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
+    if has_escapes(prefix) {
+        return Err(format!("the prefix of a policy {NOT_UTF8}"));
+    }
     let named = |reason: &str| format!("policy.\"{prefix}\"{reason}");
     let DeValue::Table(keys) = found else {
         return Err(named(": must be a section, as in [policy.\"cart:\"]"));

@@ -2,12 +2,14 @@
 
 mod addresses;
 pub mod document;
+mod encoding;
 mod environment;
 mod files;
 mod idle;
 pub(crate) mod load;
 mod memory;
 mod policy;
+mod redis_conf;
 mod rewrite;
 mod rules;
 pub mod settings;
@@ -23,6 +25,7 @@ pub use policy::PolicyConfig;
 pub use rewrite::{RewriteError, rewrite};
 pub use rules::{problems, quorum_problems, warnings};
 pub use tls::TlsConfig;
+pub(crate) use value::{bind_address, with_default_port};
 pub use window::Window;
 
 pub use crate::tls::{ClientAuth, PeerTls};
@@ -81,7 +84,7 @@ pub struct NodeConfig {
 /// `[client]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientConfig {
-    /// Addresses to listen on.
+    /// Addresses to listen on. One with the prefix `-` is skipped if the machine does not have it.
     pub bind: Vec<String>,
     /// The RESP port without TLS; 0: closed.
     pub port: u16,

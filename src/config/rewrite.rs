@@ -15,7 +15,8 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::settings::{SETTINGS, Setting};
-use super::{Config, load};
+use super::value::list;
+use super::{Config, encoding, load, redis_conf};
 
 /// Why the file is as it was.
 #[derive(Debug, thiserror::Error)]
@@ -34,16 +35,21 @@ pub enum RewriteError {
 /// Writes the settings in force to the file that they were read from.
 pub fn rewrite(wanted: &Config) -> Result<(), RewriteError> {
     let path = wanted.file.as_ref().ok_or(RewriteError::NoFile)?;
-    let text = std::fs::read_to_string(path)?;
+    let (text, encoding) = encoding::read(path)?;
+    if redis_conf::is_redis_conf(path, &text) {
+        let reason =
+            "a redis.conf is never changed; `dynamo check FILE` converts it to a dynamo.toml";
+        return Err(RewriteError::Content(reason.to_owned()));
+    }
     let new = rewritten(&text, wanted).map_err(RewriteError::Content)?;
     if new != text {
-        replace(path, &new)?;
+        replace(path, &encoding.encode(&new))?;
     }
     Ok(())
 }
 
-/// The whole file or none of it: written beside, then put in its place.
-fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+/// Replaces the file atomically.
+fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
     // A link stays a link.
     let path = path.canonicalize()?;
     let beside = path.with_extension("rewritten");
@@ -57,13 +63,13 @@ fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     std::fs::File::open(directory)?.sync_all()
 }
 
-/// It may hold a password: nobody may read it who could not before.
-fn write_like(path: &Path, beside: &Path, text: &str) -> std::io::Result<()> {
+/// Writes `beside` with the permissions of `path`, because it may hold a password.
+fn write_like(path: &Path, beside: &Path, text: &[u8]) -> std::io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(beside)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(text)?;
     file.set_permissions(std::fs::metadata(path)?.permissions())?;
     file.sync_all()
 }
@@ -102,8 +108,12 @@ fn read(text: &str) -> Result<Config, String> {
 }
 
 /// A value as the file writes it.
-fn literal(setting: &Setting, value: &str) -> String {
+pub(super) fn literal(setting: &Setting, value: &str) -> String {
     match setting.default {
+        _ if setting.is_list() => {
+            let items: Vec<String> = list(value).map(quoted).collect();
+            format!("[{}]", items.join(", "))
+        }
         "true" | "false" => (value == "yes").to_string(),
         text if text.starts_with('"') => quoted(value),
         _ => value.to_owned(),

@@ -118,7 +118,7 @@ pub fn quorum_problems(config: &Config) -> Vec<String> {
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let open = config.client.password.is_empty();
-    let others: Vec<_> = config.client.bind.iter().map(String::as_str).collect();
+    let others = config.client_hosts();
     if open && !others.iter().all(|address| is_loopback(address)) {
         found.push(if config.client.protected_mode {
             "client.bind is not limited to loopback and client.password is empty: protected mode refuses all \
@@ -129,6 +129,13 @@ pub fn warnings(config: &Config) -> Vec<String> {
              who can reach the port can read and write all data"
                 .to_owned()
         });
+    }
+    let directory = &config.node.data_dir;
+    if directory == "~" || directory.starts_with("~/") {
+        found.push(format!(
+            "node.data_dir = {directory} is not expanded, because ./{directory} exists: move that directory to your \
+             home directory, or write ./{directory}"
+        ));
     }
     if config.http.enabled && !is_loopback(&config.http.bind) {
         found.push(

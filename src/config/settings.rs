@@ -3,6 +3,7 @@
 
 use super::Config;
 pub use super::table::SETTINGS;
+use super::value::expand_home;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +38,23 @@ impl Setting {
 
     /// Sets it from text; the error says what is allowed, and nothing was changed.
     pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
-        (self.put)(config, text).ok_or_else(|| format!("must be {}", self.allowed))
+        let text = if self.is_path() {
+            expand_home(text)?
+        } else {
+            text.into()
+        };
+        (self.put)(config, &text).ok_or_else(|| format!("must be {}", self.allowed))
+    }
+
+    /// Whether the value is a path.
+    pub(super) fn is_path(&self) -> bool {
+        let endings = ["_dir", "_file", "_socket"];
+        endings.iter().any(|ending| self.name.ends_with(ending))
+    }
+
+    /// Whether the value is a list.
+    pub(super) fn is_list(&self) -> bool {
+        self.default.starts_with('[')
     }
 
     /// The part of the name before the point.

@@ -1,9 +1,14 @@
-//! Values as text: how each kind of setting is read and shown. `None` is "not allowed"; what is
-//! allowed stands in the setting's row.
+//! Parses and formats the values of settings. A parser returns `None` for an invalid value; the setting's row says
+//! what is allowed.
 
-use std::net::IpAddr;
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::str::FromStr;
+
+/// The peer port of a node with default settings.
+const DEFAULT_PEER_PORT: u16 = 16_379;
 
 /// A number within bounds.
 pub(super) fn number<T: FromStr + PartialOrd>(text: &str, allowed: RangeInclusive<T>) -> Option<T> {
@@ -19,7 +24,7 @@ pub(super) fn truth(text: &str) -> Option<bool> {
     }
 }
 
-/// Redis's words for it.
+/// Formats a boolean as Redis does.
 pub(super) fn yes_no(on: bool) -> String {
     if on { "yes" } else { "no" }.to_owned()
 }
@@ -43,7 +48,7 @@ pub(super) fn word_of<T: PartialEq>(value: &T, words: &[(&str, T)]) -> String {
     found.map_or_else(String::new, |(word, _)| (*word).to_owned())
 }
 
-/// From which level on the log tells, by our word or by Redis's.
+/// A log level, by its own name or by Redis's.
 pub(super) fn level(text: &str) -> Option<&'static str> {
     Some(match text.to_ascii_lowercase().as_str() {
         "error" | "nothing" => "error",
@@ -61,57 +66,108 @@ pub(super) fn address(text: &str) -> Option<String> {
     known.then(|| text.to_owned())
 }
 
-/// Is this address reached from this machine alone?
+/// An entry of `client.bind`: an [`address`] or Redis's `::*`, with the prefix `-` if it is optional.
+pub(crate) fn bind_address(text: &str) -> Option<String> {
+    let (prefix, name) = text.strip_prefix('-').map_or(("", text), |it| ("-", it));
+    let name = address(if name == "::*" { "::" } else { name })?;
+    Some(format!("{prefix}{name}"))
+}
+
+/// The items of a list, separated by commas or white space.
+pub(super) fn list(text: &str) -> impl Iterator<Item = &str> {
+    let items = text.split(|it: char| it == ',' || it.is_whitespace());
+    items.filter(|item| !item.is_empty())
+}
+
+/// Replaces a leading `~` with the home directory. A path that exists under a directory named `~` is kept, because
+/// release 0.1.0 stored data there.
+pub(super) fn expand_home(path: &str) -> Result<Cow<'_, str>, &'static str> {
+    let rest = path.strip_prefix('~');
+    match rest.filter(|rest| rest.is_empty() || rest.starts_with('/')) {
+        Some(rest) if !Path::new(path).exists() => {
+            let home = std::env::home_dir().ok_or("cannot expand ~ without a home directory")?;
+            let home = home.to_str().ok_or("the home directory must be UTF-8")?;
+            Ok(format!("{home}{rest}").into())
+        }
+        _ => Ok(path.into()),
+    }
+}
+
+/// Whether only this machine can reach the address.
 pub(super) fn is_loopback(text: &str) -> bool {
     text == "localhost" || text.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Is it no address of a machine, but all that it has?
+/// Whether the address is a wildcard.
 pub(super) fn is_any(text: &str) -> bool {
     text == "*" || text.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 
-/// Where others are to reach this node: a host or an address, perhaps with a port; or nothing.
+/// An address to advertise: a host with an optional port, or nothing.
 pub(super) fn advertised(text: &str) -> Option<String> {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     let is_one = !is_any(text) && !is_any(host.trim_matches(['[', ']'])) && !text.contains(' ');
     is_one.then(|| text.to_owned())
 }
 
-/// `HOST:PORT`s between spaces or commas.
-pub(super) fn hosts(text: &str) -> Option<Vec<String>> {
-    let host = |text: &str| {
-        let (host, port) = text.rsplit_once(':')?;
-        (!host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
-            .then(|| text.to_owned())
-    };
-    let words = text.split([' ', ',', '\t', '\n']);
-    words.filter(|word| !word.is_empty()).map(host).collect()
+/// Turns `HOST[:PORT]` into `HOST:PORT`. An IPv6 address needs no brackets.
+pub(crate) fn with_default_port(text: &str, default: u16) -> Option<String> {
+    let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
+    let is_in_host = |it: char| it.is_alphanumeric() || "-_.[:%]".contains(it);
+    match text.rsplit_once(':') {
+        Some((host, _)) if is_ipv6(text) && !is_ipv6(host) => Some(format!("[{text}]:{default}")),
+        Some((host, port)) if !port.ends_with(']') => {
+            (!host.is_empty() && number(port, 1..=u16::MAX).is_some()).then(|| text.to_owned())
+        }
+        // A number alone is a port whose host is missing.
+        _ if text.bytes().all(|byte| byte.is_ascii_digit()) => None,
+        _ => text
+            .chars()
+            .all(is_in_host)
+            .then(|| format!("{text}:{default}")),
+    }
 }
 
-/// Bytes with Redis's units: 1k = 1000, 1kb = 1024; `25%` is of the machine's (or cgroup's) memory.
+/// A list of seeds.
+pub(super) fn hosts(text: &str) -> Option<Vec<String>> {
+    let seed = |text| with_default_port(text, DEFAULT_PEER_PORT);
+    list(text).map(seed).collect()
+}
+
+/// A size. As in Redis, `1k` is 1000 and `1kb` is 1024; `1Ki` and `1KiB` are 1024 too. `25%` is a share of the memory
+/// of the machine or cgroup. A fraction is rounded down to whole bytes.
 pub(super) fn bytes(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
     if let Some(percent) = lower.strip_suffix('%') {
-        return number(percent, 1..=100).map(share_of_memory);
+        return number(percent.trim_end(), 1..=100).map(share_of_memory);
     }
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: u64 = match lower.get(digits.len()..)? {
+    let unit: u128 = match lower.get(digits.len()..)? {
         "" | "b" => 1,
         "k" => 1_000,
-        "kb" => 1 << 10,
         "m" => 1_000_000,
-        "mb" => 1 << 20,
         "g" => 1_000_000_000,
-        "gb" => 1 << 30,
+        "t" => 1_000_000_000_000,
+        "kb" | "ki" | "kib" => 1 << 10,
+        "mb" | "mi" | "mib" => 1 << 20,
+        "gb" | "gi" | "gib" => 1 << 30,
+        "tb" | "ti" | "tib" => 1 << 40,
         _ => return None,
     };
-    // Sums of such figures are kept as i64.
-    let count: u64 = digits.parse().ok()?;
-    count.checked_mul(unit).filter(|&bytes| bytes < 1 << 62)
+    let digits = digits.trim_end();
+    // Without a unit, `1.000` may mean one thousand.
+    let decimal = digits.split_once('.').filter(|_| unit > 1);
+    let (whole, fraction) = decimal.unwrap_or((digits, ""));
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let count: u128 = [whole, fraction].concat().parse().ok()?;
+    let bytes = count.checked_mul(unit)? / 10_u128.checked_pow(fraction.len() as u32)?;
+    // Sums of sizes are kept as i64. Zero often means no limit, so nothing is rounded down to it.
+    (bytes < 1 << 62 && (bytes > 0 || count == 0)).then_some(bytes as u64)
 }
 
-/// So many percent of memory.
+/// A percentage of the available memory.
 pub(super) fn share_of_memory(percent: u64) -> u64 {
     super::machine_memory() / 100 * percent
 }
@@ -129,9 +185,39 @@ mod tests {
             bytes("50%"),
             Some(crate::config::machine_memory() / 100 * 50)
         );
-        for wrong in ["x", "", "kb", "-1", "1.5gb", "101%", "0%", "99999999999gb"] {
+        for wrong in ["x", "", "kb", "-1", "101%", "0%", "99999999999gb"] {
             assert_eq!(bytes(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn sizes_take_fractions_spaces_and_binary_units() {
+        for (text, wanted) in [
+            ("1.5gb", 3 << 29),
+            (".5 GB", 1 << 29),
+            ("1 gb", 1 << 30),
+            ("1GiB", 1 << 30),
+            ("512Mi", 512 << 20),
+            ("1tb", 1 << 40),
+            ("1.1G", 1_100_000_000),
+            ("0.0gb", 0),
+        ] {
+            assert_eq!(bytes(text), Some(wanted), "{text}");
+        }
+        for wrong in ["1.000", "1,5gb", "1.2.3gb", ".gb", ".+5gb", "1 0gb", "1e3"] {
+            assert_eq!(bytes(wrong), None, "{wrong}");
+        }
+        assert_eq!(bytes("0.0001k"), None, "it would mean no limit");
+    }
+
+    #[test]
+    fn a_seed_without_a_port_gets_the_default() {
+        assert_eq!(
+            hosts("n1,10.0.0.1 ::1, [::1] fe80::1 ::1:7000")
+                .unwrap()
+                .join(" "),
+            "n1:16379 10.0.0.1:16379 [::1]:16379 [::1]:16379 [fe80::1]:16379 ::1:7000"
+        );
     }
 
     #[test]
@@ -156,6 +242,8 @@ mod tests {
         for all in ["*", "0.0.0.0", "0.0.0.0:7000", "::", "[::]:7000", "a b"] {
             assert_eq!(advertised(all), None, "{all}");
         }
-        assert!(hosts("a").is_none() && hosts(":1").is_none() && hosts("a:0").is_none());
+        for wrong in ["17001", ":1", "a:", "a:0", "a:b", "redis://a", "a;b"] {
+            assert_eq!(hosts(wrong), None, "{wrong}");
+        }
     }
 }

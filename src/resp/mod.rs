@@ -17,6 +17,7 @@ pub(crate) use argv::ArgvBuilder;
 pub use argv::{Argv, OwnedArgv, looks_like_http};
 pub use decimal::{Decimal, format_human, parse_long_double};
 pub use extent::{line_number, reply_length, split_line};
+pub(crate) use inline::split_words;
 pub use limits::{
     Limits, MAX_ARGUMENTS, MAX_INLINE_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, ProtocolError,
     REPLY_TOO_LONG,

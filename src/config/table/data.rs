@@ -5,7 +5,7 @@ use crate::config::settings::Setting;
 use crate::config::value::{bytes, number, truth, word, word_of, yes_no};
 use crate::config::{Durability, Engine, Window};
 
-const BYTES: &str = "a number of bytes (with k, kb, m, mb, g, gb) or from 1% to 100% of memory";
+const BYTES: &str = "a number of bytes (such as 512mb or 1.5gb) or from 1% to 100% of memory";
 
 const ENGINES: &[(&str, Engine)] = &[("fjall", Engine::Fjall), ("memory", Engine::Memory)];
 

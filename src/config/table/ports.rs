@@ -120,7 +120,7 @@ pub(super) const ROWS: &[Setting] = &[
     Setting {
         name: "peer.seeds",
         default: "[]",
-        allowed: "a list of HOST:PORT, with peer ports",
+        allowed: "a list of HOST[:PORT], with peer ports (default 16379)",
         doc: "Nodes through which to join the cluster.",
         get: |c| c.peer.seeds.join(" "),
         put: |c, text| hosts(text).map(|all| c.peer.seeds = all),

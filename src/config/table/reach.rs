@@ -2,7 +2,9 @@
 
 use super::{PLAIN, YES_NO};
 use crate::config::settings::Setting;
-use crate::config::value::{address, advertised, bytes, number, truth, word, word_of, yes_no};
+use crate::config::value::{
+    advertised, bind_address, bytes, list, number, truth, word, word_of, yes_no,
+};
 use crate::types::{EventClasses, Printable};
 
 pub(super) const PORT: &str = "a port from 0 to 65535";
@@ -78,10 +80,11 @@ pub(super) const ROWS: &[Setting] = &[
         aliases: &["bind"],
         default: "[\"localhost\"]",
         allowed: "IP addresses, localhost or *",
-        doc: "Addresses to listen on for clients. localhost means 127.0.0.1 and ::1, and * means all addresses.",
+        doc: "Addresses to listen on for clients. localhost means 127.0.0.1 and ::1, and * means all addresses. \
+              An address with the prefix - is skipped if the machine does not have it.",
         get: |c| c.client.bind.join(" "),
         put: |c, text| {
-            let all: Option<Vec<_>> = text.split_whitespace().map(address).collect();
+            let all: Option<Vec<_>> = list(text).map(bind_address).collect();
             all.filter(|all| !all.is_empty())
                 .map(|all| c.client.bind = all)
         },

@@ -38,19 +38,32 @@ pub struct Bound(pub(super) Vec<(SocketAddr, Socket)>);
 impl Bound {
     /// Takes all configured addresses.
     pub fn take(config: &ClientConfig) -> Result<Self, ListenError> {
-        let mut bound = Vec::new();
+        let mut bound: Vec<(SocketAddr, Socket)> = Vec::new();
+        let mut skipped = None;
         let ports = [config.port, config.tls_port, config.cluster_port].into_iter();
         let ports = ports.filter(|port| *port != 0);
         for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))
         {
-            for (ip, required) in meant(name)? {
-                match bind(SocketAddr::new(ip, port)) {
+            for (ip, required) in meant(name.trim_start_matches('-'))? {
+                let address = SocketAddr::new(ip, port);
+                // `*` and `::` overlap, and so do `localhost` and `::1`.
+                if bound.iter().any(|(taken, _)| *taken == address) {
+                    continue;
+                }
+                let required = required && !name.starts_with('-');
+                match bind(address) {
                     Ok(one) => bound.push(one),
-                    Err(ListenError::Bind { source, .. })
-                        if !required && source.kind() != std::io::ErrorKind::AddrInUse => {}
+                    Err(ListenError::Bind { address, source })
+                        if !required && source.kind() != std::io::ErrorKind::AddrInUse =>
+                    {
+                        skipped = Some(ListenError::Bind { address, source });
+                    }
                     Err(error) => return Err(error),
                 }
             }
+        }
+        if let Some(error) = skipped.filter(|_| bound.is_empty()) {
+            return Err(error);
         }
         Ok(Self(bound))
     }

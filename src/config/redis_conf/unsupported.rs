@@ -1,0 +1,105 @@
+//! The directives that prevent startup, because a node without them would be less protected or would serve other data
+//! than the file intends.
+
+use sha2::{Digest as _, Sha256};
+
+use super::syntax::Directive;
+use crate::config::Config;
+use crate::config::settings::{self, SETTINGS};
+use crate::types::hex;
+
+/// Directives, the value with which they are harmless, and the advice for any other value.
+const UNSUPPORTED: &[(&[&str], Option<&str>, &str)] = &[
+    (
+        &["rename-command"],
+        None,
+        "every client could run the command; deny it in an aclfile instead, as in `user default ... -flushall`",
+    ),
+    (
+        &["loadmodule"],
+        None,
+        "the module's commands and types would be missing; remove the line if no client needs them",
+    ),
+    (
+        &["replicaof", "slaveof"],
+        Some("no one"),
+        "the node would be writable and would not have the primary's data; remove the line, and copy a Redis with \
+         `dynamo admin import` or join a cluster with --seed",
+    ),
+    (
+        &["cluster-enabled"],
+        Some("no"),
+        "the node would not join a Redis Cluster; remove the line, join nodes with --seed, and set \
+         client.cluster_port for cluster clients",
+    ),
+    (
+        &["sentinel"],
+        None,
+        "this is a Sentinel's file; every node answers Sentinel clients for client.sentinel_names",
+    ),
+    (
+        &["min-replicas-to-write", "min-slaves-to-write"],
+        Some("0"),
+        "writes could be acknowledged with fewer copies; remove the line and set cluster.w",
+    ),
+    (
+        &["tls-auth-clients-user"],
+        Some("off"),
+        "a client with a certificate would be the default user; let clients send AUTH",
+    ),
+];
+
+/// Checks a directive that is not a setting. An error says why it cannot be ignored.
+pub(super) fn check(directive: &Directive, config: &Config) -> Result<(), String> {
+    let name = directive.name.as_str();
+    let row = UNSUPPORTED.iter().find(|row| row.0.contains(&name));
+    let advice = match (row, name) {
+        (Some((_, Some(harmless), _)), _) if directive.is(harmless) => return Ok(()),
+        (Some((_, _, advice)), _) => *advice,
+        (None, "user") if !is_plain_default_user(directive, &config.client.password) => {
+            "move the user lines unchanged to a file of their own, and name it with `aclfile FILE`"
+        }
+        (None, "tls-protocols") if config.client.tls_port != 0 && !allows_tls_1_2(directive) => {
+            "the node accepts both TLSv1.2 and TLSv1.3; remove the line if that is acceptable"
+        }
+        _ => return check_spelling(name),
+    };
+    Err(format!("not supported, and unsafe to ignore: {advice}"))
+}
+
+fn allows_tls_1_2(directive: &Directive) -> bool {
+    let protocols = directive.arguments.concat().to_ascii_lowercase();
+    protocols.is_empty() || protocols.contains("tlsv1.2")
+}
+
+/// Whether a `user` line only restates `requirepass`. Redis's CONFIG REWRITE adds such a line to every file.
+fn is_plain_default_user(directive: &Directive, password: &str) -> bool {
+    let login = match password {
+        "" => "nopass".to_owned(),
+        password => format!("#{}", hex(&Sha256::digest(password))),
+    };
+    let words = directive.arguments.iter().map(String::as_str);
+    let without_effect = ["sanitize-payload", "skip-sanitize-payload", "alldbs"];
+    let words = words.filter(|word| !without_effect.contains(word));
+    words.eq(["default", "on", login.as_str(), "~*", "&*", "+@all"])
+}
+
+/// Refuses a likely typo: ignoring `requirepas` would leave the node open.
+fn check_spelling(name: &str) -> Result<(), String> {
+    if name.contains('.') {
+        return Err(settings::unknown(name));
+    }
+    let aliases = SETTINGS.iter().flat_map(|setting| setting.aliases);
+    let unsupported = UNSUPPORTED.iter().flat_map(|row| row.0);
+    let mut known = aliases
+        .chain(unsupported)
+        .chain(&["include", "user", "appendonly", "save"]);
+    let is_near = |known: &&&str| {
+        let most = if known.len() < 8 { 1 } else { 2 };
+        (1..=most).contains(&strsim::damerau_levenshtein(known, name))
+    };
+    match known.find(is_near) {
+        Some(near) => Err(format!("unknown directive; did you mean {near}?")),
+        None => Ok(()),
+    }
+}
