@@ -38,7 +38,8 @@ pub fn start(level: &str) {
         QUEUE.get_or_init(|| queue);
         std::panic::set_hook(Box::new(log_panic));
     }
-    let from_environment = EnvFilter::try_from_default_env().ok();
+    let is_set = std::env::var(EnvFilter::DEFAULT_ENV).is_ok_and(|it| !it.trim().is_empty());
+    let from_environment = EnvFilter::try_from_default_env().ok().filter(|_| is_set);
     let is_fixed = from_environment.is_some();
     let (dispatch, change) = to_stderr(from_environment.unwrap_or_else(|| filter(level)));
     set_global_default(dispatch).expect("logging starts once");
