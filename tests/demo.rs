@@ -6,8 +6,9 @@
     reason = "a test that fails here has failed"
 )]
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The story in the block that begins so: what is typed at the prompt.
@@ -199,6 +200,66 @@ SET never typed";
         "{said}"
     );
     assert!(!said.contains("never"), "{said}");
+}
+
+#[test]
+fn the_workload_fails_over_and_piped_input_can_say_help_and_exit() {
+    let mut child = Command::new(env!("CARGO_BIN_EXE_dynamo"))
+        .args(["demo", "--memory", "-p", &free_ports(3).to_string()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut until = |start: &str| {
+        let mut lines = lines.by_ref().map(Result::unwrap);
+        lines.find(|line| line.starts_with(start)).expect(start)
+    };
+    writeln!(input, "HELP\n\\kill 2\n\\workload on").unwrap();
+    until("\\partition");
+    let has_failed_over = (0..300).any(|_| {
+        writeln!(input, "\\sleep 100; \\status").unwrap();
+        let report = until("workload:");
+        report.contains("ok ") && report.contains("failed over")
+    });
+    assert!(has_failed_over);
+    writeln!(input, "exit\n\\kill 7").unwrap();
+    assert!(child.wait().unwrap().success());
+}
+
+/// Types at the demo on a pseudo-terminal, and ends it with each of Ctrl-D, Ctrl-C and SIGTERM.
+const ON_A_TERMINAL: &str = r#"
+import os, pty, signal, socket, subprocess, sys, termios
+signal.alarm(240)
+for ending, code in [(b"\x04", 0), (b"\x03", 130), (None, 130)]:
+    keyboard, terminal = pty.openpty()
+    before = termios.tcgetattr(terminal)
+    demo = subprocess.Popen(sys.argv[1:], stdin=terminal, stdout=terminal, env={**os.environ, "TERM": "xterm"})
+    def prompt_after(text):
+        seen = b""
+        while b"dynamo> " not in seen.partition(text)[2]:
+            seen += os.read(keyboard, 4096)
+    prompt_after(b"nodes on")
+    os.write(keyboard, b"NCR a\x01I\r")  # Ctrl-A goes to the start of the line.
+    prompt_after(b"(integer) 1")
+    os.write(keyboard, b"\x1b[A\r")  # The up arrow.
+    prompt_after(b"(integer) 2")
+    assert termios.tcgetattr(terminal) != before
+    os.write(keyboard, ending) if ending else demo.terminate()
+    assert demo.wait() == code, ending
+    assert termios.tcgetattr(terminal) == before, ending
+    assert not ending or socket.socket().connect_ex(("127.0.0.1", int(sys.argv[-1]))) != 0, ending
+"#;
+
+#[test]
+fn the_prompt_edits_recalls_and_restores_the_terminal() {
+    let done = Command::new("python3")
+        .args(["-c", ON_A_TERMINAL, env!("CARGO_BIN_EXE_dynamo")])
+        .args(["demo", "--nodes", "1", "--memory"])
+        .args(["--port", &free_ports(1).to_string()])
+        .status();
+    assert!(done.unwrap().success());
 }
 
 #[test]

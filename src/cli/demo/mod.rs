@@ -1,13 +1,15 @@
 //! `dynamo demo`: a cluster on this machine, and a prompt that takes Redis's commands and cuts links.
 
+mod failover;
 mod fill;
 mod nodes;
+mod prompt;
 mod watch;
 mod words;
 mod workload;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread::sleep;
@@ -16,38 +18,21 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use self::nodes::Nodes;
+use self::prompt::{HELP, Input, Prompt};
 use self::workload::Workload;
 use super::client::Answer;
 use super::signals::Signals;
 use super::{DemoArgs, show};
 use crate::env::task;
 
-/// Copies of a key, where there are so many nodes: the setting `cluster.n` as it is shipped.
+/// The default of `cluster.n`.
 const REPLICAS: usize = 3;
 
-/// A link that is cut one way is felt by then.
+/// The time that nodes need to detect a link that is cut in one direction.
 const FELT: Duration = Duration::from_secs(2);
 
-const HELP: &str = "\
-a Redis command      runs on node 1; `$ctx` stands for the last context returned, and `$plan` for the
-                     hash of the last plan
-\\on 2 GET k          runs a command on node 2; `\\on all GET k` on every running node
-\\partition 1,2 | 3   splits the network into groups of nodes
-\\cut 1>2             drops messages from node 1 to node 2
-\\heal                restores all links
-\\kill 2  \\pause 2    kills a node; freezes it with its connections open
-\\start 2             restarts a killed node, or resumes a paused one
-\\wipe 2              restarts a node without its data, as after a disk replacement
-\\add                 adds a node, which receives its share of the data; after `CONFIG SET cluster.auto_join no`,
-                     only once you commit a plan that includes it
-\\leave 3             makes a node hand over its data and exit
-\\workload on|off     sends light traffic to every node; `off` checks that no acknowledged write was lost
-\\fill 10000          writes that many keys, which \\workload off checks too
-\\watch [1000]        follows layout changes and rebuilds until they finish, or for that many milliseconds
-\\doctor              reports problems, as seen by every node
-\\status  \\ring KEY   shows the cluster as node 1 sees it; one key as every node sees it
-\\sleep 500           waits that many milliseconds
-\\quit                stops the nodes and removes their data";
+/// The exit code after Ctrl-C or SIGTERM.
+const INTERRUPTED: u8 = 130;
 
 pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     let engine = if args.memory { "memory" } else { "fjall" };
@@ -83,7 +68,8 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
                 }
             }
         }
-        None => demo.prompt()?,
+        None if demo.prompt()? => {}
+        None => return Ok(ExitCode::from(INTERRUPTED)),
     }
     Ok(if demo.failed {
         ExitCode::FAILURE
@@ -112,7 +98,8 @@ fn end_on_interrupt(nodes: &Nodes) -> anyhow::Result<()> {
     task::thread("signals", move || {
         runtime.block_on(signals.stop());
         remains.clear();
-        std::process::exit(130);
+        prompt::restore_terminal();
+        std::process::exit(INTERRUPTED.into());
     })?;
     Ok(())
 }
@@ -123,7 +110,7 @@ fn say(text: &str) -> std::io::Result<()> {
 
 struct Demo {
     nodes: Nodes,
-    /// The last that was answered.
+    /// The last context that a node returned.
     context: String,
     /// The hash of the last plan that was shown.
     plan: String,
@@ -136,32 +123,30 @@ struct Demo {
 }
 
 impl Demo {
-    fn prompt(&mut self) -> anyhow::Result<()> {
-        let typed = std::io::stdin().is_terminal();
-        let mut line = String::new();
+    /// Runs commands from the prompt. Returns false after Ctrl-C.
+    fn prompt(&mut self) -> anyhow::Result<bool> {
+        let mut prompt = Prompt::new()?;
         loop {
-            let mut out = std::io::stdout().lock();
-            out.write_all(b"dynamo> ").and_then(|()| out.flush())?;
-            drop(out);
-            line.clear();
-            if std::io::stdin().lock().read_line(&mut line)? == 0 {
-                return Ok(());
-            }
-            if !typed {
-                say(line.trim_end())?;
-            }
+            let line = match prompt.read()? {
+                Input::Line(line) => line,
+                Input::End => return Ok(true),
+                Input::Interrupt => return Ok(false),
+            };
             for command in words::commands(&line) {
                 if !self.take(&command)? {
-                    return Ok(());
+                    return Ok(true);
                 }
             }
         }
     }
 
-    /// Does what was typed. False: that was the last.
+    /// Runs one command. Returns false if it ends the demo.
     fn take(&mut self, line: &str) -> anyhow::Result<bool> {
-        if line == "\\quit" {
-            return Ok(false);
+        let lower = line.trim_start_matches('\\').to_ascii_lowercase();
+        match lower.split_whitespace().next() {
+            Some("exit" | "quit" | "q") => return Ok(false),
+            Some("help" | "?") => return Ok(say(HELP).map(|()| true)?),
+            _ => {}
         }
         let done = match line.strip_prefix('\\') {
             Some(verb) => self.verb(verb),
@@ -207,7 +192,6 @@ impl Demo {
         let rest = rest.trim();
         let number = || rest.parse::<usize>().context("expected a node number");
         match verb {
-            "help" => say(HELP)?,
             "on" => self.on(rest)?,
             "kill" => {
                 self.nodes.kill(number()?)?;
@@ -268,7 +252,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Waits until every node believes what is so, and says it.
+    /// Waits until every node has detected the change, and prints what each can reach.
     fn settle(&mut self) -> anyhow::Result<()> {
         self.nodes.settle()?;
         for number in 1..=self.nodes.len() {
@@ -291,7 +275,7 @@ impl Demo {
         let mut cuts = BTreeSet::new();
         for from in 1..=self.nodes.len() {
             for to in (1..=self.nodes.len()).filter(|to| *to != from) {
-                // Who is not named is alone.
+                // A node that is in no group is isolated.
                 if group_of(from).is_none() || group_of(from) != group_of(to) {
                     cuts.insert((from, to));
                 }
@@ -333,7 +317,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Nothing that the workload was told is written may be gone, from whatever node one looks.
+    /// Checks through every node that no acknowledged write of the workload is lost.
     fn check(&mut self, workload: &Workload) -> anyhow::Result<()> {
         if !self.nodes.are_whole() {
             return Ok(say("not checked: a node is down or a link is cut")?);

@@ -1,7 +1,7 @@
-//! A little traffic that goes on while links are cut: SETs and GETs on every node in turn. It keeps the
-//! last value that was acknowledged of every key, and checks in the end that none of them is lost.
+//! Light background traffic: SETs and GETs on every node in turn. The workload records the last acknowledged value of
+//! each key, and finally checks that none is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, sleep};
@@ -9,28 +9,30 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::failover::Failover;
 use crate::cli::client::{Answer, Client, Connector};
 use crate::env::task;
 
 /// Between two commands.
 const PACE: Duration = Duration::from_millis(2);
 
-/// A node that does not answer is left for another after so long.
-const PATIENCE: Duration = Duration::from_millis(1_500);
-
 /// Keys that are written.
 const KEYS: u64 = 200;
 
-/// Each run writes greater numbers than those before it: what these have left is no loss.
+/// Each run writes greater numbers than earlier runs, so that their values are not mistaken for its own.
 const TURNS: u64 = 1 << 32;
 
-/// What has come of it so far.
+/// The results so far.
 #[derive(Debug, Default)]
 struct Outcomes {
     /// Commands by outcome: `ok`, the first word of an error, or `no answer`.
     words: BTreeMap<String, u64>,
     /// By key: the last value that was acknowledged, and the last that was tried.
     written: BTreeMap<u64, (u64, u64)>,
+    /// Values that a node received without answering. A paused node writes them when it resumes, over later ones.
+    in_doubt: BTreeSet<u64>,
+    /// Commands that another node answered in place of a failed one.
+    failovers: u64,
 }
 
 /// Runs until it is dropped.
@@ -51,7 +53,7 @@ impl Workload {
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&outcomes));
         let first = number * TURNS;
         let thread = task::thread("workload", move || {
-            run(&ports, tls.as_ref(), first, &stopped, &counted);
+            run(Failover::new(ports, tls), first, &stopped, &counted);
         })?;
         Ok(Self {
             stop,
@@ -60,17 +62,21 @@ impl Workload {
         })
     }
 
-    /// What has come of it so far.
+    /// The results so far, on one line.
     pub(super) fn report(&self) -> String {
         let outcomes = self.outcomes.lock();
         let said = outcomes
             .words
             .iter()
             .map(|(what, count)| format!("{what} {count}"));
-        said.collect::<Vec<String>>().join(", ")
+        let said = said.collect::<Vec<String>>().join(", ");
+        match outcomes.failovers {
+            0 => said,
+            count => format!("{said} ({count} failed over to another node)"),
+        }
     }
 
-    /// Ends the traffic. What has been written stays to be checked.
+    /// Stops the traffic, and keeps the results for [`Self::check`].
     pub(super) fn end(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -79,8 +85,7 @@ impl Workload {
         }
     }
 
-    /// Reads every key from all its owners; keys whose last acknowledged value is not there, nor one
-    /// that was written after it. The number of keys that were looked at.
+    /// Reads every key. Returns the number of keys, and a message for each whose last acknowledged write is lost.
     pub(super) fn check(&self, client: &mut Client) -> anyhow::Result<(usize, Vec<String>)> {
         let outcomes = self.outcomes.lock();
         let mut lost = Vec::new();
@@ -91,7 +96,7 @@ impl Workload {
                 Answer::Null => 0,
                 other => anyhow::bail!("{} cannot be read: {}", key(*number), other.plain()),
             };
-            if !(*acknowledged..=*tried).contains(&found) {
+            if !(*acknowledged..=*tried).contains(&found) && !outcomes.in_doubt.contains(&found) {
                 lost.push(format!(
                     "{} is {found}: the last acknowledged value was {acknowledged}, the last attempted {tried}",
                     key(*number)
@@ -112,59 +117,35 @@ fn key(number: u64) -> String {
     format!("load:{number}")
 }
 
-fn run(
-    ports: &[u16],
-    tls: Option<&Connector>,
-    mut turn: u64,
-    stop: &AtomicBool,
-    outcomes: &Mutex<Outcomes>,
-) {
-    let mut clients: BTreeMap<u16, Client> = BTreeMap::new();
+fn run(mut nodes: Failover, mut turn: u64, stop: &AtomicBool, outcomes: &Mutex<Outcomes>) {
     while !stop.load(Ordering::Relaxed) {
-        for port in ports {
-            turn += 1;
-            let number = (turn / 2) % KEYS;
-            let write = turn.is_multiple_of(2);
-            let said = one(&mut clients, (*port, tls), number, write.then_some(turn));
-            let outcomes = &mut *outcomes.lock();
-            if write {
-                let (acknowledged, tried) = outcomes.written.entry(number).or_default();
-                *tried = turn;
-                if said == "ok" {
-                    *acknowledged = turn;
-                }
+        turn += 1;
+        let number = (turn / 2) % KEYS;
+        // The phase shifts with each pass, so that every node gets writes even if their number is even.
+        let is_write = (turn + turn / (2 * KEYS)).is_multiple_of(2);
+        let sent = if is_write {
+            nodes.call(&["SET", &key(number), &turn.to_string()])
+        } else {
+            nodes.call(&["GET", &key(number)])
+        };
+        let outcome = match &sent.answer {
+            Some(Answer::Error(text)) => text.split(' ').next().unwrap_or_default(),
+            Some(_) => "ok",
+            None => "no answer",
+        };
+        let mut outcomes = outcomes.lock();
+        if is_write {
+            let (acknowledged, tried) = outcomes.written.entry(number).or_default();
+            *tried = turn;
+            if outcome == "ok" {
+                *acknowledged = turn;
             }
-            *outcomes.words.entry(said).or_default() += 1;
-            sleep(PACE);
+            outcomes.in_doubt.extend(sent.is_in_doubt.then_some(turn));
         }
-    }
-}
-
-fn one(
-    clients: &mut BTreeMap<u16, Client>,
-    (port, tls): (u16, Option<&Connector>),
-    number: u64,
-    write: Option<u64>,
-) -> String {
-    let key = key(number);
-    let value = write.map(|value| value.to_string());
-    let words: &[&str] = match &value {
-        Some(value) => &["SET", &key, value],
-        None => &["GET", &key],
-    };
-    let client = match clients.remove(&port) {
-        Some(client) => Ok(client),
-        None => Client::connect(&format!("127.0.0.1:{port}"), tls, PATIENCE),
-    };
-    let answer = client.and_then(|mut client| {
-        let answer = client.call(words)?;
-        clients.insert(port, client);
-        Ok(answer)
-    });
-    match answer {
-        Ok(Answer::Error(text)) => text.split(' ').next().unwrap_or_default().to_owned(),
-        Ok(_) => "ok".to_owned(),
-        Err(_) => "no answer".to_owned(),
+        *outcomes.words.entry(outcome.to_owned()).or_default() += 1;
+        outcomes.failovers += u64::from(sent.failed_over);
+        drop(outcomes);
+        sleep(PACE);
     }
 }
 
@@ -172,12 +153,11 @@ fn one(
 mod tests {
     use super::*;
 
-    /// What an earlier run had left was greater than all that this one had tried: it passed for lost.
+    /// Otherwise the check would report an earlier run's value as a loss.
     #[test]
     fn each_run_writes_greater_numbers_than_the_one_before() {
         let numbers = |run| {
-            // Nobody listens there.
-            let mut workload = Workload::start(vec![1], None, run).expect("a thread");
+            let mut workload = Workload::start(Vec::new(), None, run).expect("a thread");
             while workload.outcomes.lock().written.is_empty() {
                 sleep(PACE);
             }
