@@ -1,6 +1,7 @@
-//! Answers for people, as redis-cli words them or as tables, and for programs, as JSON.
+//! Formats replies: as redis-cli does, as tables, or as JSON.
 
-use std::fmt::Write as _;
+mod grid;
+
 use std::io;
 
 use serde::{Serialize, Serializer};
@@ -8,6 +9,9 @@ use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 
 use super::client::Answer;
 use crate::types::Printable;
+
+/// The width of tables.
+const COLUMNS: usize = 100;
 
 /// As redis-cli shows it.
 pub(super) fn like_redis_cli(answer: &Answer, indent: usize) -> String {
@@ -52,34 +56,30 @@ fn joined(lines: &[String], indent: usize) -> String {
     lines.join(&format!("\n{:indent$}", ""))
 }
 
-/// As lines and tables: fields below one another, lists of maps as tables.
+/// Formats a map as one field per line, and a list of maps as a table. Both fit in [`COLUMNS`].
 pub(super) fn table(answer: &Answer) -> String {
-    let mut out = String::new();
-    write_table(&mut out, answer);
-    out
+    table_within(answer, COLUMNS)
 }
 
-fn write_table(out: &mut String, answer: &Answer) {
+/// Like [`table`], with lines of any length.
+pub(super) fn unwrapped(answer: &Answer) -> String {
+    table_within(answer, usize::MAX)
+}
+
+fn table_within(answer: &Answer, width: usize) -> String {
+    let lines = table_lines(answer, width);
+    let lines = lines.iter().flat_map(|line| [line.trim_end(), "\n"]);
+    lines.collect()
+}
+
+fn table_lines(answer: &Answer, width: usize) -> Vec<String> {
     match answer {
-        Answer::Map(pairs) => write_fields(out, pairs),
-        Answer::List(items) if items.iter().any(|item| matches!(item, Answer::Map(_))) => {
-            write_rows(out, items);
-        }
-        // An empty line would leave open whether there was an answer.
-        Answer::List(items) if items.is_empty() => write_line(out, "none"),
-        Answer::List(items) => {
-            for item in items {
-                write_line(out, &item.plain());
-            }
-        }
-        Answer::Text(text) => write_line(out, &lines(text)),
-        other => write_line(out, &other.plain()),
+        Answer::Map(pairs) if is_table(answer) => fields(pairs, width),
+        Answer::List(items) if is_table(answer) => grid::lines(&rows(items), width),
+        Answer::List(items) if !items.is_empty() => items.iter().map(Answer::plain).collect(),
+        Answer::Text(text) => vec![lines(text)],
+        other => vec![cell(other)],
     }
-}
-
-fn write_line(out: &mut String, line: &str) {
-    out.push_str(line.trim_end());
-    out.push('\n');
 }
 
 fn is_table(answer: &Answer) -> bool {
@@ -90,61 +90,62 @@ fn is_table(answer: &Answer) -> bool {
     }
 }
 
-fn write_fields(out: &mut String, pairs: &[(Answer, Answer)]) {
-    let plain = |pair: &&(Answer, Answer)| !is_table(&pair.1);
-    let lengths = pairs
-        .iter()
-        .filter(plain)
-        .map(|(name, _)| name.plain().len());
-    let width = lengths.max().unwrap_or(0);
-    for (name, value) in pairs {
-        let name = name.plain();
-        if is_table(value) {
-            write_line(out, &format!("\n{name}"));
-            for line in table(value).lines() {
-                write_line(out, &format!("  {line}"));
-            }
-        } else {
-            write_line(out, &format!("{name:width$}  {}", beside(value, width + 2)));
-        }
-    }
-}
-
-/// A value beside its name: sentences stand below one another.
-fn beside(value: &Answer, indent: usize) -> String {
+/// A value on one line. An empty list is `none`, because a blank would look like a missing reply.
+fn cell(value: &Answer) -> String {
     match value {
-        Answer::List(items) if items.iter().any(|item| item.plain().contains(' ')) => {
-            let items: Vec<String> = items.iter().map(Answer::plain).collect();
-            joined(&items, indent)
-        }
+        Answer::List(items) if items.is_empty() => "none".to_owned(),
+        Answer::Map(pairs) if pairs.is_empty() => "none".to_owned(),
         value => value.plain(),
     }
 }
 
-fn write_rows(out: &mut String, items: &[Answer]) {
+fn fields(pairs: &[(Answer, Answer)], width: usize) -> Vec<String> {
+    let plain = pairs.iter().filter(|(_, value)| !is_table(value));
+    let lengths = plain.map(|(name, _)| name.plain().chars().count());
+    let name_width = lengths.max().unwrap_or(0);
+    let (mut lines, mut follows_table) = (Vec::new(), false);
+    for (name, value) in pairs {
+        if follows_table || is_table(value) {
+            lines.push(String::new());
+        }
+        follows_table = is_table(value);
+        let mut name = name.plain();
+        if follows_table {
+            lines.push(name);
+            let nested = table_lines(value, width.saturating_sub(2));
+            lines.extend(nested.iter().map(|line| format!("  {line}")));
+            continue;
+        }
+        for text in paragraphs(value) {
+            for line in grid::wrap(&text, width.saturating_sub(name_width + 2)) {
+                lines.push(format!("{:name_width$}  {line}", std::mem::take(&mut name)));
+            }
+        }
+    }
+    lines
+}
+
+/// A field's value. Each sentence of a list gets its own line.
+fn paragraphs(value: &Answer) -> Vec<String> {
+    match value {
+        Answer::List(items) if items.iter().any(|item| item.plain().contains(' ')) => {
+            items.iter().map(Answer::plain).collect()
+        }
+        value => vec![cell(value)],
+    }
+}
+
+/// The header, and a row for each map.
+fn rows(items: &[Answer]) -> Vec<Vec<String>> {
     let mut rows: Vec<Vec<String>> = Vec::new();
     for item in items {
         let Answer::Map(pairs) = item else { continue };
         if rows.is_empty() {
             rows.push(pairs.iter().map(|(name, _)| name.plain()).collect());
         }
-        rows.push(pairs.iter().map(|(_, value)| value.plain()).collect());
+        rows.push(pairs.iter().map(|(_, value)| cell(value)).collect());
     }
-    let columns = rows.first().map_or(0, Vec::len);
-    let widths: Vec<usize> = (0..columns)
-        .map(|column| {
-            let cells = rows.iter().filter_map(|row| row.get(column));
-            cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-        })
-        .collect();
-    for row in &rows {
-        let mut line = String::new();
-        for (cell, width) in row.iter().zip(&widths) {
-            // Writing to a string does not fail.
-            let _ = write!(line, "{cell:width$}  ");
-        }
-        write_line(out, &line);
-    }
+    rows
 }
 
 /// As JSON: maps are objects.
@@ -224,7 +225,7 @@ impl Formatter for NumericEscapes {
     }
 }
 
-/// What INFO answers, as a map of sections, each a map of texts.
+/// Parses INFO's reply into a map of sections, each a map of texts.
 pub(super) fn sections(info: &[u8]) -> Answer {
     let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
     let mut sections: Vec<(&str, Vec<(Answer, Answer)>)> = Vec::new();
@@ -296,10 +297,19 @@ mod tests {
     }
 
     #[test]
-    fn sentences_stand_below_one_another_and_nothing_is_said() {
+    fn sentences_get_their_own_lines_and_an_empty_list_is_none() {
         let map = answer("%2\r\n+to\r\n*2\r\n+a\r\n+b\r\n+why\r\n*2\r\n+one, two\r\n+three\r\n");
         assert_eq!(table(&map), "to   a, b\nwhy  one, two\n     three\n");
         assert_eq!(table(&answer("*0\r\n")), "none\n");
+        assert_eq!(table(&answer("%1\r\n+to\r\n*0\r\n")), "to  none\n");
+    }
+
+    #[test]
+    fn a_long_field_wraps_unless_it_is_data() {
+        let word = "x".repeat(60);
+        let map = answer(&format!("%1\r\n+a\r\n+{word} {word}\r\n"));
+        assert_eq!(table(&map), format!("a  {word}\n   {word}\n"));
+        assert_eq!(unwrapped(&map), format!("a  {word} {word}\n"));
     }
 
     #[test]
