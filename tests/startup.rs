@@ -7,7 +7,11 @@
     reason = "a test of processes lives in real time; a panic is how it fails"
 )]
 
+#[path = "startup/admin.rs"]
+mod admin;
 mod common;
+#[path = "startup/configuration.rs"]
+mod configuration;
 #[path = "startup/logging.rs"]
 mod logging;
 

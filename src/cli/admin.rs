@@ -1,56 +1,93 @@
-//! `dynamo admin`: one command to a running node, its answer for people or as JSON, and an exit code
-//! for scripts. What concerns all nodes is asked of all of them.
+//! `dynamo admin`: runs one verb against a running cluster. It prints text or JSON, and its exit code reports the
+//! cluster's health. `cli::arguments` puts the words in the order that clap needs.
 
 mod backup;
+mod command;
 mod copies;
 mod doctor;
 mod functions;
 mod restore;
 mod url;
 mod users;
+mod verbs;
 
 use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use clap::Args;
 
+use self::command::Target;
 use self::url::Url;
-use super::AdminArgs;
-use super::client::{Answer, Client, Connector};
+use self::verbs::Verb;
+use super::client::{Answer, Client, Connector, TlsArgs};
 use super::show;
 use crate::tls::PLAIN_TEXT_ERROR;
 pub(super) use doctor::Diagnosis;
 pub(super) use restore::verify;
 
-/// Connecting and greetings take a moment: a machine that is gone, or a process that hangs, is found out by them.
+/// The timeout for connecting and logging in. It is short, so that a dead machine or a hung process is found quickly.
 const GREETING: Duration = Duration::from_secs(5);
 
-/// What a node has to do for an answer may take longer.
+/// The timeout for a command.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Verbs that stand under RING on the wire.
-const RING: [&str; 15] = [
-    "status",
-    "map",
-    "owners",
-    "explain",
-    "stage",
-    "plan",
-    "commit",
-    "clear",
-    "transfers",
-    "hints",
-    "aae",
-    "repair",
-    "drain",
-    "undrain",
-    "lost",
-];
-
-/// The code of an answer that tells of trouble.
+/// The exit code for a reply that reports a problem.
 const DEGRADED: u8 = 2;
+
+const AFTER_HELP: &str = "\
+Options go before or after a verb. Any other word is sent as a Redis command, with all words after it.
+
+Examples:
+  dynamo admin status
+  dynamo admin -h n1 -p 7001 doctor
+  dynamo admin backup monday -u rediss://ops@n1 --cacert ca.crt
+  dynamo admin --json config get 'storage.*'";
+
+/// Flags of `dynamo admin`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = AFTER_HELP, subcommand_value_name = "VERB", subcommand_help_heading = "Verbs")]
+pub struct AdminArgs {
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    /// The node's client address, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`. By default,
+    /// 127.0.0.1:6379.
+    #[arg(
+        long,
+        short = 'u',
+        global = true,
+        value_name = "HOST[:PORT]",
+        help_heading = "Connection"
+    )]
+    addr: Option<String>,
+    /// The node's host. `-h HOST` works too, as in redis-cli.
+    #[arg(long, global = true, help_heading = "Connection")]
+    host: Option<String>,
+    /// The node's client port.
+    #[arg(long, short, global = true, help_heading = "Connection")]
+    port: Option<u16>,
+    /// The user to authenticate as. Without it, the default user.
+    #[arg(long, global = true, help_heading = "Connection")]
+    user: Option<String>,
+    /// The password. Defaults to that of the URL, and then to the environment variable `REDISCLI_AUTH`.
+    #[arg(long, short = 'a', visible_alias = "pass", allow_hyphen_values = true)]
+    #[arg(global = true, help_heading = "Connection")]
+    password: Option<String>,
+    #[command(flatten, next_help_heading = "TLS")]
+    tls: TlsArgs,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+impl AdminArgs {
+    /// Uses the port of `dynamo -p PORT admin`, unless the flags after `admin` have an address.
+    pub(super) fn or_port(self, port: Option<u16>) -> Self {
+        let port = self.port.or(port.filter(|_| self.addr.is_none()));
+        Self { port, ..self }
+    }
+}
 
 /// How to connect and authenticate to nodes.
 #[derive(Default)]
@@ -90,12 +127,12 @@ impl Access {
         };
         if !auth.is_empty()
             && let Answer::Error(text) = client.call(&auth)?
-            // A variable that is meant for other nodes, as redis-cli has it.
+            // `REDISCLI_AUTH` may be meant for other nodes.
             && !text.contains("without any password configured")
         {
             bail!("{text}");
         }
-        // Maps come as maps; a server that knows no RESP3 answers lists.
+        // RESP3 has maps. A server without it returns lists.
         if matches!(client.call(&["HELLO", "3"])?, Answer::Error(text) if text == PLAIN_TEXT_ERROR)
         {
             bail!(PLAIN_TEXT_ERROR);
@@ -117,8 +154,8 @@ impl Access {
         self.connect(address).with_context(failed)
     }
 
-    /// Connects to a node of which another one has told. Who answers at its address may be another: this node
-    /// itself, where all say that they are at 127.0.0.1.
+    /// Connects to a node of RING STATUS and checks its ID. A different node may answer, for example if all nodes
+    /// advertise 127.0.0.1.
     fn connect_to(&self, node: &Answer, address: &str) -> anyhow::Result<Client> {
         let mut client = self.connect(address)?;
         let status = client.ask(&["RING", "STATUS"])?;
@@ -138,8 +175,8 @@ impl Access {
     }
 }
 
-/// Members and who waits to be one, as RING STATUS tells of them: first the node that was asked. Who has left
-/// for ever is silent for good reason, and another node may have its name.
+/// The members and joining nodes of RING STATUS, starting with the node that replied. It omits nodes that have left:
+/// they no longer answer, and another node may have their name.
 fn present(status: &Answer) -> anyhow::Result<Vec<&Answer>> {
     let Some(Answer::List(nodes)) = status.field("nodes") else {
         bail!("this server does not support RING STATUS");
@@ -153,91 +190,64 @@ fn present(status: &Answer) -> anyhow::Result<Vec<&Answer>> {
 
 pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
     match run(args) {
-        Err(error) if args.json => {
-            say(&show::json(&Answer::Error(format!("{error:#}"))))?;
-            Ok(ExitCode::FAILURE)
-        }
+        Err(error) if args.json => fail_as_json(format!("{error:#}")),
         done => done,
     }
 }
 
+/// Prints an error for `--json`.
+pub(super) fn fail_as_json(error: String) -> anyhow::Result<ExitCode> {
+    say(&show::json(&Answer::Error(error)))?;
+    Ok(ExitCode::FAILURE)
+}
+
 fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
-    let url = Url::parse(&args.addr)?;
-    let access = Access::of(args, &url)?;
-    if let Some(code) = of_all(args, &url.address, &access)? {
-        return Ok(code);
-    }
-    let mut client = access.connect_first(&url.address)?;
-    if let Some(database) = url.database {
-        client.ask(&["SELECT", &database.to_string()])?;
-    }
-    let words = on_the_wire(&args.verb);
-    let answer = match client.call(&words) {
-        // A node that stops has nothing more to say.
-        Err(_) if is(&words, "shutdown") => return Ok(ExitCode::SUCCESS),
-        answer => answer?,
+    let url = Url::parse(args.addr.as_deref().unwrap_or("127.0.0.1"))?;
+    let url = &url.overridden(args.host.as_deref(), args.port)?;
+    let (access, address) = (&Access::of(args, url)?, url.address.as_str());
+    let node = Target { args, url, access };
+    let report = |answer: &Answer, is_degraded: bool| -> anyhow::Result<ExitCode> {
+        let format = if args.json { show::json } else { show::table };
+        say(&format(answer))?;
+        Ok(degraded(is_degraded))
     };
-    let is_info = is(&words, "info");
-    say(&match &answer {
-        Answer::Text(text) if args.json && is_info => show::json(&show::sections(text)),
-        _ if args.json => show::json(&answer),
-        Answer::Error(text) => bail!("{text}"),
-        _ => show::table(&answer),
-    })?;
-    Ok(match &answer {
-        Answer::Error(_) => ExitCode::FAILURE,
-        _ => degraded(is_degraded(&words, &answer)),
-    })
-}
-
-/// Do the words of a command begin with this one?
-fn is(words: &[String], name: &str) -> bool {
-    let mut words = words.iter();
-    words
-        .next()
-        .is_some_and(|first| first.eq_ignore_ascii_case(name))
-}
-
-/// Verbs that are more than one command to one node.
-fn of_all(args: &AdminArgs, address: &str, access: &Access) -> anyhow::Result<Option<ExitCode>> {
-    let verb = args.verb.iter().map(|word| word.to_ascii_lowercase());
-    let verb: Vec<String> = verb.collect();
-    let verb: Vec<&str> = verb.iter().map(String::as_str).collect();
-    let directory = Path::new(args.verb.get(1).map_or("", String::as_str));
-    let shown = |answer| {
-        say(&if args.json {
-            show::json(&answer)
-        } else {
-            show::table(&answer)
-        })
-    };
-    Ok(Some(match *verb {
-        ["doctor"] => {
+    match &args.verb {
+        Verb::Status => node.ring("STATUS", []),
+        Verb::Doctor => {
+            let diagnosis = Diagnosis::ask(&mut access.connect_first(address)?, access)?;
+            if args.json {
+                return report(&diagnosis.answer(), diagnosis.is_degraded());
+            }
+            say(&diagnosis.text())?;
+            Ok(degraded(diagnosis.is_degraded()))
+        }
+        Verb::Info { section } => node.send(&["INFO"], section),
+        Verb::Ping { message } => node.send(&["PING"], message),
+        Verb::Transfers => node.ring("TRANSFERS", []),
+        Verb::Hints => node.ring("HINTS", []),
+        Verb::Aae => node.ring("AAE", []),
+        Verb::Map => node.ring("MAP", []),
+        Verb::Owners { key } => node.ring("OWNERS", [key]),
+        Verb::Explain { key } => node.ring("EXPLAIN", [key]),
+        Verb::Stage { change } => node.ring("STAGE", change),
+        Verb::Plan => node.ring("PLAN", []),
+        Verb::Commit { hash } => node.ring("COMMIT", [hash]),
+        Verb::Clear => node.ring("CLEAR", []),
+        Verb::Drain { node: name } => node.ring("DRAIN", name),
+        Verb::Undrain { node: name } => node.ring("UNDRAIN", name),
+        Verb::Lost { node: name, anyway } => node.ring("LOST", [name].into_iter().chain(anyway)),
+        Verb::Repair { what } => node.ring("REPAIR", what),
+        Verb::Backup { dir, node: only } => {
+            let copied = backup::backup(access, address, dir, only.is_some())?;
+            report(&copied.answer(dir), copied.is_incomplete())
+        }
+        Verb::Restore { dir, anew } => {
             let mut client = access.connect_first(address)?;
-            let diagnosis = Diagnosis::ask(&mut client, access)?;
-            say(&if args.json {
-                show::json(&diagnosis.answer())
-            } else {
-                diagnosis.text()
-            })?;
-            degraded(diagnosis.is_degraded())
+            let outcome = restore::restore(&mut client, dir, anew.is_some())?;
+            report(&outcome.answer(), outcome.is_incomplete())
         }
-        ["backup", _] | ["backup", _, "node"] => {
-            let copied = backup::backup(access, address, directory, verb.len() == 3)?;
-            shown(copied.answer(directory))?;
-            degraded(copied.is_incomplete())
-        }
-        ["restore", _] | ["restore", _, "anew"] => {
-            let mut client = access.connect_first(address)?;
-            let outcome = restore::restore(&mut client, directory, verb.len() == 3)?;
-            shown(outcome.answer())?;
-            degraded(outcome.is_incomplete())
-        }
-        ["doctor", ..] => bail!("usage: dynamo admin doctor"),
-        ["backup", ..] => bail!("usage: dynamo admin backup DIR [node]"),
-        ["restore", ..] => bail!("usage: dynamo admin restore DIR [anew]"),
-        _ => return Ok(None),
-    }))
+        Verb::Other(words) => node.pass_through(words),
+    }
 }
 
 fn say(text: &str) -> std::io::Result<()> {
@@ -257,47 +267,15 @@ fn degraded(is_degraded: bool) -> ExitCode {
     }
 }
 
-/// The command that a verb stands for.
-fn on_the_wire(verb: &[String]) -> Vec<String> {
-    let is_ring = verb
-        .first()
-        .is_some_and(|first| RING.contains(&first.to_ascii_lowercase().as_str()));
-    let prefix = is_ring.then(|| "RING".to_owned());
-    prefix.into_iter().chain(verb.iter().cloned()).collect()
-}
-
-/// Does INFO or RING STATUS tell that the node takes no writes, or that somebody is away? What else is answered may
-/// be anybody's text.
-fn is_degraded(words: &[String], answer: &Answer) -> bool {
-    match answer {
-        Answer::Text(text) if is(words, "info") => {
-            String::from_utf8_lossy(text).lines().any(|line| {
-                line == "disk_full:1"
-                    || line
-                        .strip_prefix("log_failed:")
-                        .is_some_and(|reason| reason != "no")
-            })
-        }
-        Answer::Map(_) if is(words, "ring") => {
-            let takes_writes = |writes: &Answer| writes.plain() == "taken";
-            !answer.field("writes").is_none_or(takes_writes)
-                || answer.count("reachable") < answer.count("members")
-                || answer.count("partitions_without_seat") > 0
-                || answer.count("partitions_lacking_data") > 0
-        }
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::Cli;
-    use clap::CommandFactory as _;
+    use clap::{Arg, CommandFactory as _};
 
-    /// A node was replaced by another one of its name: the backup looked for the first that was called so.
+    /// A replacement may have the name of the node that has left.
     #[test]
-    fn who_has_left_is_not_asked() {
+    fn a_node_that_has_left_is_not_asked() {
         let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
         let node = |id, status| {
             let fields = [("name", "n3"), ("id", id), ("status", status)];
@@ -313,53 +291,21 @@ mod tests {
         assert_eq!(present, [&node("2", "member, reachable")]);
     }
 
-    /// `status` was not there, with which an operator begins.
+    /// This also checks each verb's definition, which clap does only when the verb is used.
     #[test]
-    fn the_help_names_every_verb() {
-        let mut all = Cli::command();
-        let admin = all.find_subcommand_mut("admin").expect("is there");
-        let help = admin.render_long_help().to_string();
-        for verb in RING.iter().chain(&["doctor", "backup", "restore"]) {
-            assert!(help.contains(&format!("`{verb}")), "{verb}: {help}");
+    fn every_verb_has_help_examples_and_its_own_argument_names() {
+        let cli = Cli::command();
+        let admin = cli.find_subcommand("admin").unwrap();
+        for verb in admin.get_subcommands() {
+            // clap would give the value of the one to the other.
+            let is_global =
+                |arg: &&Arg| admin.get_arguments().any(|it| it.get_id() == arg.get_id());
+            assert_eq!(verb.get_arguments().find(is_global).map(Arg::get_id), None);
+            let (name, examples) = (verb.get_name(), verb.get_after_help());
+            let examples = examples.map(ToString::to_string).unwrap_or_default();
+            assert!(verb.get_about().is_some(), "{name}");
+            assert!(examples.contains(&format!("dynamo admin {name}")), "{name}");
         }
-    }
-
-    #[test]
-    fn verbs_of_the_ring_are_its_subcommands() {
-        let wire = |verb: &str| on_the_wire(&[verb.to_owned()]).join(" ");
-        assert_eq!(wire("Status"), "RING Status");
-        assert_eq!(wire("info"), "info");
-        assert_eq!(wire("ring"), "ring");
-    }
-
-    #[test]
-    fn a_node_that_takes_no_writes_is_degraded() {
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
-        let info = |info: &str| is_degraded(&["INFO".to_owned()], &text(info));
-        assert!(info("# Dynamo\r\nlog_failed:EIO\r\n") && info("disk_full:1\r\n"));
-        assert!(!info("log_failed:no\r\ndisk_full:0\r\n"));
-        let status = |writes| {
-            let status = Answer::Map(vec![(text("writes"), text(writes))]);
-            is_degraded(&on_the_wire(&["status".to_owned()]), &status)
-        };
-        assert!(status("refused: the disk is nearly full") && !status("taken"));
-    }
-
-    #[test]
-    fn a_cluster_with_somebody_away_is_degraded() {
-        let field = |name: &str, value| (Answer::Status(name.to_owned()), Answer::Number(value));
-        let status = |reachable, unserved| {
-            Answer::Map(vec![
-                field("members", 3),
-                field("reachable", reachable),
-                field("partitions_without_seat", unserved),
-            ])
-        };
-        let of = |verb: &str, status| is_degraded(&on_the_wire(&[verb.to_owned()]), &status);
-        assert!(!of("status", status(3, 0)) && of("status", status(2, 0)));
-        assert!(of("status", status(3, 1)));
-        assert!(!of("hgetall", status(2, 1)), "somebody's hash");
-        let text = Answer::Text(b"disk_full:1".to_vec());
-        assert!(!of("get", text), "somebody's text");
+        cli.debug_assert();
     }
 }

@@ -1,30 +1,28 @@
-//! `dynamo check`: tells every problem at once, changes nothing unless told to.
+//! `dynamo check`: reports every problem at once. Only `--accept-loss` changes anything.
 
-use std::io::Write as _;
+use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 
-use super::{CheckArgs, ServerArgs};
-use crate::config::Loaded;
+use super::{CheckArgs, ServerArgs, serve};
+use crate::config::settings::{SETTINGS, Setting};
 use crate::node::storage::{self, Storage};
 use crate::store::tree::Readable;
 
-pub(super) fn check(args: &CheckArgs) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
-    let server = ServerArgs {
+/// `before` has the flags that precede the word `check`.
+pub(super) fn check(before: ServerArgs, args: &CheckArgs) -> anyhow::Result<()> {
+    let after = ServerArgs {
+        file: args.file.clone(),
         config: args.config.clone(),
+        port: args.port,
+        redis: args.redis.clone(),
+        set: args.set.clone(),
         ..ServerArgs::default()
     };
-    let configured = super::serve::configuration(&server);
-    if let Ok(Loaded { warnings, .. }) = &configured {
-        for warning in warnings {
-            writeln!(out, "warning: {warning}")?;
-        }
-        if let Some(file) = &args.config {
-            writeln!(out, "{}: good", file.display())?;
-        }
-    }
+    let mut out: Box<dyn Write> = Box::new(io::stdout());
+    let is_only_check = args.backup.is_none() && args.data_dir.is_none();
+    let configured = check_configuration(&mut out, &serve::merged(before, after), is_only_check);
     let saved = match &args.backup {
         Some(directory) => check_backup(&mut out, directory),
         None => Ok(()),
@@ -33,8 +31,7 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<()> {
         Some(directory) => check_data(&mut out, directory, args.accept_loss),
         None => Ok(()),
     };
-    // Every problem, of any kind.
-    let all = [configured.map(drop), saved, stored].into_iter();
+    let all = [configured, saved, stored].into_iter();
     let mut problems = all.filter_map(Result::err);
     let Some(first) = problems.next() else {
         return Ok(());
@@ -42,7 +39,40 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<()> {
     Err(problems.fold(first, |all, next| anyhow!("{all:#}\n{next:#}")))
 }
 
-fn check_backup(out: &mut impl std::io::Write, directory: &Path) -> anyhow::Result<()> {
+/// Prints the equivalent dynamo.toml, if there is one. `out` then becomes standard error, so that standard output can
+/// be saved as a file.
+fn check_configuration(
+    out: &mut Box<dyn Write>,
+    args: &ServerArgs,
+    is_only_check: bool,
+) -> anyhow::Result<()> {
+    let (loaded, converted) = serve::configuration(args)?;
+    let file = args.file.as_ref().or(args.config.as_ref());
+    let has_flags = !serve::flags(args).is_empty();
+    if let Some(converted) = converted.filter(|_| file.is_some() || has_flags) {
+        out.write_all(converted.as_bytes())?;
+        *out = Box::new(io::stderr());
+    }
+    for warning in loaded.warnings {
+        writeln!(out, "warning: {warning}")?;
+    }
+    if let Some(file) = file {
+        writeln!(out, "{}: good", file.display())?;
+    } else if is_only_check {
+        let mut sources = vec!["the default settings".to_owned()];
+        let variables = SETTINGS.iter().map(Setting::variable);
+        sources.extend(variables.filter(|name| std::env::var_os(name).is_some()));
+        sources.extend(has_flags.then(|| "the flags".to_owned()));
+        writeln!(out, "{}: good", sources.join(", "))?;
+        writeln!(
+            out,
+            "No file or data was checked. Name a configuration FILE, --data-dir DIR or --backup DIR."
+        )?;
+    }
+    Ok(())
+}
+
+fn check_backup(out: &mut impl Write, directory: &Path) -> anyhow::Result<()> {
     let found = super::admin::verify(directory)?;
     let (shown, of) = (directory.display(), found.of.join(", "));
     let records = found.records;
@@ -68,13 +98,9 @@ fn check_backup(out: &mut impl std::io::Write, directory: &Path) -> anyhow::Resu
     Ok(())
 }
 
-fn check_data(
-    out: &mut impl std::io::Write,
-    directory: &Path,
-    accept_loss: bool,
-) -> anyhow::Result<()> {
+fn check_data(out: &mut impl Write, directory: &Path, accept_loss: bool) -> anyhow::Result<()> {
     let shown = directory.display();
-    // Looking makes nothing: a slip in the path is no new directory.
+    // Opening the storage would create a directory at a mistyped path.
     std::fs::read_dir(directory.join("log"))
         .with_context(|| format!("{shown} is not a data directory"))?;
     let mut storage = if accept_loss {
@@ -108,8 +134,8 @@ fn check_data(
             "set aside: the LSM tree; its readable data was copied to a new tree"
         )?;
     }
-    if let Some(mended) = storage::mend(directory, &storage)? {
-        write!(out, "{mended}")?;
+    if let Some(report) = storage::mend(directory, &storage)? {
+        write!(out, "{report}")?;
     }
     Ok(())
 }

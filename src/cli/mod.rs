@@ -1,24 +1,49 @@
 //! The command line.
 
 mod admin;
+mod arguments;
 mod check;
 mod client;
 mod demo;
+mod redis_flags;
 mod serve;
 mod show;
 mod signals;
 mod test_build;
 
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap_complete::Shell;
 
+pub use self::admin::AdminArgs;
+use self::redis_flags::RedisFlags;
 use crate::env::log;
+
+const SERVER_EXAMPLES: &str = "\
+Examples:
+  dynamo -p 7001 --dir d1 --maxmemory 1gb
+  dynamo dynamo.toml --seed n1
+  dynamo /etc/redis/redis.conf";
+
+const CHECK_EXAMPLES: &str = "\
+Examples:
+  dynamo check dynamo.toml
+  dynamo check redis.conf > dynamo.toml
+  dynamo check --data-dir d1
+  dynamo check --backup monday";
+
+const COMPLETIONS_EXAMPLES: &str = "\
+Examples:
+  dynamo completions bash > ~/.local/share/bash-completion/completions/dynamo
+  dynamo completions zsh > ~/.zfunc/_dynamo
+  dynamo completions fish > ~/.config/fish/completions/dynamo.fish";
 
 /// A replicated, highly available key-value store that speaks the Redis protocol.
 #[derive(Debug, Parser)]
-#[command(name = "dynamo", version)]
+#[command(name = "dynamo", version, args_override_self = true, after_help = SERVER_EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     verb: Option<Verb>,
@@ -29,29 +54,42 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Run a node. This is the default command.
+    #[command(after_help = SERVER_EXAMPLES)]
     Server(ServerArgs),
-    /// Validate a configuration file, a stopped node's data, or a backup.
+    /// Validate a configuration, a stopped node's data, or a backup. Converts a redis.conf to TOML.
+    #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),
     /// Run a temporary local cluster, with a prompt that cuts links and kills nodes.
     Demo(DemoArgs),
     /// Inspect or change a running cluster. Exit code: 0 healthy, 1 error, 2 degraded.
     Admin(AdminArgs),
+    /// Print a script that completes commands and flags in your shell.
+    #[command(after_help = COMPLETIONS_EXAMPLES)]
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
 }
 
 /// Flags of `dynamo server`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
-    /// Path of the configuration file (dynamo.toml).
-    #[arg(long)]
+    /// The configuration file: a dynamo.toml or a redis.conf.
+    #[arg(conflicts_with = "config", value_parser = file_or_typo)]
+    file: Option<PathBuf>,
+    /// The same as FILE.
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The client port.
-    #[arg(long)]
+    #[arg(long, short)]
     port: Option<u16>,
     /// Directory for the commit log and the LSM tree.
     #[arg(long)]
     data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    redis: RedisFlags,
     /// Join the cluster of this node. Give its peer port (by default, its client port + 10000).
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     seed: Vec<String>,
     /// Create a cluster if the data directory is empty and no seed has one. Use it on the first node only.
     #[arg(long)]
@@ -67,8 +105,12 @@ pub struct ServerArgs {
 /// Flags of `dynamo check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Path of the configuration file (dynamo.toml).
-    #[arg(long)]
+    /// The configuration file. For a redis.conf, or for flags without a file, the equivalent dynamo.toml is printed,
+    /// including any password.
+    #[arg(conflicts_with = "config")]
+    file: Option<PathBuf>,
+    /// The same as FILE.
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The data directory of a stopped node.
     #[arg(long)]
@@ -79,6 +121,14 @@ pub struct CheckArgs {
     /// Set damaged data aside and keep the rest.
     #[arg(long, requires = "data_dir")]
     accept_loss: bool,
+    /// The client port.
+    #[arg(long, short)]
+    port: Option<u16>,
+    #[command(flatten)]
+    redis: RedisFlags,
+    /// Override a setting. May be repeated.
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
 }
 
 /// Flags of `dynamo demo`.
@@ -88,7 +138,7 @@ pub struct DemoArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: u16,
     /// The first node's client port; the others use the following ports. Peer ports are 10000 higher.
-    #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=50_000))]
+    #[arg(long, short, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=50_000))]
     port: u16,
     /// Use the memory engine. A killed node restarts empty.
     #[arg(long)]
@@ -101,61 +151,58 @@ pub struct DemoArgs {
     exec: Option<String>,
 }
 
-/// Flags of `dynamo admin`.
-#[derive(Clone, Debug, Args)]
-pub struct AdminArgs {
-    /// The node's client address, or a URL: `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`.
-    #[arg(
-        long,
-        short = 'u',
-        value_name = "HOST:PORT",
-        default_value = "127.0.0.1:6379"
-    )]
-    addr: String,
-    /// The user to authenticate as. Without it, the default user.
-    #[arg(long)]
-    user: Option<String>,
-    /// The password. Defaults to that of the URL, and then to the environment variable `REDISCLI_AUTH`.
-    #[arg(long, short = 'a', visible_alias = "pass")]
-    password: Option<String>,
-    #[command(flatten)]
-    tls: client::TlsArgs,
-    /// Print JSON. Put this before the verb, like all other options.
-    #[arg(long)]
-    json: bool,
-    /// Inspect: `status`, `doctor`, `transfers`, `hints`, `aae`, `map`, `owners KEY`, `explain KEY`.
-    /// Change: `stage`, `plan`, `commit HASH`, `clear`, `drain NODE`, `undrain NODE`, `lost NODE`, `repair`.
-    /// Back up: `backup DIR [node]`, `restore DIR [anew]`. Or send any Redis command: `info`, `config get 'storage.*'`.
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    verb: Vec<String>,
+/// Refuses a bare word that is not a file, because it is more likely a misspelled command.
+fn file_or_typo(word: &str) -> Result<PathBuf, String> {
+    if word.contains(['.', '/']) || Path::new(word).exists() {
+        return Ok(word.into());
+    }
+    let cli = Cli::command();
+    let commands: Vec<&str> = cli.get_subcommands().map(clap::Command::get_name).collect();
+    let commands = commands.join(", ");
+    Err(format!(
+        "no such file or command; the commands are {commands}"
+    ))
 }
 
-/// What verbs that answer and end say besides: that a disk does not answer, or what was set aside.
-const TOLD: &str = "warn";
+/// The log level of `admin` and `check`, which shows disk failures and data that was set aside.
+const TOOL_LOG_LEVEL: &str = "warn";
 
-/// Does what the command line says.
+/// Runs the command line.
 pub fn run() -> anyhow::Result<ExitCode> {
-    let cli = match Cli::try_parse() {
+    let arranged = arguments::arrange(&Cli::command(), std::env::args_os());
+    let cli = match Cli::try_parse_from(arranged.words) {
         Ok(cli) => cli,
-        Err(told) => {
-            // Nobody may be reading.
-            let _ = told.print();
-            // Not clap's own code, which is that of an answer that tells of trouble.
-            let is_wrong = told.use_stderr();
-            return Ok(ExitCode::from(u8::from(is_wrong)));
+        Err(error) if arranged.is_json && error.use_stderr() => {
+            let text = error.to_string();
+            let reason = text.split("\n\n").next().unwrap_or_default();
+            let words = reason.trim_start_matches("error:").split_whitespace();
+            return admin::fail_as_json(words.collect::<Vec<&str>>().join(" "));
+        }
+        Err(mut error) => {
+            redis_flags::advise(&mut error);
+            // The output may be closed.
+            let _ = error.print();
+            // clap's own exit code is 2, which means "degraded" here.
+            return Ok(ExitCode::from(u8::from(error.use_stderr())));
         }
     };
     match cli.verb {
         None => serve::serve(&cli.server)?,
         Some(Verb::Server(args)) => serve::serve(&serve::merged(cli.server, args))?,
         Some(Verb::Check(args)) => {
-            log::start(TOLD);
-            check::check(&args)?;
+            log::start(TOOL_LOG_LEVEL);
+            check::check(cli.server, &args)?;
         }
         Some(Verb::Demo(args)) => return demo::demo(&args),
         Some(Verb::Admin(args)) => {
-            log::start(TOLD);
-            return admin::admin(&args);
+            log::start(TOOL_LOG_LEVEL);
+            return admin::admin(&args.or_port(cli.server.port));
+        }
+        Some(Verb::Completions { shell }) => {
+            // `generate` panics if a write fails.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "dynamo", &mut script);
+            std::io::stdout().write_all(&script)?;
         }
     }
     Ok(ExitCode::SUCCESS)

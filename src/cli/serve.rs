@@ -10,7 +10,8 @@ use anyhow::{Context as _, bail};
 use super::ServerArgs;
 use super::signals::{self, Signals};
 use crate::commands::acl;
-use crate::config::{Config, Engine, Loaded, load, settings};
+use crate::config::load::load_and_convert;
+use crate::config::{Config, Engine, Loaded, settings};
 use crate::env::clock::sleep;
 use crate::env::{Clock, descriptors, log, task};
 use crate::http::Opening;
@@ -39,7 +40,9 @@ pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
         first
     };
     ServerArgs {
-        config: after.config.or(before.config),
+        file: after.file.or(after.config),
+        config: before.file.or(before.config),
+        redis: after.redis.or(before.redis),
         port: after.port.or(before.port),
         data_dir: after.data_dir.or(before.data_dir),
         seed: both(before.seed, after.seed),
@@ -49,7 +52,8 @@ pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
     }
 }
 
-pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<Loaded> {
+/// The flags as `section.key=value`.
+pub(super) fn flags(args: &ServerArgs) -> Vec<String> {
     let mut flags = Vec::new();
     if let Some(port) = args.port {
         flags.push(format!("client.port={port}"));
@@ -60,12 +64,15 @@ pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<Loaded> {
     if !args.seed.is_empty() {
         flags.push(format!("peer.seeds={}", args.seed.join(" ")));
     }
-    flags.extend(args.set.iter().cloned());
-    Ok(load(
-        args.config.as_deref(),
-        environment()?.into_iter(),
-        &flags,
-    )?)
+    flags.extend(args.redis.settings().chain(args.set.iter().cloned()));
+    flags
+}
+
+/// The configuration, and the equivalent dynamo.toml unless it is from one.
+pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<(Loaded, Option<String>)> {
+    let file = args.file.as_deref().or(args.config.as_deref());
+    let variables = environment()?.into_iter();
+    Ok(load_and_convert(file, variables, &flags(args))?)
 }
 
 /// The environment as text. A setting that is not UTF-8 is an error: skipping it could leave a node without a password.
@@ -89,7 +96,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let Loaded {
         mut config,
         warnings,
-    } = configuration(args)?;
+    } = configuration(args)?.0;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -174,8 +181,8 @@ fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
 
 /// What a start says: where, with what, and how the cluster stands as far as this node knows by now.
 fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
-    let first = config.client.bind.first();
-    let host = match first.map_or("127.0.0.1", String::as_str) {
+    let first = config.client_hosts().first().copied();
+    let host = match first.unwrap_or("127.0.0.1") {
         v6 if v6.contains(':') => format!("[{v6}]"),
         "localhost" => "127.0.0.1".to_owned(),
         "*" => "0.0.0.0".to_owned(),

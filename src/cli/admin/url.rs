@@ -1,11 +1,15 @@
-//! The value of `--addr`: `HOST:PORT`, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]` as redis-cli reads it.
+//! The value of `--addr`: `HOST[:PORT]`, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]` as in redis-cli.
 //! No error quotes the value, which may hold a password.
+
+use std::net::Ipv6Addr;
 
 use anyhow::{Context as _, bail, ensure};
 
+use crate::config::with_default_port;
+
 const DEFAULT_PORT: u16 = 6379;
 
-const USAGE: &str = "invalid address: write HOST:PORT or redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], with \
+const USAGE: &str = "invalid address: write HOST[:PORT] or redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], with \
                      special characters percent-encoded";
 
 /// The parts of an address.
@@ -26,7 +30,7 @@ impl Url {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("rediss") => (true, rest),
             None if !text.contains('@') => {
                 return Ok(Self {
-                    address: text.to_owned(),
+                    address: with_default_port(text, DEFAULT_PORT).context(USAGE)?,
                     ..Self::default()
                 });
             }
@@ -48,6 +52,22 @@ impl Url {
             password: decode(password)?,
             database: database.transpose().context(USAGE)?,
         })
+    }
+
+    /// Applies `--host` and `--port`.
+    pub(super) fn overridden(self, host: Option<&str>, port: Option<u16>) -> anyhow::Result<Self> {
+        let (own_host, own_port) = self.address.rsplit_once(':').context(USAGE)?;
+        let port = port.map_or_else(|| own_port.parse(), Ok)?;
+        let address = match host {
+            Some(host) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
+            Some(host)
+                if host.contains(['@', '/']) || host.contains(':') != host.ends_with(']') =>
+            {
+                bail!("-h takes only a host: use -p for the port, or -u for a URL")
+            }
+            host => format!("{}:{port}", host.unwrap_or(own_host)),
+        };
+        Ok(Self { address, ..self })
     }
 }
 
@@ -82,6 +102,8 @@ mod tests {
             )
         };
         assert_eq!(parts("n1:7000"), "n1:7000 false / None");
+        assert_eq!(parts("n1"), "n1:6379 false / None");
+        assert_eq!(parts("::1"), "[::1]:6379 false / None");
         assert_eq!(parts("redis://n1"), "n1:6379 false / None");
         assert_eq!(parts("rediss://[::1]/"), "[::1]:6379 true / None");
         assert_eq!(parts("rediss://pw@n1:1"), "n1:1 true /pw None");
@@ -90,6 +112,19 @@ mod tests {
             parts("rediss://ops:a%2Fb:@c@[::1]:2/3"),
             "[::1]:2 true ops/a/b:@c Some(3)"
         );
+    }
+
+    #[test]
+    fn host_and_port_override_their_parts() {
+        let address = |host, port| {
+            let url = Url::parse("rediss://n1:1").unwrap().overridden(host, port);
+            url.map(|url| url.address).ok()
+        };
+        assert_eq!(address(None, Some(2)).unwrap(), "n1:2");
+        assert_eq!(address(Some("n2"), None).unwrap(), "n2:1");
+        assert_eq!(address(Some("::1"), Some(2)).unwrap(), "[::1]:2");
+        assert_eq!(address(Some("[::1]"), None).unwrap(), "[::1]:1");
+        assert_eq!(address(Some("n2:2"), None), None);
     }
 
     #[test]

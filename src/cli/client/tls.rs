@@ -20,25 +20,26 @@ use crate::tls::{Failure, Identity, host_of, provider, read_roots, server_name};
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 pub(in crate::cli) struct TlsArgs {
     /// Connect with TLS. A `rediss://` address and each of the following flags imply it.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub(in crate::cli) tls: bool,
     /// The CA certificates to trust. By default, those of the system.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(in crate::cli) cacert: Option<PathBuf>,
     /// A directory of CA certificates to trust.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, global = true, value_name = "DIR")]
     pub(in crate::cli) cacertdir: Option<PathBuf>,
     /// The client certificate.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(in crate::cli) cert: Option<PathBuf>,
     /// The private key of the client certificate, unless that file holds it.
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    #[arg(long, global = true, value_name = "FILE", requires = "cert")]
+    #[arg(id = "tls_key")]
     pub(in crate::cli) key: Option<PathBuf>,
     /// The name that every node's certificate must have. By default, the host of the node's address.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub(in crate::cli) sni: Option<String>,
     /// Do not verify the nodes' certificates.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub(in crate::cli) insecure: bool,
 }
 

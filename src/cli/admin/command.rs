@@ -1,0 +1,193 @@
+//! Sends one command to one node, prints the reply, and derives the exit code from it.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::{Args as _, Command};
+
+use super::url::Url;
+use super::{Access, AdminArgs, degraded, say};
+use crate::cli::client::Answer;
+use crate::cli::{arguments, show};
+use crate::env::log;
+
+/// The node to send a command to.
+pub(super) struct Target<'a> {
+    pub(super) args: &'a AdminArgs,
+    pub(super) url: &'a Url,
+    pub(super) access: &'a Access,
+}
+
+impl Target<'_> {
+    /// Sends `RING verb operands`.
+    pub(super) fn ring<'w>(
+        &self,
+        verb: &str,
+        operands: impl IntoIterator<Item = &'w String>,
+    ) -> anyhow::Result<ExitCode> {
+        self.send(&["RING", verb], operands)
+    }
+
+    /// Sends a command as it was typed.
+    pub(super) fn pass_through(&self, words: &[String]) -> anyhow::Result<ExitCode> {
+        let admin = AdminArgs::augment_args(Command::new("admin"));
+        if words.iter().any(|it| arguments::is_long_option(&admin, it)) {
+            log::write_line(
+                "note: every word after a Redis command is sent to the node; put options before the command",
+            );
+        }
+        self.send(&[], words)
+    }
+
+    pub(super) fn send<'w>(
+        &self,
+        name: &[&str],
+        operands: impl IntoIterator<Item = &'w String>,
+    ) -> anyhow::Result<ExitCode> {
+        let mut words = name.to_vec();
+        for operand in operands {
+            words.push(operand);
+        }
+        let mut client = self.access.connect_first(&self.url.address)?;
+        if let Some(database) = self.url.database {
+            client.ask(&["SELECT", &database.to_string()])?;
+        }
+        let answer = match client.call(&words) {
+            // SHUTDOWN closes the connection without a reply.
+            Err(_) if starts_with(&words, &["shutdown"]) => return Ok(ExitCode::SUCCESS),
+            answer => answer?,
+        };
+        let is_json = self.args.json;
+        say(&match &answer {
+            Answer::Text(text) if is_json && starts_with(&words, &["info"]) => {
+                show::json(&show::sections(text))
+            }
+            _ if is_json => show::json(&answer),
+            Answer::Error(text) => bail!("{text}"),
+            // The values of a hash or of CONFIG GET stay on one line, for scripts.
+            Answer::Map(_) if !starts_with(&words, &["ring"]) => show::unwrapped(&answer),
+            _ => show::table(&answer),
+        })?;
+        if !is_json
+            && starts_with(&words, &["ring", "plan"])
+            && let Some(hash) = answer.field("hash")
+        {
+            say(&self.how_to_commit(&hash.plain()))?;
+        }
+        Ok(match &answer {
+            Answer::Error(_) => ExitCode::FAILURE,
+            _ => degraded(is_degraded(&words, &answer)),
+        })
+    }
+
+    /// The command that commits a plan, with this call's options except for the password.
+    fn how_to_commit(&self, hash: &str) -> String {
+        let (args, tls) = (self.args, &self.args.tls);
+        let is_default = args.addr.is_none() && args.host.is_none() && args.port.is_none();
+        let address = (!is_default).then(|| self.url.address.clone());
+        let files = [
+            ("--cacert", &tls.cacert),
+            ("--cacertdir", &tls.cacertdir),
+            ("--cert", &tls.cert),
+            ("--key", &tls.key),
+        ];
+        let files = files.map(|(flag, it)| (flag, it.as_ref().map(|it| it.display().to_string())));
+        let texts = [
+            ("--addr", address),
+            ("--user", self.access.user.clone()),
+            ("--sni", tls.sni.clone()),
+        ];
+        let mut words = vec![format!("dynamo admin commit {hash}")];
+        for (flag, value) in texts.into_iter().chain(files) {
+            words.extend(value.map(|value| format!("{flag} {}", shell_word(&value))));
+        }
+        words.extend((tls.tls || self.url.is_tls).then(|| "--tls".to_owned()));
+        words.extend(tls.insecure.then(|| "--insecure".to_owned()));
+        let has_password = args.password.is_some() || self.url.password.is_some();
+        let note = if has_password {
+            ", add your password to"
+        } else {
+            ", run"
+        };
+        format!("\nTo commit this plan{note}:\n  {}", words.join(" "))
+    }
+}
+
+/// Quotes a word for the shell, if it needs that.
+fn shell_word(word: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:/@".contains(it);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn starts_with(words: &[&str], name: &[&str]) -> bool {
+    let mut pairs = words.iter().zip(name);
+    words.len() >= name.len() && pairs.all(|(word, name)| word.eq_ignore_ascii_case(name))
+}
+
+/// Whether INFO or RING STATUS reports that the node rejects writes or that a member is unreachable. Other replies may
+/// hold a client's data, and are not examined.
+fn is_degraded(words: &[&str], answer: &Answer) -> bool {
+    match answer {
+        Answer::Text(text) if starts_with(words, &["info"]) => {
+            String::from_utf8_lossy(text).lines().any(|line| {
+                line == "disk_full:1"
+                    || line
+                        .strip_prefix("log_failed:")
+                        .is_some_and(|reason| reason != "no")
+            })
+        }
+        Answer::Map(_) if starts_with(words, &["ring"]) => {
+            let takes_writes = |writes: &Answer| writes.plain() == "taken";
+            !answer.field("writes").is_none_or(takes_writes)
+                || answer.count("reachable") < answer.count("members")
+                || answer.count("partitions_without_seat") > 0
+                || answer.count("partitions_lacking_data") > 0
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STATUS: &[&str] = &["RING", "STATUS"];
+
+    #[test]
+    fn a_node_that_takes_no_writes_is_degraded() {
+        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
+        let info = |info: &str| is_degraded(&["INFO"], &text(info));
+        assert!(info("# Dynamo\r\nlog_failed:EIO\r\n") && info("disk_full:1\r\n"));
+        assert!(!info("log_failed:no\r\ndisk_full:0\r\n"));
+        let status =
+            |writes| is_degraded(STATUS, &Answer::Map(vec![(text("writes"), text(writes))]));
+        assert!(status("refused: the disk is nearly full") && !status("taken"));
+    }
+
+    #[test]
+    fn a_cluster_with_an_unreachable_member_is_degraded() {
+        let field = |name: &str, value| (Answer::Status(name.to_owned()), Answer::Number(value));
+        let status = |reachable, unserved| {
+            Answer::Map(vec![
+                field("members", 3),
+                field("reachable", reachable),
+                field("partitions_without_seat", unserved),
+            ])
+        };
+        assert!(!is_degraded(STATUS, &status(3, 0)));
+        assert!(is_degraded(STATUS, &status(2, 0)) && is_degraded(STATUS, &status(3, 1)));
+        assert!(!is_degraded(&["hgetall"], &status(2, 1)), "a client's hash");
+        let text = Answer::Text(b"disk_full:1".to_vec());
+        assert!(!is_degraded(&["get"], &text), "a client's string");
+    }
+
+    #[test]
+    fn only_words_with_special_characters_are_quoted() {
+        assert_eq!(shell_word("n1:7001"), "n1:7001");
+        assert_eq!(shell_word("[::1]:1"), "'[::1]:1'");
+        assert_eq!(shell_word("it's"), r"'it'\''s'");
+    }
+}

@@ -1,0 +1,139 @@
+//! The verbs of `dynamo admin`, with their help. The node validates the operands of those that it runs.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+/// Formats the examples in a verb's help.
+macro_rules! examples {
+    ($($line:literal),+) => {
+        concat!("Examples:", $("\n  dynamo admin ", $line),+)
+    };
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Show the members, quorums and health of the cluster.
+    #[command(after_help = examples!("status", "status -h n1 -p 7001 --json"))]
+    Status,
+    /// Collect the problems that each node sees, with advice.
+    #[command(after_help = examples!("doctor", "doctor --json"))]
+    Doctor,
+    /// Show a node's INFO.
+    #[command(after_help = examples!("info", "info memory --json"))]
+    Info {
+        /// The sections to show.
+        section: Vec<String>,
+    },
+    /// Check that a node answers.
+    #[command(after_help = examples!("ping -u redis://n1:7001"))]
+    Ping {
+        /// The text to get back instead of PONG.
+        #[arg(allow_hyphen_values = true)]
+        message: Option<String>,
+    },
+    /// Show the partitions that are moving between nodes.
+    #[command(after_help = examples!("transfers"))]
+    Transfers,
+    /// Show the writes that a node holds for unreachable nodes.
+    #[command(after_help = examples!("hints -h n2"))]
+    Hints,
+    /// Show the state of a node's anti-entropy (Merkle tree repair).
+    #[command(after_help = examples!("aae -h n2"))]
+    Aae,
+    /// Show the owners and the seat of every partition.
+    #[command(after_help = examples!("map"))]
+    Map,
+    /// Show the nodes that own a key.
+    #[command(after_help = examples!("owners cart:1", "owners -- --help"))]
+    Owners {
+        /// The key. Put `--` before one that is spelled like an option.
+        #[arg(allow_hyphen_values = true)]
+        key: String,
+    },
+    /// Show a key's placement, and one node's versions of it.
+    #[command(after_help = examples!("explain cart:1", "explain cart:1 -u redis://n2/3"))]
+    Explain {
+        /// The key. Put `--` before one that is spelled like an option.
+        #[arg(allow_hyphen_values = true)]
+        key: String,
+    },
+    /// Stage a change to one member, for `plan` and `commit`.
+    #[command(after_help = examples!(
+        "stage join n4",
+        "stage leave n3 now",
+        "stage replace n2 n5",
+        "stage weight n1 0.5",
+        "stage zone n1 rack-b"
+    ))]
+    Stage {
+        /// `join NODE`, `leave NODE`, `replace OLD NEW`, `weight NODE WEIGHT` or `zone NODE ZONE`. A final `now`
+        /// commits the change at once.
+        #[arg(required = true, allow_hyphen_values = true)]
+        change: Vec<String>,
+    },
+    /// Show what the staged changes would move, and the command that commits them.
+    #[command(after_help = examples!("plan"))]
+    Plan,
+    /// Start moving data to a planned layout.
+    #[command(after_help = examples!("commit 2c7ee4c34e48d4aeee61c228e69bffb3"))]
+    Commit {
+        /// The hash that `plan` printed.
+        hash: String,
+    },
+    /// Discard all staged changes.
+    #[command(after_help = examples!("clear"))]
+    Clear,
+    /// Take a node out of service. It gives up its seats and keeps its data.
+    #[command(after_help = examples!("drain n2"))]
+    Drain {
+        /// The node's name or ID. By default, the node that receives the command.
+        #[arg(allow_hyphen_values = true)]
+        node: Option<String>,
+    },
+    /// Return a drained node to service.
+    #[command(after_help = examples!("undrain n2"))]
+    Undrain {
+        /// The node's name or ID. By default, the node that receives the command.
+        #[arg(allow_hyphen_values = true)]
+        node: Option<String>,
+    },
+    /// Declare that a node will never return, and give its partitions to the others.
+    #[command(after_help = examples!("lost n3", "lost n3 anyway"))]
+    Lost {
+        /// The node's name or ID.
+        #[arg(allow_hyphen_values = true)]
+        node: String,
+        /// Proceed even if acknowledged writes may be lost.
+        #[arg(value_name = "anyway", value_parser = ["anyway"], ignore_case = true, hide_possible_values = true)]
+        anyway: Option<String>,
+    },
+    /// Synchronize a node's data with the other owners.
+    #[command(after_help = examples!("repair all", "repair 17", "repair key cart:1"))]
+    Repair {
+        /// `all`, a partition's number, or `key KEY`.
+        #[arg(required = true, allow_hyphen_values = true)]
+        what: Vec<String>,
+    },
+    /// Copy the cluster's data to a directory on this machine.
+    #[command(after_help = examples!("backup monday", "backup monday-n1 node -h n1"))]
+    Backup {
+        /// A new or empty directory.
+        dir: PathBuf,
+        /// Copy only the data of the node that receives the command.
+        #[arg(value_name = "node", value_parser = ["node"], ignore_case = true, hide_possible_values = true)]
+        node: Option<String>,
+    },
+    /// Merge a backup into a running cluster.
+    #[command(after_help = examples!("restore monday", "restore monday anew"))]
+    Restore {
+        /// The directory of the backup.
+        dir: PathBuf,
+        /// Write each missing key as a new write, even if it was deleted after the backup.
+        #[arg(value_name = "anew", value_parser = ["anew"], ignore_case = true, hide_possible_values = true)]
+        anew: Option<String>,
+    },
+    /// Any other Redis command.
+    #[command(external_subcommand)]
+    Other(Vec<String>),
+}

@@ -1,0 +1,220 @@
+//! Rearranges the command line for clap, which cannot express these rules:
+//!
+//! - `--bind` takes several addresses, some of which start with `-`.
+//! - `dynamo admin -h HOST` names a host, and `-h` alone asks for help.
+//! - An admin verb may be in any case, and its operands may start with `-`.
+//! - Every word after a Redis command belongs to that command.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+use crate::config::bind_address;
+
+type Words = VecDeque<OsString>;
+
+/// A command line that is ready for clap.
+#[derive(Debug, Default)]
+pub(super) struct Arranged {
+    pub(super) words: Vec<OsString>,
+    /// `dynamo admin` was given `--json`, so a usage error is JSON too.
+    pub(super) is_json: bool,
+}
+
+fn text(word: &OsString) -> &str {
+    word.to_str().unwrap_or_default()
+}
+
+/// Arranges the program's name and arguments. `cli` must not be built yet.
+pub(super) fn arrange(cli: &Command, words: impl IntoIterator<Item = OsString>) -> Arranged {
+    let mut rest: Words = words.into_iter().collect();
+    let mut arranged = Arranged::default();
+    arranged.words.extend(rest.pop_front());
+    let mut command = cli;
+    while let Some(word) = rest.pop_front() {
+        if word == "--bind" && rest.front().is_some_and(is_address) {
+            while let Some(address) = rest.pop_front_if(|it| is_address(it)) {
+                arranged
+                    .words
+                    .push(format!("--bind={}", text(&address)).into());
+            }
+            continue;
+        }
+        let has_value = option(&[command], text(&word)) == Some(true);
+        command = command.find_subcommand(&word).unwrap_or(command);
+        arranged.words.push(word);
+        if has_value {
+            arranged.words.extend(rest.pop_front());
+        } else if command.get_name() == "admin" {
+            arranged.admin(command, std::mem::take(&mut rest));
+        }
+    }
+    arranged
+}
+
+fn is_address(word: &OsString) -> bool {
+    let mut addresses = text(word).split([' ', ',']);
+    addresses.next().and_then(bind_address).is_some()
+}
+
+/// If a word is exactly an option of one of the commands, returns whether the next word is its value.
+fn option(commands: &[&Command], word: &str) -> Option<bool> {
+    let (name, has_value) = match word.split_once('=') {
+        Some((name, _)) if name.starts_with("--") => (name, true),
+        _ => (word, false),
+    };
+    let is_named = |arg: &&Arg| {
+        let aliases = arg.get_all_aliases().unwrap_or_default();
+        let mut longs = arg.get_long().into_iter().chain(aliases);
+        longs.any(|long| name.strip_prefix("--") == Some(long))
+            || arg.get_short().is_some_and(|it| name == format!("-{it}"))
+    };
+    let mut all = commands.iter().flat_map(|command| command.get_arguments());
+    let found = all.find(is_named)?;
+    Some(found.get_action().takes_values() && !has_value)
+}
+
+/// Whether a word is one of a command's long options.
+pub(super) fn is_long_option(command: &Command, word: &str) -> bool {
+    word.starts_with("--") && option(&[command], word).is_some()
+}
+
+impl Arranged {
+    /// Appends `VERB OPTIONS -- OPERANDS`, or `OPTIONS -- COMMAND ARGUMENTS`.
+    fn admin(&mut self, admin: &Command, mut rest: Words) {
+        let find_verb = |word: &OsString| admin.find_subcommand(word.to_ascii_lowercase());
+        let mut options = Vec::new();
+        let mut is_escaped = false;
+        while let Some(word) = rest.pop_front_if(|it| text(it).starts_with('-')) {
+            if word == "--" {
+                is_escaped = true;
+                break;
+            }
+            let names_host = rest.len() > 1 && rest.front().and_then(find_verb).is_none();
+            self.take_option(&[admin], word, names_host, &mut rest, &mut options);
+        }
+        if let Some(verb) = rest.front().and_then(find_verb) {
+            rest.pop_front();
+            self.words.push(verb.get_name().into());
+            if !is_escaped && !ends_with_key(verb, &rest) {
+                rest = self.operands(admin, verb, rest, &mut options);
+            }
+        } else if rest
+            .front()
+            .is_some_and(|it| it.eq_ignore_ascii_case("help"))
+        {
+            self.words
+                .extend(rest.iter().map(|it| it.to_ascii_lowercase()));
+            return;
+        }
+        self.words.append(&mut options);
+        if !rest.is_empty() {
+            self.words.push("--".into());
+            self.words.extend(rest);
+        }
+    }
+
+    /// Moves the options among a verb's words to `options`, and returns the other words.
+    fn operands(
+        &mut self,
+        admin: &Command,
+        verb: &Command,
+        mut rest: Words,
+        options: &mut Vec<OsString>,
+    ) -> Words {
+        let has_operands = verb.get_positionals().next().is_some();
+        let mut operands = Words::new();
+        while let Some(word) = rest.pop_front() {
+            let is_option = match text(&word) {
+                "--" => break,
+                "-h" | "--help" => true,
+                word if option(&[admin, verb], word).is_some() => true,
+                // A misspelled option must not become a directory.
+                word if word.starts_with("--") => !takes_names(verb),
+                word => word.starts_with('-') && !has_operands,
+            };
+            if is_option {
+                self.take_option(&[admin, verb], word, true, &mut rest, options);
+            } else {
+                operands.push_back(word);
+            }
+        }
+        operands.append(&mut rest);
+        operands
+    }
+
+    /// Moves an option and its value to `options`. `names_host`: `-h` may mean `--host` here.
+    fn take_option(
+        &mut self,
+        commands: &[&Command],
+        mut word: OsString,
+        names_host: bool,
+        rest: &mut Words,
+        options: &mut Vec<OsString>,
+    ) {
+        if word == "-h" && names_host && rest.front().is_some_and(|it| !text(it).starts_with('-')) {
+            word = "--host".into();
+        }
+        self.is_json |= word == "--json";
+        let has_value = option(commands, text(&word)) == Some(true);
+        options.push(word);
+        options.extend(rest.pop_front_if(|_| has_value));
+    }
+}
+
+/// Whether a verb's operands are keys or node names, which may be any text.
+fn takes_names(verb: &Command) -> bool {
+    verb.get_positionals().any(Arg::is_allow_hyphen_values_set)
+}
+
+/// Whether the last word has to be the operand that the verb requires, as in `owners --json`.
+fn ends_with_key(verb: &Command, words: &Words) -> bool {
+    let words: Vec<&str> = words.iter().map(text).collect();
+    match *words {
+        [.., "-h" | "--help"] => false,
+        [_] => takes_names(verb) && verb.get_positionals().any(Arg::is_required_set),
+        [first, _] => verb.get_name() == "repair" && first.eq_ignore_ascii_case("key"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory as _, Parser as _};
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn each_line_is_arranged_into_one_that_clap_accepts() {
+        for (typed, wanted) in [
+            ("--bind ::1 -::2 a.conf", "--bind=::1 --bind=-::2 a.conf"),
+            ("--dir admin -p 1", "--dir admin -p 1"),
+            ("server --requirepass --bind", "server --requirepass --bind"),
+            ("admin -p 1 STATUS --json", "admin status -p 1 --json"),
+            ("admin -h n1 map -h n2", "admin map --host n1 --host n2"),
+            ("admin -a status map -p1", "admin map -a status -p1"),
+            ("admin --cert c map --key k", "admin map --cert c --key k"),
+            (
+                "admin -h n1 SET -p --json",
+                "admin --host n1 -- SET -p --json",
+            ),
+            ("admin owners --json", "admin owners -- --json"),
+            ("admin owners --", "admin owners -- --"),
+            ("admin owners -app --json", "admin owners --json -- -app"),
+            ("admin owners --k --pass=x", "admin owners --pass=x -- --k"),
+            ("admin owners -- --help", "admin owners -- --help"),
+            ("admin -- Owners -h", "admin owners -- -h"),
+            ("admin repair KEY --tls", "admin repair -- KEY --tls"),
+            ("admin repair all --tls", "admin repair --tls -- all"),
+            ("admin drain --json", "admin drain --json"),
+            ("admin backup d -p 1 NODE", "admin backup -p 1 -- d NODE"),
+        ] {
+            let words = format!("dynamo {typed}");
+            let words = arrange(&Cli::command(), words.split(' ').map(OsString::from)).words;
+            assert_eq!(words[1..].join(" ".as_ref()), wanted);
+            Cli::try_parse_from(words).expect(typed);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The flags that `dynamo` shares with redis-server.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::config::{Idle, settings};
+
+/// Each flag is short for one `--set`.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct RedisFlags {
+    /// Addresses to listen on for clients, separated by spaces or commas.
+    #[arg(long, value_name = "ADDRESS")]
+    bind: Vec<String>,
+    /// Redis's name for the setting `node.data_dir`.
+    #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
+    dir: Option<PathBuf>,
+    /// Memory for keys, such as 512mb or 1.5gb.
+    #[arg(long, value_name = "SIZE")]
+    maxmemory: Option<String>,
+    /// The password for AUTH. It shows in the process list; `client.password_file` does not.
+    #[arg(long, value_name = "PASSWORD", allow_hyphen_values = true)]
+    requirepass: Option<String>,
+    /// Also listen for clients on this Unix socket.
+    #[arg(long, value_name = "PATH")]
+    unixsocket: Option<PathBuf>,
+}
+
+impl RedisFlags {
+    /// Combines these flags with earlier ones, which they override.
+    pub(super) fn or(self, earlier: Self) -> Self {
+        Self {
+            bind: [earlier.bind, self.bind].concat(),
+            dir: self.dir.or(earlier.dir),
+            maxmemory: self.maxmemory.or(earlier.maxmemory),
+            requirepass: self.requirepass.or(earlier.requirepass),
+            unixsocket: self.unixsocket.or(earlier.unixsocket),
+        }
+    }
+
+    /// The flags as `section.key=value`.
+    pub(super) fn settings(&self) -> impl Iterator<Item = String> {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
+        let bind = (!self.bind.is_empty()).then(|| self.bind.join(" "));
+        let all = [
+            ("client.bind", bind),
+            ("node.data_dir", path(&self.dir)),
+            ("storage.max_memory", self.maxmemory.clone()),
+            ("client.password", self.requirepass.clone()),
+            ("client.unix_socket", path(&self.unixsocket)),
+        ];
+        all.into_iter()
+            .filter_map(|(name, value)| Some(format!("{name}={}", value?)))
+    }
+}
+
+/// Adds advice to the error for another of redis-server's flags.
+pub(super) fn advise(error: &mut clap::Error) {
+    let name = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => {
+            flag.trim_start_matches('-')
+        }
+        _ => return,
+    };
+    let is_directive = ["appendonly", "save", "daemonize", "logfile", "replicaof"].contains(&name);
+    let advice = if settings::find(name).is_some() {
+        format!("write '--set {name}=VALUE'")
+    } else if is_directive || Idle::find(name).is_some() {
+        format!("'{name}' is read only from a redis.conf; see docs/configuration.md for its effect")
+    } else {
+        return;
+    };
+    error.remove(ContextKind::SuggestedArg);
+    let advice = ContextValue::StyledStrs(vec![advice.into()]);
+    error.insert(ContextKind::Suggested, advice);
+}
