@@ -44,6 +44,7 @@ LIBRARY_PACKAGES = {
 PROGRAMS = ["redis-cli", "redis-benchmark", "redis-server"]
 CURRENT_REDIS = "redis-server=8.8.0"
 CURRENT_VALKEY = "valkey-server=9.1.0"
+DEPLOY_TOOLS = ["kubernetes-helm=4.2.0", "prometheus=2.34.0", "docker-compose=5.5.1"]
 SIDEKIQ_VERSION = "6.4.1"
 # Sidekiq, its gems, Ruby, and the shared libraries of Ruby that apt itself does not need.
 SIDEKIQ_PACKAGES = [
@@ -314,6 +315,15 @@ def make_current_servers(root: Path) -> None:
     wrap(root, "valkey-benchmark", valkey / "valkey-benchmark")
 
 
+def make_deploy_tools(root: Path) -> None:
+    prefix = conda_install(root, "deploy", DEPLOY_TOOLS)
+    for name in ["helm", "prometheus", "docker-compose"]:
+        found = [path for path in sorted(prefix.rglob(name)) if path.is_file()]
+        if not found:
+            raise Unavailable(f"conda-forge's packages have no program named {name}")
+        wrap(root, name, found[0])
+
+
 # --- Node.js packages -----------------------------------------------------------------------------
 
 
@@ -347,6 +357,7 @@ def parts(root):
         Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
         Part(root, "valkey", [*clients, text("python/valkey.txt")], make_valkey, optional=True),
         Part(root, "current", [str(root), CURRENT_REDIS, CURRENT_VALKEY], make_current_servers, optional=True),
+        Part(root, "deploy", [str(root), *DEPLOY_TOOLS], make_deploy_tools, optional=True),
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
     ]
