@@ -22,6 +22,7 @@ pub mod generic;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod latency_totals;
 mod list;
 mod notifications;
 mod payload;
@@ -44,6 +45,7 @@ pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{report_calls, report_end, report_start, show};
 pub use elsewhere::is_to_write;
 pub use error::CommandError;
+pub(crate) use latency_totals::{read_latency, record_batch, write_latency};
 pub use registry::{Command, Registry};
 pub use scripting::named_script;
 pub(crate) use scripting::{

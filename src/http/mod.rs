@@ -1,6 +1,7 @@
 //! The http port: /metrics for Prometheus, /healthz and /readyz for whoever watches. Read-only, and
 //! there before the node is: a node that replays its log is alive and not ready.
 
+mod latency;
 mod listener;
 mod page;
 

@@ -18,6 +18,7 @@ pub(super) fn page(node: &Node) -> String {
     traffic(node, &mut page);
     tls(node, &mut page);
     commands(node, &mut page);
+    super::latency::histograms(node, &mut page);
     users(node, &mut page);
     keyspace(node, &mut page);
     cluster(node, &mut page);
@@ -307,6 +308,10 @@ fn keyspace(node: &Node, page: &mut Page) {
         page.put(metric, sum.load(Relaxed));
     }
     page.put(catalog::DEAD, sums.dead.load(Relaxed));
+    page.head(catalog::KEYS);
+    for (database, keys) in node.keyspace.key_counts().unwrap_or_default() {
+        page.sample(catalog::KEYS, &[&database.to_string()], keys);
+    }
 }
 
 fn storage(durable: &Durable, page: &mut Page) {

@@ -41,6 +41,7 @@ catalog! {
     COMMANDS: Counter "commands_total" [], "commands", "Commands executed.";
     COMMAND_CALLS: Counter "command_calls_total" ["command"], "commands", "Commands executed, by command.";
     COMMAND_TIME: Counter "command_duration_seconds_total" ["command"], "seconds", "Time spent executing, by command.";
+    REQUEST_DURATION: Histogram "request_duration_seconds" ["kind"], "seconds", "Latency of the reads and writes of this node's clients, including the commit log and the quorum. A script or an EXEC is one write. Blocking commands are left out.";
     COMMAND_REJECTED: Counter "command_rejected_total" ["command"], "commands", "Commands rejected before execution, by command.";
     COMMAND_FAILED: Counter "command_failed_total" ["command"], "commands", "Commands that returned an error, by command.";
     ERRORS: Counter "errors_total" ["error"], "replies", "Error replies, by their first word.";
@@ -55,6 +56,7 @@ catalog! {
     TABLE_BYTES: Gauge "table_bytes" [], "bytes", "Logical size of the records in memory.";
     DIRTY_BYTES: Gauge "dirty_bytes" [], "bytes", "Logical size of the records not yet flushed to the LSM tree.";
 
+    KEYS: Gauge "keys" ["db"], "keys", "Keys on this node, replicas included. Absent while a long script holds a partition.";
     HITS: Counter "keyspace_hits_total" [], "keys", "Keys that reads found.";
     MISSES: Counter "keyspace_misses_total" [], "keys", "Keys that reads missed.";
     EXPIRED: Counter "expired_keys_total" [], "keys", "Keys removed because they expired.";
@@ -84,6 +86,7 @@ catalog! {
     BELOW_QUORUM: Gauge "ring_partitions_below_quorum" [], "partitions", "Partitions with fewer reachable owners than R or W. Their reads can fail.";
 
     PEER_UP: Gauge "peer_reachable" ["peer"], "0 or 1", "1 when this node considers the member reachable.";
+    PEER_REQUEST_DURATION: Histogram "peer_request_duration_seconds" ["peer", "kind"], "seconds", "Time until the member answers a batch of replica reads, or acknowledges a batch of writes.";
     PEERS_LOST: Counter "peers_believed_down_total" [], "events", "Times that a peer was marked down.";
     PEERS_BACK: Counter "peers_believed_up_total" [], "events", "Times that a peer was marked up again.";
     LINKS: Gauge "peer_links" [], "connections", "Open data connections to other nodes.";

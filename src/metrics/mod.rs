@@ -2,13 +2,18 @@
 //! `docs/metrics.md` and a test that compares them come from here.
 
 mod catalog;
+mod histogram;
 
 use std::fmt::{Display, Write as _};
 
 pub use catalog::*;
+pub(crate) use histogram::Histogram;
 
 /// What every name begins with.
 pub const PREFIX: &str = "dynamo_";
+
+/// The first bucket of a histogram on the page: 16 µs. It includes the smaller ones.
+const FIRST_BUCKET: usize = 4;
 
 /// How a metric behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +22,8 @@ pub enum Kind {
     Counter,
     /// Goes up and down.
     Gauge,
+    /// Counts durations in buckets.
+    Histogram,
 }
 
 impl Kind {
@@ -25,6 +32,7 @@ impl Kind {
         match self {
             Self::Counter => "counter",
             Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
         }
     }
 }
@@ -73,10 +81,38 @@ impl Page {
 
     /// One sample, with the values of the metric's labels.
     pub fn sample(&mut self, metric: Metric, labels: &[&str], value: impl Display) {
+        self.line((metric, ""), labels, None, value);
+    }
+
+    /// The buckets, the sum and the count of one histogram.
+    pub(crate) fn histogram(&mut self, metric: Metric, labels: &[&str], histogram: &Histogram) {
+        let mut count = 0;
+        for (bucket, own) in histogram.buckets.iter().enumerate() {
+            count += own;
+            let bound = match bucket {
+                ..FIRST_BUCKET => continue,
+                _ if bucket == Histogram::BUCKETS - 1 => "+Inf".to_owned(),
+                _ => ((1u64 << bucket) as f64 / 1e6).to_string(),
+            };
+            self.line((metric, "_bucket"), labels, Some(&bound), count);
+        }
+        let seconds = histogram.nanos as f64 / 1e9;
+        self.line((metric, "_sum"), labels, None, seconds);
+        self.line((metric, "_count"), labels, None, count);
+    }
+
+    fn line(
+        &mut self,
+        (metric, suffix): (Metric, &str),
+        labels: &[&str],
+        bound: Option<&str>,
+        value: impl Display,
+    ) {
         debug_assert_eq!(labels.len(), metric.labels.len(), "{}", metric.name);
-        let _ = write!(self.0, "{PREFIX}{}", metric.name);
+        let _ = write!(self.0, "{PREFIX}{}{suffix}", metric.name);
         let mut opening = '{';
-        for (label, text) in metric.labels.iter().zip(labels) {
+        let labels = metric.labels.iter().copied().zip(labels.iter().copied());
+        for (label, text) in labels.chain(bound.map(|bound| ("le", bound))) {
             let text = text.replace('\\', "\\\\").replace('"', "\\\"");
             let text = text.replace('\n', "\\n");
             let _ = write!(self.0, "{opening}{label}=\"{text}\"");

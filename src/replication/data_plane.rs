@@ -237,6 +237,8 @@ impl Plane {
             .connected(&header, &actors, |ops| stamps(&view, to, ops));
         self.actors = actors;
         self.tell_markers(to);
+        let latencies = Arc::clone(&self.link(to).timer.latencies);
+        self.node.stats.peer_latencies.register(to, &latencies);
         self.node.stats.peers.links.fetch_add(1, Relaxed);
         self.wake();
     }
@@ -355,7 +357,8 @@ impl Plane {
             return Err(Malformed);
         }
         self.link(from).heard();
-        self.node.pulses.heard(from, self.node.mono_us());
+        let now_us = self.node.mono_us();
+        self.node.pulses.heard(from, now_us);
         self.node.pulses.heard_at(from, frame.header.hlc);
         match frame.header.kind {
             FrameKind::ACTORS => self.actors_named(from, frame.body)?,
@@ -364,12 +367,10 @@ impl Plane {
                 if !self.link(from).may_acknowledge(&ack) {
                     return Err(Malformed);
                 }
+                self.link(from).timer.acknowledged(ack.committed, now_us);
                 self.acknowledged(from, ack);
             }
-            FrameKind::ANSWER => {
-                let now_us = self.node.mono_us();
-                self.link(from).take_answers(frame, now_us)?;
-            }
+            FrameKind::ANSWER => self.link(from).take_answers(frame, now_us)?,
             FrameKind::READ_ANSWER => self.compared(from, frame, stage)?,
             FrameKind::FAREWELL => self.link(from).parted(),
             _ => {}

@@ -5,6 +5,7 @@
 pub(crate) mod in_flight;
 mod outgoing;
 pub(crate) mod request_age;
+mod timer;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
@@ -127,6 +128,7 @@ pub struct Link {
     pub(super) late: Vec<Late>,
     /// How long it takes to answer them.
     pub(super) latency: Latency,
+    pub(super) timer: timer::Timer,
     /// It has kept a read waiting for longer than it should: others are asked first until it answers.
     pub(super) lags: bool,
     /// When the first request left since the last frame arrived, in microseconds.

@@ -150,7 +150,9 @@ impl Plane {
         let now_us = self.node.mono_us();
         let link = self.link(from);
         if let Some(left_us) = link.reads.left_at(answered) {
-            link.latency.took(now_us.saturating_sub(left_us));
+            let took_us = now_us.saturating_sub(left_us);
+            link.latency.took(took_us);
+            link.timer.latencies.reads.record(took_us * 1_000, 1);
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ pub use mailbox::{Mailbox, PUSH_BYTES_MAX};
 pub use pubsub::{Message, PubSub};
 pub use registry::Clients;
 pub(crate) use script_move::{Offer, ScriptMove};
-pub(crate) use timing::Timing;
+pub(crate) use timing::{Timing, Unanswered};
 pub use turn::Turn;
 
 use crate::resp::{OwnedArgv, Protocol};
@@ -168,6 +168,7 @@ pub struct Session {
     pub(crate) is_reported: bool,
     /// The last command, if the connection is to complete its duration.
     pub(crate) timing: Option<Timing>,
+    pub(crate) unanswered: Unanswered,
     /// The last ZADD or SMOVE only wrote members that were there already, which is no keyspace event.
     pub(crate) only_rewrote: bool,
     /// The last XADD also removed entries, which is a keyspace event of its own.
@@ -208,6 +209,7 @@ impl Session {
             again: false,
             is_reported: false,
             timing: None,
+            unanswered: Unanswered::default(),
             only_rewrote: false,
             has_trimmed: false,
             field_events: &[],

@@ -12,6 +12,15 @@ pub(crate) struct Timing {
     pub(crate) queued: Vec<u16>,
 }
 
+/// The commands that a single node has run for a connection since its last replies.
+#[derive(Debug, Default)]
+pub(crate) struct Unanswered {
+    pub(crate) reads: u32,
+    pub(crate) writes: u32,
+    /// The time of all of them, and of their commit.
+    pub(crate) nanos: u64,
+}
+
 impl Timing {
     #[inline]
     pub(crate) fn new(command: u16, nanos: u64, failed: bool) -> Self {

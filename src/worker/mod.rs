@@ -63,6 +63,8 @@ pub(super) struct Worker {
     refused: Cell<u64>,
     /// The last commit was slow.
     disk_lags: Cell<bool>,
+    /// How long the last commit took.
+    pub(crate) commit_us: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
     wanted: Notify,
     /// Somebody waits for other nodes: the time is to be looked at.
@@ -125,6 +127,7 @@ impl Worker {
             committed: Cell::new(0),
             refused: Cell::new(0),
             disk_lags: Cell::new(false),
+            commit_us: Cell::new(0),
             waiting: RefCell::default(),
             wanted: Notify::new(),
             waited_for: Notify::new(),

@@ -35,7 +35,8 @@ impl Worker {
         };
         self.stats.committed();
         if has_writes {
-            let is_slow = self.node.stats.commit_took(self.node.mono_us() - began_us);
+            self.commit_us.set(self.node.mono_us() - began_us);
+            let is_slow = self.node.stats.commit_took(self.commit_us.get());
             self.disk_lags.set(is_slow);
         }
         committed

@@ -13,7 +13,8 @@ use crate::commands::error::CommandError;
 use crate::commands::redact::redacted;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::Flag;
-use crate::commands::transaction;
+use crate::commands::{latency_totals, transaction};
+use crate::metrics::Histogram;
 use crate::node::Node;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::Call;
@@ -56,6 +57,7 @@ impl<E> Dispatch<'_, E> {
             session.timing = Some(Timing::new(command.number, 0, error.is_some()));
         } else {
             time_call(self.stats, command.number, 0, error.is_some());
+            latency_totals::defer(&mut session.unanswered, command);
         }
     }
 }
@@ -95,6 +97,12 @@ pub(super) fn count(
         return;
     }
     time_call(stats, command.number, nanos, failed);
+    if session.script_since_us.is_none() {
+        session.unanswered.nanos += nanos;
+        if !session.in_exec {
+            latency_totals::defer(&mut session.unanswered, command);
+        }
+    }
     if context.node.may_be_slow(nanos)
         && !session.is_reported
         && !command.spec.has(Flag::SkipSlowlog)
@@ -124,6 +132,9 @@ pub(crate) fn report_end(
     request: impl FnOnce() -> Option<OwnedArgv>,
 ) {
     time_call(stats, timing.command, timing.nanos, timing.failed);
+    if let Some(command) = Registry::get().by_number(timing.command) {
+        latency_totals::record(stats, command, timing.nanos);
+    }
     for number in &timing.queued {
         count_call(stats, *number);
     }
@@ -208,8 +219,7 @@ fn count_call(stats: &WorkerStats, number: u16) {
 fn time_call(stats: &WorkerStats, number: u16, nanos: u64, failed: bool) {
     if let Some(of) = stats.commands.get(usize::from(number)) {
         of.nanos.add(nanos);
-        let bucket = (64 - (nanos / 1_000).leading_zeros()) as usize;
-        if let Some(bucket) = of.buckets.get(bucket.min(of.buckets.len() - 1)) {
+        if let Some(bucket) = of.buckets.get(Histogram::bucket_of(nanos)) {
             bucket.add(1);
         }
         if failed {

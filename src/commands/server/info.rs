@@ -358,25 +358,16 @@ fn commandstats(context: &mut Context<'_>, out: &mut String) {
     }
 }
 
-/// Percentiles from buckets by power of two of microseconds: the upper end of the bucket.
+/// Percentiles of each command, interpolated within buckets by power of two of microseconds.
 fn latencystats(context: &mut Context<'_>, out: &mut String) {
     out.push_str("# Latencystats\r\n");
     for command in Registry::get().all() {
         let stats = context.node.stats.of_command(command.number.into());
-        let buckets = stats.buckets.map(|bucket| bucket.get());
-        let total: u64 = buckets.iter().sum();
-        if total == 0 {
+        let histogram = stats.histogram();
+        if histogram.count() == 0 {
             continue;
         }
-        let percentile = |share: f64| {
-            let rank = (total as f64 * share).ceil() as u64;
-            let mut seen = 0;
-            let bucket = buckets.iter().position(|count| {
-                seen += count;
-                seen >= rank
-            });
-            (1u64 << bucket.unwrap_or(0)) as f64
-        };
+        let percentile = |share| histogram.percentile_us(share).unwrap_or_default();
         let _ = write!(
             out,
             "latency_percentiles_usec_{}:p50={:.3},p99={:.3},p99.9={:.3}\r\n",

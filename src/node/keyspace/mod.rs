@@ -367,6 +367,20 @@ impl Keyspace {
         ask(flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE))
     }
 
+    /// The keys of database 0, and of each other one that has any. `None` while a script holds a partition.
+    pub(crate) fn key_counts(&self) -> Option<std::collections::BTreeMap<u8, u64>> {
+        let mut counts = std::collections::BTreeMap::from([(0, 0)]);
+        for id in self.partition_ids() {
+            let partition = self.lock_unless_busy(id).ok()?;
+            for (database, space) in partition.spaces() {
+                if space.keys > 0 && database != Database::INTERNAL {
+                    *counts.entry(database.0).or_default() += space.keys;
+                }
+            }
+        }
+        Some(counts)
+    }
+
     /// Keys of one database; expired ones count until they are reaped.
     pub fn count(&self, database: Database) -> u64 {
         self.partition_ids()

@@ -1,12 +1,13 @@
 //! What the node reports about itself.
 //!
-//! - `stats`, `cluster_stats`, `memory`, `peers`: figures for INFO and /metrics.
+//! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
 //! - `doctor`: RING DOCTOR.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `readiness`: `/readyz`.
 
 pub mod cluster_stats;
 pub mod doctor;
+pub(crate) mod durations;
 pub mod latency;
 pub mod memory;
 pub(super) mod peers;

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::cluster_stats::Peers;
+use super::durations::{Latencies, PeerLatencies};
+use crate::metrics::Histogram;
 use crate::protocol::throttle::{STEPS, step_of};
 use crate::types::WallMs;
 
@@ -55,6 +57,13 @@ pub struct CommandStats {
 }
 
 impl CommandStats {
+    pub(crate) fn histogram(&self) -> Histogram {
+        Histogram {
+            buckets: self.buckets.each_ref().map(Counter::get),
+            nanos: self.nanos.get(),
+        }
+    }
+
     fn counters(&self) -> impl Iterator<Item = &Counter> {
         let sums = [&self.calls, &self.nanos, &self.rejected, &self.failed];
         sums.into_iter().chain(&self.buckets)
@@ -72,6 +81,8 @@ pub struct WorkerStats {
     pub(crate) ran_reads: Counter,
     pub(crate) ran_writes: Counter,
     pub(crate) ran_others: Counter,
+    /// The end-to-end latency of this worker's clients.
+    pub(crate) latencies: Latencies,
     /// Bytes read from clients.
     pub input_bytes: Counter,
     /// Bytes written to clients.
@@ -101,6 +112,7 @@ impl WorkerStats {
             ran_reads: Counter::default(),
             ran_writes: Counter::default(),
             ran_others: Counter::default(),
+            latencies: Latencies::default(),
             input_bytes: Counter::default(),
             output_bytes: Counter::default(),
             hits: Counter::default(),
@@ -152,6 +164,7 @@ pub struct Stats {
     pub read_repairs: AtomicU64,
     /// Its part in the cluster.
     pub peers: Peers,
+    pub(crate) peer_latencies: PeerLatencies,
     /// Writes that were minted once more, since a replica held them behind a greater sibling.
     pub hidden_writes: AtomicU64,
     /// Reads that asked another owner, since the first was slow.
@@ -292,11 +305,13 @@ impl Stats {
             ] {
                 counter.reset();
             }
+            worker.latencies.reset();
             let commands = worker.commands.iter();
             commands
                 .flat_map(CommandStats::counters)
                 .for_each(Counter::reset);
         }
+        self.peer_latencies.reset();
         self.connections.store(0, Ordering::Relaxed);
         self.rejected_connections.store(0, Ordering::Relaxed);
         self.errors.lock().clear();

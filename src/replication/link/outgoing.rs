@@ -116,6 +116,9 @@ impl Link {
             self.commands.lose_all();
             return;
         }
+        if let Some(group) = self.writes.retained.back() {
+            self.timer.sent(group.last, now_us);
+        }
         self.flush_commands(header, now_us);
         let wanted: &[(u64, &[u8])] = &[(PROMISES, &[])];
         let consulting = std::mem::take(&mut self.consulting);
@@ -239,6 +242,7 @@ impl Link {
         }
         self.up = false;
         (self.grew_us, self.is_stalled, self.silent_since_us) = (None, false, None);
+        self.timer.disconnected();
         self.out.clear();
         self.unwritten = Rc::default();
         self.clock = PeerClock::default();

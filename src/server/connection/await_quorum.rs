@@ -67,6 +67,7 @@ impl Connection {
             let plane = &mut self.worker.plane.borrow_mut();
             self.pass.unlogged(plane, &self.uncommitted);
         }
+        self.session.unanswered.nanos += self.worker.commit_us.get() * 1_000;
         self.sync_alone().await;
         self.uncommitted.clear();
     }
@@ -90,7 +91,10 @@ impl Connection {
             view.alone && (once || self.session.quorum.dw.unwrap_or(view.dw) > 0 || by_policy())
         };
         if wants_disk {
+            let began = self.worker.node.clock.now();
             self.worker.node.fsynced(None).await;
+            let waited = self.worker.node.clock.now() - began;
+            self.session.unanswered.nanos += waited.as_nanos() as u64;
         }
     }
 
@@ -98,6 +102,7 @@ impl Connection {
     pub(super) fn answered(&mut self, step: &Step) {
         // QUORUM ONCE was for one command, whether that waited for others or not.
         self.once_timeout_ms = None;
+        crate::commands::record_batch(&self.worker.stats, &mut self.session.unanswered);
         match step {
             // The same requests go on.
             Step::Wait(Ended::Load(..) | Ended::Again) => return,

@@ -42,6 +42,8 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "exchanged_records" => node.repairs.records.load(Relaxed),
         "exchanged_record_bytes" => node.repairs.record_bytes.load(Relaxed),
         "foreground_p99_us" => pace.p99_us,
+        "read_latency_buckets" => crate::commands::read_latency(node),
+        "write_latency_buckets" => crate::commands::write_latency(node),
         "background_pace_percent" => pace.percent,
         "hints" => report.hints.count,
         "hint_bytes" => report.hints.bytes,
