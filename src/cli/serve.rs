@@ -101,6 +101,9 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     let hangups = signals::ignore_output_signals(&runtime)?;
+    if config.log.is_json {
+        log::use_json();
+    }
     log::start(&config.log.level);
     super::test_build::check()?;
     for warning in warnings {

@@ -259,6 +259,8 @@ pub struct SlowlogConfig {
 pub struct LogConfig {
     /// What is written to standard error.
     pub level: String,
+    /// Each line is a JSON object.
+    pub(crate) is_json: bool,
 }
 
 impl Default for NodeConfig {
@@ -384,6 +386,7 @@ impl Default for LogConfig {
     fn default() -> Self {
         Self {
             level: "info".to_owned(),
+            is_json: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A thread that logs never waits for the output and never fails because of it (`queue`).
 
+mod json;
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -13,9 +14,10 @@ use std::time::Duration;
 use tracing::dispatcher::{Dispatch, set_global_default};
 use tracing::level_filters::LevelFilter;
 use tracing_log::{AsLog as _, LogTracer};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, reload};
 
 use super::task;
+pub(crate) use json::use_json;
 use queue::Queue;
 
 /// The longest that a start or an exit waits for an output that is not being read.
@@ -62,8 +64,9 @@ pub fn set_level(level: &str) {
 
 /// Writes a line to standard error, after the lines that are already queued.
 pub fn write_line(text: &str) {
+    let line = json::line("ERROR", text).unwrap_or_else(|| format!("{text}\n"));
     // There is nowhere to report a failure.
-    let _ = Stderr.write_all(format!("{text}\n").as_bytes());
+    let _ = Stderr.write_all(line.as_bytes());
 }
 
 /// Waits a limited time until the queued lines are written.
@@ -80,6 +83,7 @@ pub(crate) fn dropped_lines() -> u64 {
 
 /// Prints to standard output, after the queued log lines. Waits a limited time and ignores failures.
 pub(crate) fn print(text: String) {
+    let text = json::line("INFO", text.trim_end()).unwrap_or(text);
     let (done, finished) = mpsc::sync_channel::<()>(0);
     let _ = task::thread("stdout", move || {
         flush();
@@ -128,15 +132,23 @@ fn to_stderr(first: EnvFilter) -> (Dispatch, Change) {
         // It would report them with `eprintln!`, which can block or panic.
         .log_internal_errors(false)
         .with_env_filter(first)
-        .with_ansi(io::stderr().is_terminal())
-        .with_writer(|| Stderr)
-        .with_filter_reloading();
-    let filtering = lines.reload_handle();
-    let change = move |level: &str| {
+        .with_ansi(io::stderr().is_terminal() && !json::is_on())
+        .with_writer(|| Stderr);
+    if json::is_on() {
+        let lines = lines.json().flatten_event(true).with_filter_reloading();
+        let change = change_of(lines.reload_handle());
+        return (lines.into(), change);
+    }
+    let lines = lines.with_filter_reloading();
+    let change = change_of(lines.reload_handle());
+    (lines.into(), change)
+}
+
+fn change_of<S: 'static>(filtering: reload::Handle<EnvFilter, S>) -> Change {
+    Box::new(move |level: &str| {
         // This fails only after the subscriber is gone.
         let _ = filtering.reload(filter(level));
-    };
-    (lines.into(), Box::new(change))
+    })
 }
 
 #[cfg(test)]

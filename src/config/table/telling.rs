@@ -2,7 +2,9 @@
 
 use super::PLAIN;
 use crate::config::settings::Setting;
-use crate::config::value::{level, number};
+use crate::config::value::{level, number, word, word_of};
+
+const FORMATS: &[(&str, bool)] = &[("text", false), ("json", true)];
 
 pub(super) const ROWS: &[Setting] = &[
     Setting {
@@ -50,6 +52,16 @@ pub(super) const ROWS: &[Setting] = &[
         mutable: true,
         get: |c| c.log.level.clone(),
         put: |c, text| level(text).map(|level| c.log.level = level.into()),
+        ..PLAIN
+    },
+    Setting {
+        name: "log.format",
+        default: "\"text\"",
+        allowed: "text or json",
+        doc: "Format of the server log. With json, each line is an object with timestamp, level, message, target and \
+              the event's own fields.",
+        get: |c| word_of(&c.log.is_json, FORMATS),
+        put: |c, text| word(text, FORMATS).map(|is_json| c.log.is_json = is_json),
         ..PLAIN
     },
 ];

@@ -86,9 +86,10 @@ impl Queue {
             let written = MutexGuard::unlocked(&mut state, || {
                 if dropped > reported {
                     let gap = dropped - reported;
-                    let notice = format!(
-                        "WARN {gap} log lines were dropped: standard error was full or closed\n"
-                    );
+                    let text =
+                        format!("{gap} log lines were dropped: standard error was full or closed");
+                    let notice = super::json::line("WARN", &text);
+                    let notice = notice.unwrap_or_else(|| format!("WARN {text}\n"));
                     line.splice(..0, notice.into_bytes());
                 }
                 write_all(&mut output, &line)
