@@ -39,6 +39,8 @@ mod growth;
 mod history;
 #[path = "cluster/hosts.rs"]
 mod hosts;
+#[path = "cluster/latency.rs"]
+mod latency;
 #[path = "cluster/long_scripts.rs"]
 mod long_scripts;
 #[path = "cluster/losses.rs"]

@@ -123,3 +123,31 @@ fn errors_of_the_storage_library_reach_the_log() {
     assert!(output.lines().any(is_cause), "{output}");
     assert_eq!(reasons(&output), [output.lines().last().unwrap()]);
 }
+
+#[test]
+fn every_line_of_a_json_log_is_an_object() {
+    let data = directory();
+    let launch = Launch::fjall(data.path(), "everysec").set("log.format=json");
+    let server = launch.start();
+    let script = b"redis.log(redis.LOG_WARNING, 'a \"quote\"\\nand a line')";
+    let mut wire = server.connect();
+    assert!(!wire.call(&[b"EVAL", script, b"0"]).unwrap().is_error());
+    let (_, refused) = launch.start_refused();
+    let output = server.terminate().1 + &refused;
+    let parse = |line: &str| {
+        let object: serde_json::Value = serde_json::from_str(line).expect(line);
+        let field = |name: &str| object[name].as_str().expect(line).to_owned();
+        assert!(field("timestamp").ends_with('Z'), "{line}");
+        format!("{} {}", field("level"), field("message"))
+    };
+    let lines: Vec<String> = output.lines().map(parse).collect();
+    for (level, text) in [
+        ("INFO", " serves redis://"),
+        ("WARN", "quote"),
+        ("INFO", "stopped"),
+        ("ERROR", "cannot listen"),
+    ] {
+        let is_it = |line: &String| line.starts_with(level) && line.contains(text);
+        assert!(lines.iter().any(is_it), "{text}: {output}");
+    }
+}

@@ -35,6 +35,7 @@ pub(super) mod prefetch;
 pub(super) mod scan;
 pub(super) mod write;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -368,8 +369,8 @@ impl Keyspace {
     }
 
     /// The keys of database 0, and of each other one that has any. `None` while a script holds a partition.
-    pub(crate) fn key_counts(&self) -> Option<std::collections::BTreeMap<u8, u64>> {
-        let mut counts = std::collections::BTreeMap::from([(0, 0)]);
+    pub(crate) fn key_counts(&self) -> Option<BTreeMap<u8, u64>> {
+        let mut counts = BTreeMap::from([(0, 0)]);
         for id in self.partition_ids() {
             let partition = self.lock_unless_busy(id).ok()?;
             for (database, space) in partition.spaces() {
