@@ -12,6 +12,8 @@
     reason = "a test of processes lives in real time and uses threads; a panic is how it fails"
 )]
 
+#[path = "cluster/bootstrap.rs"]
+mod bootstrap;
 #[path = "cluster/certificates.rs"]
 mod certificates;
 #[path = "cluster/changes.rs"]

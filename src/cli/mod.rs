@@ -94,6 +94,9 @@ pub struct ServerArgs {
     /// Create a cluster if the data directory is empty and no seed has one. Use it on the first node only.
     #[arg(long)]
     found: bool,
+    /// Form one cluster with the seeds, once all of them and at least N nodes answer. Use it on every node.
+    #[arg(long, value_name = "N")]
+    bootstrap_expect: Option<u16>,
     /// Override a setting. May be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,

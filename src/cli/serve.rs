@@ -47,6 +47,7 @@ pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
         data_dir: after.data_dir.or(before.data_dir),
         seed: both(before.seed, after.seed),
         found: after.found || before.found,
+        bootstrap_expect: after.bootstrap_expect.or(before.bootstrap_expect),
         allow_faults: after.allow_faults || before.allow_faults,
         set: both(before.set, after.set),
     }
@@ -63,6 +64,9 @@ pub(super) fn flags(args: &ServerArgs) -> Vec<String> {
     }
     if !args.seed.is_empty() {
         flags.push(format!("peer.seeds={}", args.seed.join(" ")));
+    }
+    if let Some(count) = args.bootstrap_expect {
+        flags.push(format!("cluster.bootstrap_expect={count}"));
     }
     flags.extend(args.redis.settings().chain(args.set.iter().cloned()));
     flags
@@ -143,7 +147,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         // Whoever says "stop" while the node waits for its seeds or reads its data is heard, too.
         let mut signals = Signals::new()?;
         let entered = tokio::select! {
-            entered = enter_or_rejoin(&config, &Clock::System, found) => entered?,
+            entered = enter_or_rejoin(&config, &Clock::System, found, peers.as_ref()) => entered?,
             () = signals.stop() => return Ok(()),
         };
         if peers.is_none() && entered.has_others() {
@@ -157,10 +161,11 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         }
         task::local("reload", signals::reload_on(hangups, Arc::clone(&node)));
         let mut server = Server::start(Arc::clone(&node), bound)?;
+        let founds = entered.part.founds;
         take_part(&node, &server, entered, peers)
             .await
             .context("the peer port")?;
-        acl::load_at_start(&node).map_err(anyhow::Error::msg)?;
+        acl::load_at_start(&node, founds).map_err(anyhow::Error::msg)?;
         // Set once, here.
         let _ = opening.set(Arc::clone(&node));
         server.listen().await?;

@@ -224,6 +224,8 @@ pub struct ClusterConfig {
     pub sloppy: bool,
     /// Nodes that arrive join without a committed plan.
     pub auto_join: bool,
+    /// The number of nodes that form a new cluster together; 0: off.
+    pub(crate) bootstrap_expect: u16,
     /// Milliseconds.
     pub request_timeout_ms: u64,
 }
@@ -355,6 +357,7 @@ impl Default for ClusterConfig {
             dw: 0,
             sloppy: true,
             auto_join: true,
+            bootstrap_expect: 0,
             request_timeout_ms: 1_000,
         }
     }

@@ -27,6 +27,12 @@ pub fn problems(config: &Config) -> Vec<String> {
             config.client_port()
         ));
     }
+    if config.cluster.bootstrap_expect > 1 && config.peer.seeds.is_empty() {
+        found.push(format!(
+            "cluster.bootstrap_expect = {}: needs peer.seeds, with the addresses of all nodes or a name for them",
+            config.cluster.bootstrap_expect
+        ));
+    }
     let (client, port) = (&config.client, config.client.cluster_port);
     let http = config.http_port().filter(|_| config.http.enabled);
     let taken = [

@@ -228,7 +228,7 @@ impl Control {
                 _ => None,
             };
             if let Some(answer) = answer {
-                let body = state_file::join_answer(&self.node, answer);
+                let body = state_file::join_answer(&self.node, answer, self.gossip.state());
                 // A full queue means that the node is gone; it asks again.
                 let _ = back.try_send(links::framed(&self.node, FrameKind::JOIN_ANSWER, &body));
             }

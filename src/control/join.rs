@@ -12,7 +12,7 @@ use super::seeds::{Seeds, Told};
 use super::state_file::{Memory, MemoryError};
 use crate::config::{Config, Engine, quorum_problems};
 use crate::env::clock::sleep;
-use crate::env::{Clock, rng};
+use crate::env::{Clock, rng, service};
 use crate::membership::{
     Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry, Members, Phase,
     Refusal, Saved, Setup, Status, View, default_name,
@@ -259,7 +259,10 @@ impl Way<'_> {
                 let local = self.local();
                 self.seeds.ask(address, *entry, local);
             }
-            Effect::Say(text) => tracing::warn!("{text}"),
+            Effect::Say(text) => {
+                tracing::warn!("{text}");
+                service::waiting(&text);
+            }
             Effect::Stop { reason } => return Err(JoinError::Refused(reason)),
             Effect::Serve
             | Effect::Admit { .. }
@@ -298,6 +301,8 @@ impl Way<'_> {
 /// The node as its settings describe it.
 pub(super) fn entry(config: &Config, id: NodeId) -> MemberEntry {
     let name = match config.node.name.as_str() {
+        // A name that outlives the disk lets the node take its former place.
+        "" if config.cluster.bootstrap_expect > 0 => config.peer_address(),
         "" => default_name(id),
         name => name.to_owned(),
     };

@@ -8,7 +8,7 @@
 //!   workers: connection lost, refused, pulses ───┘
 //! ```
 //!
-//! - `join`, `seeds`, `state_file`, `data_loss`: joining and restarting.
+//! - `bootstrap`, `join`, `seeds`, `state_file`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `probes`, `relay`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`: seats.
@@ -16,6 +16,7 @@
 //! - `routing_table`, `publish`: the routing table.
 
 mod admin;
+mod bootstrap;
 mod data_loss;
 mod effects;
 mod health;
@@ -45,6 +46,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+pub(crate) use bootstrap::bootstrap;
 pub(crate) use join::{JoinError, Joined, enter};
 pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;

@@ -29,8 +29,8 @@ const SEARCH_RETRY: Duration = Duration::from_millis(250);
 /// Time between two checks of the seeds of a running node.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Retires the data directory of a one-node cluster without keys if a seed belongs to another cluster. The node then
-/// starts as a new one, and joins.
+/// Retires the data directory of a one-node cluster without keys if a seed belongs to another cluster, or if
+/// `cluster.bootstrap_expect` asks for more nodes. The node then starts as a new one.
 pub(crate) async fn leave_if_empty(config: &Config, clock: &Clock) -> Result<(), JoinError> {
     let directory = Path::new(&config.node.data_dir);
     let Some(identity) = Identity::read(directory)? else {
@@ -55,6 +55,18 @@ pub(crate) async fn leave_if_empty(config: &Config, clock: &Clock) -> Result<(),
         Ok::<_, JoinError>(Memory::of(directory, identity.node)?.is_some_and(|it| it.is_alone()))
     };
     if seeds.is_empty() || !is_alone()? {
+        return Ok(());
+    }
+    let is_founder = Memory::of(directory, identity.node)?.is_some_and(|it| it.is_lone_founder());
+    if config.cluster.bootstrap_expect > 1
+        && is_founder
+        && retire::is_empty(config, &identity, clock)
+    {
+        let moved_to = retire::retire(directory, &identity).map_err(failed)?;
+        tracing::warn!(
+            moved_to = %moved_to.display(),
+            "this node was a cluster of its own and holds no keys: bootstrapping; its old files can be deleted"
+        );
         return Ok(());
     }
     let local = Local {

@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 
 use super::state_file::read_join_answer;
 use crate::env::net::{Stream, needs_lookup, resolve};
-use crate::membership::{JoinAnswer, MemberEntry, Message};
+use crate::membership::{Item, JoinAnswer, MemberEntry, Message};
 use crate::node::Founded;
 use crate::peer::{
-    Class, DialError, FRAME_BYTES_MAX, FrameKind, HANDSHAKE_TIMEOUT, Header, Local, Refusal, dial,
-    encode, parse,
+    Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HANDSHAKE_TIMEOUT, Header, Local,
+    Refusal, Unparsed, dial, encode, parse,
 };
 use crate::types::{ClusterId, Hlc, NodeId};
 
@@ -31,6 +31,8 @@ pub(super) struct Told {
     pub(super) answer: JoinAnswer,
     /// With what its cluster was made.
     pub(super) founded: Founded,
+    /// The cluster state, for a node that the first layout has already.
+    pub(super) items: Vec<Item>,
     pub(super) hlc: Hlc,
 }
 
@@ -151,7 +153,7 @@ async fn ask(
     met: &Cell<bool>,
 ) -> Result<Told, Unasked> {
     let dialled = dial(address, local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
-    let (mut stream, established) = match dialled {
+    let (stream, established) = match dialled {
         Ok(both) => both,
         Err(error) => {
             let is_there = !matches!(error, DialError::Unreachable(_));
@@ -165,42 +167,66 @@ async fn ask(
         return Err(Unasked::Undialled(refusal.into(), false));
     }
     met.set(true);
+    let told = request_join(stream, &established, entry, local).await;
+    told.ok_or(Unasked::Silent)
+}
+
+/// Asks a member to admit this node. `None`: the connection ended without an answer.
+pub(super) async fn request_join(
+    mut stream: Stream,
+    established: &Established,
+    entry: MemberEntry,
+    local: &Local,
+) -> Option<Told> {
     let header = Header {
         kind: FrameKind::JOIN,
-        cluster,
+        cluster: established.cluster,
         layout: 0,
         hlc: local.hlc,
     };
-    let body = Message::Ask(entry).encode();
+    send(&mut stream, &header, &Message::Ask(entry).encode()).await?;
+    let (header, body) = receive(&mut stream, FrameKind::JOIN_ANSWER).await?;
+    let (answer, founded, items) = read_join_answer(&body)?;
+    Some(Told {
+        from: established.peer,
+        answer,
+        founded,
+        items,
+        hlc: header.hlc,
+    })
+}
+
+/// Writes one frame.
+pub(super) async fn send(stream: &mut Stream, header: &Header, body: &[u8]) -> Option<()> {
     let mut frame = Vec::new();
-    let is_short = encode(&header, |out| out.extend_from_slice(&body), &mut frame).is_ok();
-    if !is_short || stream.write_all(&frame).await.is_err() {
-        return Err(Unasked::Silent);
-    }
+    encode(header, |out| out.extend_from_slice(body), &mut frame).ok()?;
+    stream.write_all(&frame).await.ok()
+}
+
+/// Reads up to the first frame of this kind. Gossip can come before it, once this node has been admitted.
+pub(super) async fn receive(stream: &mut Stream, kind: FrameKind) -> Option<(Header, Vec<u8>)> {
     let mut bytes = Vec::new();
     loop {
-        while let Ok(frame) = parse(&bytes, FRAME_BYTES_MAX) {
-            if frame.header.kind == FrameKind::JOIN_ANSWER {
-                let (answer, founded) = read_join_answer(frame.body).ok_or(Unasked::Silent)?;
-                return Ok(Told {
-                    from: node,
-                    answer,
-                    founded,
-                    hlc: frame.header.hlc,
-                });
+        match parse(&bytes, FRAME_BYTES_MAX) {
+            Ok(frame) if frame.header.kind == kind => {
+                return Some((frame.header, frame.body.to_vec()));
             }
-            // Members are told at once who has been let in, and this node is one by then.
-            let consumed = frame.consumed;
-            bytes.drain(..consumed);
-        }
-        if !matches!(stream.read_buf(&mut bytes).await, Ok(1..)) {
-            return Err(Unasked::Silent);
+            Ok(frame) => {
+                let consumed = frame.consumed;
+                bytes.drain(..consumed);
+            }
+            Err(Unparsed::Bad(_)) => return None,
+            Err(Unparsed::Incomplete { .. }) => {
+                if !matches!(stream.read_buf(&mut bytes).await, Ok(1..)) {
+                    return None;
+                }
+            }
         }
     }
 }
 
 /// Does a Redis server answer there, rather than a node?
-async fn is_client_port(address: &str) -> bool {
+pub(super) async fn is_client_port(address: &str) -> bool {
     let ask = async {
         let mut stream = Stream::connect(address).await.ok()?;
         stream.write_all(b"PING\r\n").await.ok()?;

@@ -9,7 +9,9 @@ use super::gossip_bytes;
 use super::rebalance::as_gossip_has_it;
 use super::settings::is_shared;
 use crate::env::files;
-use crate::membership::{Item, JoinAnswer, MemberEntry, Message, Persisted, State, Status};
+use crate::membership::{
+    Item, JoinAnswer, MAX_MESSAGE_BYTES, MemberEntry, Message, Persisted, State, Status,
+};
 use crate::node::{Founded, Node};
 use crate::protocol::rebalance::{Progress, fact_name};
 use crate::ring::{self, Layout};
@@ -96,6 +98,11 @@ impl Memory {
         self.state.members().len() <= 1
     }
 
+    /// Whether this node has created a cluster that no other node has joined.
+    pub(super) fn is_lone_founder(&self) -> bool {
+        self.is_alone() && self.state.layouts().newest().is_some()
+    }
+
     /// Does this node know no layout, nor anybody who may have one?
     pub(super) fn is_blank(&self) -> bool {
         let founds = |one: &MemberEntry| one.id == self.node && one.status == Status::Member;
@@ -106,8 +113,17 @@ impl Memory {
     pub(crate) fn begins(&self) -> bool {
         let newest = self.state.layouts().newest();
         let newest = newest.and_then(|newest| ring::decode(&newest.bytes).ok());
+        // The other members of a bootstrapped cluster start after its founder.
+        let is_first = |id: NodeId| {
+            id == self.node
+                || self
+                    .state
+                    .members()
+                    .get(id)
+                    .is_some_and(|it| !it.has_started())
+        };
         let is_mine =
-            newest.is_some_and(|newest| newest.members().iter().all(|one| one.id == self.node));
+            newest.is_some_and(|newest| newest.members().iter().all(|one| is_first(one.id)));
         is_mine && !self.state.facts().iter().any(|(name, _)| is_shared(name))
     }
 
@@ -171,7 +187,12 @@ impl Memory {
 }
 
 /// The answer to a node that asks, and with it what a new member's data is made with.
-pub(super) fn join_answer(node: &Node, answer: JoinAnswer) -> Vec<u8> {
+///
+/// A node that is a member before its first start also gets the cluster state. So the cluster survives if the node that
+/// answers loses its disk before they have gossiped.
+pub(super) fn join_answer(node: &Node, answer: JoinAnswer, state: &State) -> Vec<u8> {
+    let is_placed = matches!(&answer, JoinAnswer::Admitted { entry, .. }
+        if entry.status == Status::Member && !entry.has_started());
     let message = gossip_bytes(&Message::Answer(answer));
     let mut out = Vec::new();
     put_varint(&mut out, message.len() as u64);
@@ -181,11 +202,19 @@ pub(super) fn join_answer(node: &Node, answer: JoinAnswer) -> Vec<u8> {
     for key in [founded.token_key, founded.context_key, founded.name_key] {
         out.extend_from_slice(&key);
     }
+    if is_placed {
+        let mut items = Message::Items(state.items().collect()).encode();
+        if items.len() > MAX_MESSAGE_BYTES {
+            let essential = state.items().filter(|item| !matches!(item, Item::Fact(..)));
+            items = Message::Items(essential.collect()).encode();
+        }
+        out.extend_from_slice(&items);
+    }
     out
 }
 
 /// The other side of [`join_answer`].
-pub(super) fn read_join_answer(body: &[u8]) -> Option<(JoinAnswer, Founded)> {
+pub(super) fn read_join_answer(body: &[u8]) -> Option<(JoinAnswer, Founded, Vec<Item>)> {
     let mut reader = Reader::new(body);
     let length = reader.varint().ok()?;
     let Ok(Message::Answer(answer)) = Message::decode(reader.bytes(length).ok()?) else {
@@ -199,5 +228,9 @@ pub(super) fn read_join_answer(body: &[u8]) -> Option<(JoinAnswer, Founded)> {
         context_key: key()?,
         name_key: key()?,
     };
-    Some((answer, founded))
+    let items = match Message::decode(reader.rest()) {
+        Ok(Message::Items(items)) => items,
+        _ => Vec::new(),
+    };
+    Some((answer, founded, items))
 }

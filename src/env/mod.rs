@@ -12,6 +12,7 @@ pub mod files;
 pub mod log;
 pub mod net;
 pub mod rng;
+pub(crate) mod service;
 pub mod task;
 
 pub use clock::Clock;

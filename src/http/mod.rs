@@ -83,7 +83,10 @@ const LOADING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "loading\n
 
 async fn ready(State(opening): State<Opening>) -> axum::response::Response {
     let Some(node) = opening.get() else {
-        return LOADING.into_response();
+        return match crate::env::service::waiting_for() {
+            Some(reason) => (LOADING.0, format!("{reason}\n")).into_response(),
+            None => LOADING.into_response(),
+        };
     };
     match node.readiness() {
         Ok(()) => "ready\n".into_response(),

@@ -121,6 +121,11 @@ impl MemberEntry {
         changed
     }
 
+    /// Whether the node has ever run in the cluster. Its first start replaces the entry that it was admitted with.
+    pub(crate) fn has_started(&self) -> bool {
+        self.actor != Actor(0)
+    }
+
     /// Whether every text is within its bound and the name is not empty.
     pub fn is_bounded(&self) -> bool {
         let texts = [

@@ -1,6 +1,7 @@
 //! Membership: who belongs to the cluster, spread by gossip, and who seems to be down, judged alone.
 //!
 //! ```text
+//!   bootstrap   nodes with the same arguments elect the founder
 //!   lifecycle   found, wait, join, serve; who commits the joins
 //!      │ admits
 //!   gossip      one random peer a second: summary → digest → delta → items
@@ -15,6 +16,7 @@
 //! message, lost, late or twice, ends in the same state (paper, section 4.8). An outage changes no
 //! membership: no input of the detector reaches the state.
 
+pub(crate) mod bootstrap;
 mod capability;
 mod codec;
 mod detector;

@@ -76,6 +76,10 @@ pub async fn accept(
         }
         let hello = read_hello(&mut stream).await?;
         let acceptor = Acceptor::greeted(local, &hello, random_nonce())?;
+        // A member would count a completed handshake as a sign that this node is up.
+        if let Some(member) = acceptor.member().filter(|_| local.cluster.is_none()) {
+            return Err(Refusal::NoCluster(member).into());
+        }
         stream.write_all(acceptor.welcome()).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
@@ -184,6 +188,9 @@ impl Door {
                     Err(AcceptError::Refused(Refusal::OtherCluster { cluster, .. })) => {
                         other_cluster(from, cluster);
                     }
+                    // This node is bootstrapping, and a member has dialled it for data.
+                    Err(AcceptError::Refused(Refusal::Outsider { node, .. }))
+                        if node == local.node => {}
                     Err(error) => complaints.refused(from, &error),
                 }
             };
@@ -206,7 +213,10 @@ impl Complaints {
         // misconfigured one is.
         let is_harmless = match error {
             AcceptError::Refused(refusal) => {
-                matches!(refusal, Refusal::Stranger | Refusal::Oneself)
+                matches!(
+                    refusal,
+                    Refusal::Stranger | Refusal::Oneself | Refusal::NoCluster(_)
+                )
             }
             _ => true,
         };

@@ -20,6 +20,9 @@ use crate::types::NodeId;
 /// As the worker number of a control connection, this asks for a relay.
 pub(crate) const RELAY: u16 = u16::MAX;
 
+/// As the worker number of a control connection, this lets two nodes without a cluster connect, to bootstrap one.
+pub(crate) const BOOTSTRAP: u16 = u16::MAX - 1;
+
 /// Who lives is heard on control connections. What was lost is sent again ever more seldom, so that after a cut nobody
 /// would be heard for as long again: the connection ends, and is dialled anew. Not so others: this also ends one whose
 /// reader is busy, and what it was busy with would be sent again.

@@ -24,6 +24,7 @@
 
 use thiserror::Error;
 
+use super::dial::BOOTSTRAP;
 use super::hello::{
     HELLO_BYTES, Hello, Nonce, PROOF_BYTES, Speaker, Versions, WELCOME_BYTES, Welcome,
     hello_may_follow, sealed, split,
@@ -101,8 +102,8 @@ pub enum Refusal {
         /// Its cluster.
         cluster: ClusterId,
     },
-    /// Neither side belongs to a cluster: both wait for a third.
-    #[error("neither node {0} nor this node has a cluster yet")]
+    /// This node has no cluster, and the other one is not bootstrapping with it.
+    #[error("this node has no cluster yet, and node {0} is not bootstrapping one")]
     NoCluster(NodeId),
     /// The other end is this process.
     #[error("this node dialed itself")]
@@ -176,7 +177,7 @@ impl Dialer {
         if ours.agreed(theirs) != Some(version) {
             return Err(Refusal::NoCommonVersion { theirs, ours });
         }
-        let cluster = admitted(&self.speaker, &speaker, self.class)?;
+        let cluster = admitted(&self.speaker, &speaker, self.class, self.worker)?;
         let established = established(&speaker, version, self.class, self.worker, cluster);
         let proof = secrets.prove(Role::Dialer, &[&self.hello, welcome]);
         Ok((established, proof))
@@ -218,7 +219,7 @@ impl Acceptor {
             .ok_or(Refusal::NoCommonVersion { theirs, ours })?;
         let class = Class::of_byte(class).ok_or(Refusal::UnknownClass(class))?;
         let our_speaker = speaker_of(local, nonce);
-        let cluster = admitted(&our_speaker, &speaker, class)?;
+        let cluster = admitted(&our_speaker, &speaker, class, worker)?;
         let fields = Welcome {
             version,
             speaker: our_speaker,
@@ -231,6 +232,13 @@ impl Acceptor {
             hello: *hello,
             welcome: sealed(fields, &tag),
         })
+    }
+
+    /// The dialer's ID, if the dialer belongs to a cluster.
+    pub(super) fn member(&self) -> Option<NodeId> {
+        self.established
+            .peer_belongs
+            .then_some(self.established.peer)
     }
 
     /// The second message.
@@ -280,7 +288,18 @@ fn established(
 }
 
 /// Whether `local` talks to this peer, and in which cluster.
-fn admitted(local: &Speaker, peer: &Speaker, class: Class) -> Result<ClusterId, Refusal> {
+fn admitted(
+    local: &Speaker,
+    peer: &Speaker,
+    class: Class,
+    worker: u16,
+) -> Result<ClusterId, Refusal> {
+    let is_bootstrap =
+        (local.cluster, peer.cluster, class, worker) == (None, None, Class::Control, BOOTSTRAP);
+    // A bootstrapping node is one of its own seeds, and asks itself like any other.
+    if is_bootstrap && (peer.node != local.node || peer.nonce.process == local.nonce.process) {
+        return Ok(ClusterId(0));
+    }
     if peer.node == local.node {
         // Not by its actor: what a node has sent to its own address before it was let into a cluster is read after.
         return Err(if peer.nonce.process == local.nonce.process {

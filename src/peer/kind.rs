@@ -75,6 +75,8 @@ kinds! {
     PUBLISH = 24, "publish", "Messages of pub/sub.";
     FAREWELL = 25, "farewell", "The sender stops: it has run nothing that it has not answered.";
     FORMER = 26, "former", "What was last heard of the receiver's life before the present one.";
+    BOOTSTRAP = 32, "bootstrap", "A node without a cluster polls another one, or proposes a roster.";
+    BOOTSTRAP_ANSWER = 33, "bootstrap-answer", "The other node's entry and vote.";
 }
 
 impl fmt::Debug for FrameKind {

@@ -70,6 +70,17 @@ impl Layout {
         Ok(founder.hashed())
     }
 
+    /// Layout 1, of a cluster that begins with all these members.
+    pub(crate) fn first(members: &[Member], partitions: u16, n: u8) -> Result<Self, ClaimError> {
+        let one = members.first().ok_or(ClaimError::NoMembers)?;
+        let first = Self {
+            number: 1,
+            parent: [0; 16],
+            ..super::claim(&Self::found(one.clone(), partitions, n)?, members, n)?
+        };
+        Ok(first.hashed())
+    }
+
     /// The same with its hash set.
     pub(super) fn hashed(mut self) -> Self {
         let mut bytes = Vec::new();

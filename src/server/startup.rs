@@ -13,7 +13,7 @@ use crate::control::{
     self, Control, Event, JoinError, Joined, Started, accepted, local_of, second_cluster,
 };
 use crate::env::net::{self, Stream};
-use crate::env::{Clock, task};
+use crate::env::{Clock, service, task};
 use crate::node::status::second_cluster::Sighting;
 use crate::node::{Identity, Node, Part};
 use crate::peer::dial::RELAY;
@@ -60,14 +60,28 @@ pub async fn enter(config: &Config, clock: &Clock, found: bool) -> Result<Entere
     })
 }
 
-/// Like [`enter`], but a one-node cluster without keys first gives way to the cluster of its seeds.
+/// Like [`enter`], but a one-node cluster without keys first gives way to the cluster of its seeds, and
+/// `cluster.bootstrap_expect` applies.
 pub(crate) async fn enter_or_rejoin(
     config: &Config,
     clock: &Clock,
     found: bool,
+    peers: Option<&StdListener>,
 ) -> Result<Entered, EnterError> {
+    let bootstraps = config.cluster.bootstrap_expect > 0 && !config.peer.seeds.is_empty();
+    if bootstraps && found {
+        let reason =
+            "--found contradicts cluster.bootstrap_expect, which lets the nodes elect the founder";
+        return Err(JoinError::Refused(reason.to_owned()).into());
+    }
     second_cluster::leave_if_empty(config, clock).await?;
-    enter(config, clock, found).await
+    // Seeds require a peer port.
+    if let Some(listener) = peers.filter(|_| bootstraps) {
+        control::bootstrap(config, clock, listener).await?;
+    }
+    let entered = enter(config, clock, found).await?;
+    service::loading();
+    Ok(entered)
 }
 
 /// Starts the node's part in the cluster: from now on peers are heard and told. Ends with the process.

@@ -55,15 +55,15 @@ fn replace_users(node: &Node, users: Changes) -> Result<Option<u64>, String> {
     edit.commit(with_deletions(node, users))
 }
 
-/// Checks the ACL file, and loads it if the node is alone and has never had users. Otherwise the cluster's users
-/// apply: an old file must not bring a deleted user back.
-pub(crate) fn load_at_start(node: &Node) -> Result<(), String> {
+/// Checks the ACL file, and loads it if the node is alone or `founds` its cluster, and has never had users. Otherwise
+/// the cluster's users apply: an old file must not bring a deleted user back.
+pub(crate) fn load_at_start(node: &Node, founds: bool) -> Result<(), String> {
     let config = node.config.load();
     if config.client.acl_file.is_empty() {
         return Ok(());
     }
     let users = read(&config)?;
-    if node.view.load().alone && !node.users.are_in_use() {
+    if (founds || node.view.load().alone) && !node.users.are_in_use() {
         return replace_users(node, users).map(drop);
     }
     let differs = |(name, user): (&String, &Option<User>)| {

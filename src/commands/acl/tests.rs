@@ -311,7 +311,7 @@ fn the_file_seeds_a_new_node_and_is_loaded_whole_or_not_at_all() {
     (config.storage.engine, config.client.acl_file) = (Engine::Memory, path.display().to_string());
     let mut bench = Bench::of(config);
     assert!(
-        load_at_start(&bench.node)
+        load_at_start(&bench.node, false)
             .unwrap_err()
             .contains("does not exist")
     );
@@ -320,9 +320,9 @@ fn the_file_seeds_a_new_node_and_is_loaded_whole_or_not_at_all() {
         "# tenants\r\n\r\nuser a on >pw ~a:* +get (~b +set)\r\nuser b\n",
     )
     .unwrap();
-    load_at_start(&bench.node).unwrap();
+    load_at_start(&bench.node, false).unwrap();
     bench.check(&[("ACL DELUSER b", ":1")]);
-    load_at_start(&bench.node).unwrap();
+    load_at_start(&bench.node, false).unwrap();
     bench.check(&[("ACL USERS", "[a, default]"), ("ACL SAVE", "+OK")]);
     let saved = bench.run("ACL LIST");
     bench.check(&[

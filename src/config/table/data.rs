@@ -113,6 +113,18 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "cluster.bootstrap_expect",
+        default: "0",
+        allowed: "a whole number from 0 to 256",
+        unit: "nodes",
+        doc: "If not 0, nodes with empty data directories form one cluster once every address of peer.seeds answers, \
+              and at least this many nodes. The seeds must lead to all of them. A node that finds a cluster joins it, \
+              so the setting can stay.",
+        get: |c| c.cluster.bootstrap_expect.to_string(),
+        put: |c, text| number(text, 0..=256).map(|n| c.cluster.bootstrap_expect = n),
+        ..PLAIN
+    },
+    Setting {
         name: "cluster.request_timeout_ms",
         default: "1000",
         allowed: "a whole number from 1 to 600000",

@@ -22,7 +22,8 @@ pub(super) const ROWS: &[Setting] = &[
     Setting {
         name: "node.name",
         default: "\"\"",
-        doc: "The node's name in the cluster. If empty, it is derived from the node's ID.",
+        doc: "The node's name in the cluster. If empty, it is derived from the node's ID. With \
+              cluster.bootstrap_expect, it is the node's peer address instead.",
         get: |c| c.node.name.clone(),
         put: |c, text| {
             c.node.name = Printable::new(text).to_string();

@@ -47,6 +47,8 @@ impl Lifecycle {
                     None
                 }
             },
+            // The node asks again.
+            None if is_only_copy(view, self.me.id) => return,
             refusal => refusal,
         };
         if let Some(refusal) = refusal {
@@ -180,6 +182,16 @@ enum Heritage {
     Later,
     /// It takes the place of this one.
     Of(NodeId),
+}
+
+/// Whether this node has bootstrapped the cluster with others, and none of them has started yet. If its disk were lost
+/// now, they would form a new cluster, and leave a node that it had admitted behind.
+fn is_only_copy(view: View<'_>, me: NodeId) -> bool {
+    let members = view.members.present();
+    let mut others = members
+        .filter(|it| it.id != me && view.placed.contains(&it.id))
+        .peekable();
+    others.peek().is_some() && others.all(|it| !it.has_started())
 }
 
 /// In the newest layout.

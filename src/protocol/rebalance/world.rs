@@ -90,7 +90,10 @@ pub(super) fn entered(me: NodeId, world: &World<'_>) -> Option<Progress> {
         return Some(said);
     }
     let owns = |layout: &Arc<Layout>| layout.member(me).is_some();
+    let oldest = world.layouts.first()?;
     match world.layouts.iter().position(owns)? {
+        // One of several nodes that bootstrapped together. Later layouts wait for it.
+        0 if oldest.number() == 1 && oldest.members().len() > 1 => Some(Progress::at(oldest.id())),
         // The founder; or data of a version that changed layouts at once.
         0 if newest.number() == 1 || world.layouts.len() >= LAYOUTS_KEPT => {
             Some(Progress::at(newest.id()))

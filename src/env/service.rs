@@ -1,0 +1,49 @@
+//! The state of the process, for systemd (`Type=notify`) and for `/readyz` before the node is open.
+//!
+//! `READY=1` means that the start has succeeded: the node serves clients, or it waits for other nodes. If a waiting
+//! node held it back, `systemctl start` on the first machine would block until an operator had started the others.
+//! `STATUS=` says which of the two it is.
+
+use parking_lot::Mutex;
+use sd_notify::NotifyState;
+
+static WAITING_FOR: Mutex<Option<String>> = Mutex::new(None);
+
+/// The node has no cluster yet, for this reason.
+pub(crate) fn waiting(reason: &str) {
+    *WAITING_FOR.lock() = Some(reason.to_owned());
+    started(reason);
+}
+
+/// What the node waits for, if it has no cluster yet.
+pub(crate) fn waiting_for() -> Option<String> {
+    WAITING_FOR.lock().clone()
+}
+
+/// The node knows its cluster, and opens its data.
+pub(crate) fn loading() {
+    *WAITING_FOR.lock() = None;
+    notify(&[NotifyState::Status("loading")]);
+}
+
+/// The start has succeeded. Later calls change only the status.
+pub(crate) fn started(status: &str) {
+    // A second line would be another assignment.
+    let status = status.replace('\n', " ");
+    notify(&[NotifyState::Ready, NotifyState::Status(&status)]);
+}
+
+pub(crate) fn stopping() {
+    notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+}
+
+/// Whether a service manager listens.
+pub(crate) fn is_supervised() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "failed to notify the service manager");
+    }
+}

@@ -1,0 +1,161 @@
+//! `--bootstrap-expect`: nodes with the same arguments form one cluster.
+
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::{Duration, Instant};
+
+use dynamo::node::Identity;
+
+use super::nodes::{figure, number};
+use crate::common::server::{Launch, Server, page};
+use crate::common::wire::Reply;
+
+fn until(what: &str, servers: &[&Server], holds: impl Fn(&Server) -> bool) {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    while !servers.iter().all(|server| holds(server)) {
+        let logs = || servers.iter().map(|it| it.output()).collect::<Vec<_>>();
+        assert!(Instant::now() < deadline, "{what}\n{}", logs().join("\n"));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Ports from 2100, which no other test takes while a node is down. Peer ports are 1000 higher, and HTTP ports 2000.
+fn free_port() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let first = (std::process::id() % 80) as u16 * 10;
+    let next = || 2_100 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 800;
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let fits = |port: &u16| (0..3).all(|n| is_free(port + n * 1_000));
+    std::iter::repeat_with(next).find(fits).unwrap()
+}
+
+/// Nodes without names, of which the first three are the seeds of all.
+fn launches(directory: &Path, count: usize) -> Vec<Launch> {
+    let launch = |n: usize| {
+        let mut launch = Launch::fjall(&directory.join(n.to_string()), "everysec");
+        launch.port = free_port();
+        launch
+    };
+    let launches: Vec<Launch> = (0..count).map(launch).collect();
+    let seed = |launch: &Launch| format!("127.0.0.1:{}", launch.port + 1_000);
+    let seeds: Vec<String> = launches[..3].iter().map(seed).collect();
+    let complete = |launch: Launch| {
+        let peer_port = format!("peer.port={}", launch.port + 1_000);
+        launch
+            .set(&peer_port)
+            .set("http.enabled=true")
+            .set("node.workers=1")
+            .set("cluster.partitions=64")
+            .set("cluster.request_timeout_ms=20000")
+            .set(&format!("peer.seeds={}", seeds.join(",")))
+            .flag("--bootstrap-expect")
+            .flag("3")
+    };
+    launches.into_iter().map(complete).collect()
+}
+
+/// `None` until the HTTP port is open.
+fn readiness(server: &Server) -> Option<(u16, String)> {
+    let port = server.port + 2_000;
+    TcpStream::connect(("127.0.0.1", port)).ok()?;
+    Some(page(port, "/readyz"))
+}
+
+/// Waits until `/readyz` and the log give this reason.
+fn waits(server: &Server, reason: &str) {
+    until(reason, &[server], |server| {
+        let (status, text) = readiness(server).unwrap_or_default();
+        assert_ne!(status, 200);
+        text.contains(reason) && server.output().contains(reason)
+    });
+}
+
+fn until_owners(servers: &[&Server]) {
+    let is_ready = |server: &Server| readiness(server).is_some_and(|(status, _)| status == 200);
+    until("all are ready", servers, is_ready);
+    until("all own their share", servers, |server| {
+        let mut wire = server.connect();
+        let status = wire.ask("RING STATUS").unwrap();
+        number(&status, "members") == servers.len() as i64
+            && number(&status, "reachable") == servers.len() as i64
+            && number(&status, "partitions_without_seat") == 0
+            && figure(&mut wire, "ring_agreed") == 1
+            && figure(&mut wire, "partitions_owned") == 64 * 3 / servers.len()
+            && is_ready(server)
+    });
+}
+
+fn identity(launch: &Launch) -> Identity {
+    Identity::read(&launch.data).unwrap().unwrap()
+}
+
+#[test]
+fn one_cluster_forms_and_outlives_the_disk_of_its_founder() {
+    let directory = tempfile::tempdir().unwrap();
+    let launches = launches(directory.path(), 4);
+    let (first, second) = (launches[2].spawn(), launches[0].spawn());
+    waits(&first, "found 2 of 3");
+    second.kill();
+    waits(&first, "found 1 of 3");
+    let mut servers = vec![launches[0].spawn(), launches[1].spawn(), first];
+    until_owners(&servers.iter().collect::<Vec<_>>());
+    let cluster = identity(&launches[0]).cluster;
+    for (launch, server) in launches.iter().zip(&servers) {
+        assert_eq!(identity(launch).cluster, cluster);
+        assert_eq!(figure(&mut server.connect(), "layout"), 1);
+    }
+    until("a write has three copies", &[&servers[0]], |server| {
+        let mut wire = server.connect();
+        wire.ask("QUORUM W 3").unwrap();
+        wire.ask("SET key value").unwrap() == Reply::ok()
+    });
+
+    // The founder loses its disk while the others are down.
+    let founder = (0..3).min_by_key(|n| identity(&launches[*n]).node).unwrap();
+    servers.drain(..).for_each(Server::kill);
+    std::fs::remove_dir_all(&launches[founder].data).unwrap();
+    let wiped = launches[founder].spawn();
+    waits(&wiped, "found 1 of 3");
+    let second = launches[(founder + 1) % 3].spawn();
+    waits(&wiped, "to admit this node");
+    let third = launches[(founder + 2) % 3].spawn();
+    until_owners(&[&wiped, &second, &third]);
+    assert_eq!(identity(&launches[founder]).cluster, cluster);
+    let local = wiped.connect().ask("GETVERSIONS key LOCAL").unwrap();
+    assert_eq!(super::nodes::siblings(local), ["value"]);
+
+    let fourth = launches[3].spawn();
+    until_owners(&[&wiped, &second, &third, &fourth]);
+}
+
+#[test]
+fn empty_clusters_of_one_give_way_and_the_acl_file_applies() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("users.acl");
+    let users = "user default on nopass ~* &* +@all\nuser app on >secret ~* +@all\n";
+    std::fs::write(&file, users).unwrap();
+    let launches = launches(directory.path(), 3).into_iter();
+    let with_users = |launch: Launch| launch.set(&format!("client.acl_file={}", file.display()));
+    let launches: Vec<Launch> = launches.map(with_users).collect();
+    for launch in &launches {
+        Launch::fjall(&launch.data, "everysec").start().kill();
+    }
+    let servers: Vec<Server> = launches.iter().map(Launch::spawn).collect();
+    let servers: Vec<&Server> = servers.iter().collect();
+    until_owners(&servers);
+    until("the user exists", &servers, |server| {
+        server.connect().ask("AUTH app secret").unwrap() == Reply::ok()
+    });
+}
+
+#[test]
+fn contradicting_arguments_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let lone = Launch::memory(directory.path()).set("cluster.bootstrap_expect=3");
+    let founding = lone.clone().set("peer.seeds=127.0.0.1:1").flag("--found");
+    for (launch, cause) in [(lone, "needs peer.seeds"), (founding, "--found")] {
+        let (status, output) = launch.start_refused();
+        assert!(!status.success() && output.contains(cause), "{output}");
+    }
+}
