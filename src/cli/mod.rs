@@ -9,6 +9,7 @@ mod redis_flags;
 mod serve;
 mod show;
 mod signals;
+mod supervisor;
 mod test_build;
 
 use std::io::Write as _;

@@ -169,6 +169,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         // Set once, here.
         let _ = opening.set(Arc::clone(&node));
         server.listen().await?;
+        task::local("supervisor", super::supervisor::report(Arc::clone(&node)));
         log::print(banner(&node.config.load(), address, &node.view.load()));
         tokio::select! {
             biased;
@@ -328,6 +329,7 @@ fn keep_hashes(node: &Node, durable: &Durable) {
 /// the log into the tree; a second signal leaves that to the next start.
 async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
     node.draining.store(true, Ordering::Relaxed);
+    crate::env::service::stopping();
     give_up_seats(node).await;
     node.closing.store(true, Ordering::Relaxed);
     sleep(GRACE).await;
