@@ -40,7 +40,7 @@ fn the_runbook_has_every_metric_and_every_alarm() {
             .join(name);
         fs::read_to_string(path).expect("it is there")
     };
-    let (runbook, alerts) = (read("troubleshooting.md"), read("alerts.yml"));
+    let (runbook, alerts) = (read("troubleshooting.md"), read("../deploy/alerts.yml"));
     for metric in metrics::METRICS {
         let name = format!("`{}`", metric.name);
         assert!(
@@ -63,7 +63,7 @@ fn the_runbook_has_every_metric_and_every_alarm() {
     for word in alerts.split(|c: char| !c.is_alphanumeric() && c != '_') {
         let named = word.strip_prefix(metrics::PREFIX);
         let is_known = named.is_none_or(|name| metrics::METRICS.iter().any(|it| it.name == name));
-        assert!(is_known, "docs/alerts.yml names {word}");
+        assert!(is_known, "deploy/alerts.yml names {word}");
     }
 }
 

@@ -138,7 +138,7 @@ pub fn markdown() -> String {
          Each node serves these at `/metrics` on its HTTP port, in Prometheus's text format. Metrics of the commit\n\
          log, the disk and the LSM tree exist only with the disk engine.\n\
          [Troubleshooting](troubleshooting.md#symptoms-in-the-metrics) says what to look for, and\n\
-         [alerts.yml](alerts.yml) has alert rules.\n\n\
+         [deploy/](../deploy/README.md#prometheus-and-grafana) has a dashboard and alert rules.\n\n\
          | Metric | Type | Labels | Unit | Description |\n|---|---|---|---|---|\n",
     );
     for metric in METRICS {

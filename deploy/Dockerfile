@@ -1,0 +1,19 @@
+# Build from the root of the repository: docker build -f deploy/Dockerfile -t dynamo .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --release --locked && strip target/release/dynamo
+
+FROM debian:bookworm-slim
+RUN useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin dynamo \
+    && install -d -o dynamo -g dynamo /data
+COPY --from=build /src/target/release/dynamo /usr/local/bin/dynamo
+# Protected mode refuses remote clients until DYNAMO_CLIENT_PASSWORD is set. The peer port stays on loopback.
+ENV DYNAMO_NODE_DATA_DIR=/data
+ENV DYNAMO_CLIENT_BIND=*
+ENV DYNAMO_HTTP_BIND=*
+USER 10001:10001
+VOLUME /data
+# Clients, HTTP and peers.
+EXPOSE 6379 8379 16379
+ENTRYPOINT ["/usr/local/bin/dynamo"]

@@ -1,0 +1,52 @@
+# Three nodes on one machine, for clients at localhost:7001 to 7003. See README.md.
+name: dynamo
+
+x-environment: &environment
+  DYNAMO_CLIENT_PASSWORD: ${DYNAMO_CLIENT_PASSWORD:?set it to the password for clients}
+  DYNAMO_PEER_SECRET: ${DYNAMO_PEER_SECRET:?set it to the output of openssl rand -hex 32}
+  DYNAMO_PEER_BIND: 0.0.0.0
+  # For `docker compose exec n1 dynamo admin status`.
+  REDISCLI_AUTH: ${DYNAMO_CLIENT_PASSWORD:-}
+
+x-node: &node
+  build:
+    context: ..
+    dockerfile: deploy/Dockerfile
+  command: [--bootstrap-expect, "3", --seed, "n1:16379", --seed, "n2:16379", --seed, "n3:16379"]
+  restart: unless-stopped
+  stop_grace_period: 60s
+  read_only: true
+  cap_drop: [ALL]
+  ulimits:
+    nofile: 65536
+  healthcheck:
+    # The image has no HTTP client.
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/8379 && printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 && grep -qx ready <&3
+    interval: 5s
+    start_period: 60s
+
+services:
+  n1:
+    <<: *node
+    environment: {<<: *environment, DYNAMO_NODE_NAME: n1, DYNAMO_PEER_ADVERTISE: n1}
+    ports: ["127.0.0.1:7001:6379", "127.0.0.1:9001:8379"]
+    volumes: ["n1:/data"]
+  n2:
+    <<: *node
+    environment: {<<: *environment, DYNAMO_NODE_NAME: n2, DYNAMO_PEER_ADVERTISE: n2}
+    ports: ["127.0.0.1:7002:6379", "127.0.0.1:9002:8379"]
+    volumes: ["n2:/data"]
+  n3:
+    <<: *node
+    environment: {<<: *environment, DYNAMO_NODE_NAME: n3, DYNAMO_PEER_ADVERTISE: n3}
+    ports: ["127.0.0.1:7003:6379", "127.0.0.1:9003:8379"]
+    volumes: ["n3:/data"]
+
+volumes:
+  n1:
+  n2:
+  n3:

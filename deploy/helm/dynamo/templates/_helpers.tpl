@@ -1,0 +1,25 @@
+{{/* The name of the StatefulSet and of the clients' Service. It leaves room for the suffixes of Kubernetes. */}}
+{{- define "dynamo.name" -}}
+{{- $name := contains "dynamo" .Release.Name | ternary .Release.Name (printf "%s-dynamo" .Release.Name) -}}
+{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The DNS name that resolves to all pods. */}}
+{{- define "dynamo.nodes" -}}
+{{ include "dynamo.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "dynamo.secret" -}}
+{{ .Values.auth.existingSecret | default (include "dynamo.name" .) }}
+{{- end }}
+
+{{- define "dynamo.selector" -}}
+app.kubernetes.io/name: dynamo
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "dynamo.labels" -}}
+{{ include "dynamo.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}

@@ -1,0 +1,27 @@
+# For clients: any node that is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "dynamo.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "dynamo.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "dynamo.selector" . | nindent 4 }}
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+---
+# For the nodes, which must find each other before any of them is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "dynamo.name" . }}-nodes
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "dynamo.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "dynamo.selector" . | nindent 4 }}
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+    - {name: http, port: 8379, targetPort: http}
+    - {name: peer, port: 16379, targetPort: peer}

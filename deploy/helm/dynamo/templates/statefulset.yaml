@@ -1,0 +1,124 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "dynamo.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "dynamo.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ include "dynamo.name" . }}-nodes
+  # No pod is ready until all have started. Upgrades still restart one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "dynamo.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "dynamo.labels" . | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      affinity:
+        {{- if .Values.affinity }}
+        {{- toYaml .Values.affinity | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "dynamo.selector" . | nindent 20 }}
+        {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: dynamo
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - --bootstrap-expect=$(BOOTSTRAP_EXPECT)
+            - --seed={{ include "dynamo.nodes" . }}:16379
+            {{- range $name, $value := .Values.settings }}
+            - {{ printf "--set=%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
+            {{- end }}
+          env:
+            - name: BOOTSTRAP_EXPECT
+              valueFrom:
+                configMapKeyRef: {name: {{ include "dynamo.name" . }}, key: bootstrap-expect}
+            - name: DYNAMO_NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: DYNAMO_PEER_ADVERTISE, value: "$(DYNAMO_NODE_NAME).{{ include "dynamo.nodes" . }}"}
+            - {name: DYNAMO_PEER_BIND, value: 0.0.0.0}
+            - {name: DYNAMO_PEER_SECRET_FILE, value: /etc/dynamo/auth/peer-secret}
+            - {name: DYNAMO_CLIENT_PASSWORD_FILE, value: /etc/dynamo/auth/password}
+            # For `kubectl exec POD -- dynamo admin status`.
+            - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef: {name: {{ include "dynamo.secret" . }}, key: password}
+            {{- if .Values.tls.enabled }}
+            - {name: DYNAMO_CLIENT_PORT, value: "0"}
+            - {name: DYNAMO_CLIENT_TLS_PORT, value: "6379"}
+            - {name: DYNAMO_PEER_TLS, value: "yes"}
+            - {name: DYNAMO_PEER_TLS_NAME, value: {{ include "dynamo.name" . }}.{{ .Release.Namespace }}.svc}
+            - {name: DYNAMO_TLS_CERT_FILE, value: /etc/dynamo/tls/tls.crt}
+            - {name: DYNAMO_TLS_KEY_FILE, value: /etc/dynamo/tls/tls.key}
+            - {name: DYNAMO_TLS_CA_FILE, value: /etc/dynamo/tls/ca.crt}
+            {{- end }}
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: http, containerPort: 8379}
+            - {name: peer, containerPort: 16379}
+          # /healthz also answers while the node waits for its peers or loads its data, so it needs no startup probe.
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: auth, mountPath: /etc/dynamo/auth, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /etc/dynamo/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: auth
+          secret:
+            secretName: {{ include "dynamo.secret" . }}
+            defaultMode: 0440
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret:
+            secretName: {{ required "tls.enabled needs tls.existingSecret" .Values.tls.existingSecret }}
+            defaultMode: 0440
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

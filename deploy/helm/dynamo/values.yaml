@@ -1,0 +1,48 @@
+image:
+  # Build deploy/Dockerfile, push it to your registry, and name it here.
+  repository: dynamo
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The cluster forms when this many pods run. To scale down, first remove the last nodes with `dynamo admin stage leave`.
+replicas: 3
+
+auth:
+  # A Secret with the keys `password` and `peer-secret`. If empty, the chart generates both and keeps them on upgrades.
+  # Set it if you render with `helm template` or Argo CD, which would generate new ones each time.
+  existingSecret: ""
+
+tls:
+  # TLS for clients and between the nodes. The HTTP port stays plain, for probes and Prometheus.
+  enabled: false
+  # A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The certificate must allow server and
+  # client authentication. It must name SERVICE.NAMESPACE.svc and *.SERVICE-nodes.NAMESPACE.svc.CLUSTER_DOMAIN.
+  existingSecret: ""
+
+# Settings of docs/configuration.md, such as `storage.durability: always`.
+settings:
+  log.format: json
+
+persistence:
+  size: 10Gi
+  storageClass: ""
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+  # A node sizes its cache by this limit.
+  limits:
+    memory: 1Gi
+
+clusterDomain: cluster.local
+
+podAnnotations:
+  prometheus.io/scrape: "true"
+  prometheus.io/port: "8379"
+nodeSelector: {}
+tolerations: []
+# If empty, the pods prefer different machines.
+affinity: {}
