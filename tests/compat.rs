@@ -186,6 +186,13 @@ fn keys_move_between_servers_and_databases_as_in_redis() {
     compare_on_one_and_three_nodes("moves.py", [&[], &[]]);
 }
 
+/// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`.
+#[test]
+fn deployment_files_work() {
+    set_up();
+    run_suites("deploy/run.py", "");
+}
+
 /// `flags` has the further arguments of each of the two runs.
 fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
     set_up();

@@ -1,0 +1,191 @@
+"""Runs the compose file and the rendered chart: the same user, arguments, environment, names and files."""
+
+import base64
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from sandbox import BASE_ENVIRONMENT, Host, run, until
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+CHART = DEPLOY / "helm" / "dynamo"
+
+
+class Container(Host):
+    """A host as the last stage of the Dockerfile leaves it, with the given binary."""
+
+    def __init__(self, directory: Path, binary: Path) -> None:
+        super().__init__(directory)
+        stage = (DEPLOY / "Dockerfile").read_text().replace("\\\n", "").rsplit("\nFROM ", 1)[1]
+        for instruction, text in re.findall(r"^([A-Z]+) (.*)", stage, re.MULTILINE):
+            if instruction == "RUN":
+                self.run("sh", "-c", text)
+            elif instruction == "COPY":
+                run("mount", "--bind", binary, self.write(text.split()[-1], ""))
+            elif instruction == "ENV":
+                self.environment.update([text.split("=", 1)])
+            elif instruction == "USER":
+                self.user = text
+            elif instruction == "ENTRYPOINT":
+                self.entrypoint = json.loads(text)
+            else:
+                assert instruction in ("VOLUME", "EXPOSE"), instruction
+        assert not self.user.startswith("0")
+
+    def seal(self, volume: str, names: str) -> None:
+        """Makes everything but the volume read-only."""
+        self.write("/etc/hosts", f"127.0.0.1 localhost\n{names}")
+        run("mount", "--bind", self.path(volume), self.path(volume))
+        run("mount", "-o", "remount,bind,ro", self.root)
+
+    def launch(self) -> None:
+        self.start(*self.entrypoint, *self.arguments)
+
+
+def until_one_cluster(nodes: list[Container], admin: list[str]) -> None:
+    def is_whole(node: Container) -> bool:
+        wanted = ["dynamo_ready 1", "dynamo_ring_members 3", "dynamo_ring_members_reachable 3"]
+        return all(line in node.page("/metrics")[1].splitlines() for line in wanted)
+
+    until("three members", lambda: all(map(is_whole, nodes)))
+    assert all("dynamo_ring_layout 1\n" in node.page("/metrics")[1] for node in nodes)
+    until("a write", lambda: "OK" in nodes[0].attempt(*admin, "set", "key", "written").stdout)
+    for node in nodes:
+        until("a read", lambda node=node: "written" in node.attempt(*admin, "get", "key").stdout)
+    # The doctor contacts each member at the address that it advertises.
+    until("the doctor", lambda: '"not_asked":[]' in nodes[1].attempt(*admin, "--json", "doctor").stdout)
+    anonymous = ["env", "-u", "REDISCLI_AUTH", *admin]
+    until("a refusal without the password", lambda: "NOAUTH" in nodes[0].attempt(*anonymous, "get", "key").stderr)
+    for node in nodes:
+        assert "is not used" not in node.log.read_text()
+
+
+def compose(directory: Path, binary: Path, tools: Path) -> list[Container]:
+    """Returns the running nodes."""
+    command = [tools / "docker-compose", "-f", DEPLOY / "compose.yaml", "config", "--format", "json"]
+    without_secrets = subprocess.run(command, env=BASE_ENVIRONMENT, capture_output=True, text=True)
+    assert without_secrets.returncode != 0 and "set it to" in without_secrets.stderr
+    secrets = {"DYNAMO_CLIENT_PASSWORD": "only-for-this-test", "DYNAMO_PEER_SECRET": "also-only-for-this-test"}
+    services = json.loads(run(*command, env=BASE_ENVIRONMENT | secrets))["services"]
+    nodes = {name: Container(directory, binary) for name in services}
+    names = "".join(f"{node.address} {name}\n" for name, node in nodes.items())
+    for name, node in nodes.items():
+        service = services[name]
+        assert (Path(service["build"]["context"]) / service["build"]["dockerfile"]).is_file()
+        node.environment |= service["environment"]
+        node.arguments = service["command"]
+        node.seal(service["volumes"][0]["target"], names)
+    first, *others = nodes.values()
+    health_check = services["n1"]["healthcheck"]["test"][1:]
+    first.launch()
+    until("the first node waits", lambda: "found 1 of 3" in first.page("/readyz")[1])
+    assert first.attempt(*health_check).returncode != 0
+    for node in others:
+        node.launch()
+    until_one_cluster([first, *others], ["dynamo", "admin"])
+    until("the health check", lambda: first.attempt(*health_check).returncode == 0)
+    return [first, *others]
+
+
+def render(directory: Path, tools: Path, values: list[str]) -> dict[tuple[str, str], dict]:
+    """The objects of the chart, by kind and name. A second chart converts them to JSON, which Python can read."""
+    helm = {"env": BASE_ENVIRONMENT | {"HOME": str(directory)}}
+    run(tools / "helm", "lint", "--strict", CHART, *values, **helm)
+    converter = directory / "converter"
+    (converter / "templates").mkdir(parents=True, exist_ok=True)
+    (converter / "Chart.yaml").write_text("{apiVersion: v2, name: converter, version: 1.0.0}")
+    (converter / "input").write_text(run(tools / "helm", "template", "shop", CHART, "-n", "web", *values, **helm))
+    each = '{{ range .Files.Get "input" | splitList "\\n---\\n" }}{{ fromYaml . | toJson }},{{ end }}'
+    (converter / "templates" / "output").write_text('{"objects": [' + each + "null]}")
+    text = run(tools / "helm", "template", converter, **helm)
+    objects = json.loads(text[text.index("{") :])["objects"]
+    return {(it["kind"], it["metadata"]["name"]): it for it in objects if it}
+
+
+def tls_secret(directory: Path, names: list[str]) -> dict:
+    """A Secret as values.yaml describes it."""
+    key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    (directory / "extensions").write_text("subjectAltName=" + ",".join(f"DNS:{name}" for name in names))
+    for words in (
+        f"req -x509 {key} -keyout ca.key -out ca.crt -days 365 -subj /CN=ca",
+        f"req -new {key} -keyout tls.key -out request -subj /CN=dynamo",
+        "x509 -req -in request -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -extfile extensions -out tls.crt",
+    ):
+        run("openssl", *words.split(), cwd=directory)
+    files = "ca.crt", "tls.crt", "tls.key"
+    return {"data": {name: base64.b64encode((directory / name).read_bytes()) for name in files}}
+
+
+def make_pod(node: Container, name: str, objects: dict, pod: dict) -> None:
+    """Does what the kubelet does with the pod's environment, arguments and Secret volumes."""
+    (container,) = pod["containers"]
+    security = pod["securityContext"]
+    assert node.user == f"{security['runAsUser']}:{security['runAsGroup']}"
+    variables: dict[str, str] = {}
+
+    def expand(text: str) -> str:
+        return re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
+
+    for variable in container["env"]:
+        match variable:
+            case {"value": str(value)}:
+                value = expand(value)
+            case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
+                value = name
+            case {"valueFrom": {"configMapKeyRef": source}}:
+                value = objects["ConfigMap", source["name"]]["data"][source["key"]]
+            case {"valueFrom": {"secretKeyRef": source}}:
+                value = base64.b64decode(objects["Secret", source["name"]]["data"][source["key"]]).decode()
+            case _:
+                raise AssertionError(variable)
+        variables[variable["name"]] = value
+    node.environment |= variables
+    node.arguments = [expand(argument) for argument in container["args"]]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    for volume in pod["volumes"]:
+        for key, content in objects["Secret", volume["secret"]["secretName"]]["data"].items():
+            file = node.write(f"{mounts[volume['name']]}/{key}", base64.b64decode(content))
+            file.chmod(volume["secret"]["defaultMode"])
+            shutil.chown(file, 0, security["fsGroup"])
+    node.volume = mounts["data"]
+
+
+def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
+    tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
+    objects = render(directory, tools, ["--set-json", 'settings={"storage.cache_bytes": 100000000}', *tls])
+    stateful_set = objects["StatefulSet", "shop-dynamo"]["spec"]
+    headless = objects["Service", stateful_set["serviceName"]]["spec"]
+    assert stateful_set["podManagementPolicy"] == "Parallel" and headless["publishNotReadyAddresses"]
+    labels = stateful_set["template"]["metadata"]["labels"].items()
+    budget = objects["PodDisruptionBudget", "shop-dynamo"]["spec"]["selector"]["matchLabels"]
+    for selector in budget, headless["selector"], objects["Service", "shop-dynamo"]["spec"]["selector"]:
+        assert selector and selector.items() <= labels
+    domain = f"{stateful_set['serviceName']}.web.svc.cluster.local"
+    objects["Secret", "certificate"] = tls_secret(directory, ["shop-dynamo.web.svc", f"*.{domain}"])
+
+    pod = stateful_set["template"]["spec"]
+    pods = {f"shop-dynamo-{n}": Container(directory, binary) for n in range(stateful_set["replicas"])}
+    names = "".join(f"{node.address} {name}.{domain} {domain}\n" for name, node in pods.items())
+    for name, node in pods.items():
+        make_pod(node, name, objects, pod)
+        node.seal(node.volume, names)
+    (container,) = pod["containers"]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+
+    def probe(node: Container, kind: str) -> int:
+        request = container[kind]["httpGet"]
+        return node.page(request["path"], ports[request["port"]])[0]
+
+    nodes = list(pods.values())
+    nodes[2].launch()
+    until("the liveness probe of a waiting pod", lambda: probe(nodes[2], "livenessProbe") == 200)
+    assert probe(nodes[2], "readinessProbe") == 503
+    for node in nodes[:2]:
+        node.launch()
+    address = ["--addr", f"rediss://shop-dynamo-0.{domain}:6379", "--cacert", "/etc/dynamo/tls/ca.crt"]
+    until_one_cluster(nodes, ["dynamo", "admin", *(address if uses_tls else [])])
+    until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
+    assert [node.stop() for node in nodes] == [0, 0, 0]
+    assert all(json.loads(line)["message"] for node in nodes for line in node.log.read_text().splitlines())

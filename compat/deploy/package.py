@@ -1,0 +1,69 @@
+"""Builds the Debian package, installs it on a host, and runs the unit's command as systemd would."""
+
+import configparser
+import os
+import shutil
+import socket
+from pathlib import Path
+
+from containers import DEPLOY
+from sandbox import TIMEOUT_S, Host, run, until
+
+
+def check(directory: Path, binary: Path) -> None:
+    # Compressing a debug build takes long.
+    uncompressed = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "TMPDIR": str(directory)}
+    package = Path(run(DEPLOY / "debian" / "build", binary, directory, env=uncompressed).strip())
+    host = Host(directory)
+    run("mount", "--bind", package, host.write("/dynamo.deb", ""))
+    assert "systemctl enable" in host.run("dpkg", "--install", "/dynamo.deb")
+    unit_file = "/lib/systemd/system/dynamo.service"
+    if shutil.which("systemd-analyze"):
+        verified = host.attempt("systemd-analyze", "verify", unit_file)
+        assert verified.returncode == 0 and "dynamo" not in verified.stderr, verified.stderr
+    else:
+        print("note    systemd-analyze is not installed, so the unit was not verified")
+    unit = configparser.ConfigParser(interpolation=None)
+    unit.read_string(host.run("cat", unit_file))
+    service = unit["Service"]
+    assert service["Type"] == "notify"
+
+    manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    manager.bind(str(host.path("/run/notify")))
+    manager.settimeout(TIMEOUT_S)
+    host.path("/run/notify").chmod(0o666)
+    host.environment["NOTIFY_SOCKET"] = "/run/notify"
+
+    def start() -> None:
+        host.start(*service["ExecStart"].split(), user=service["User"])
+
+    def notified(*parts: str) -> None:
+        until(f"{parts}", lambda: all(map(manager.recv(4096).decode().__contains__, parts)))
+
+    # A node that waits for its peers has started, and says so.
+    settings = {"DYNAMO_CLUSTER_BOOTSTRAP_EXPECT": "2", "DYNAMO_PEER_SEEDS": "127.0.0.1:16379"}
+    plain, host.environment = host.environment, host.environment | settings
+    start()
+    notified("READY=1\n", "STATUS=waiting for nodes: found 1 of 2")
+    assert host.stop() == 0
+
+    host.environment = plain
+    start()
+    notified("READY=1\n", "STATUS=ready\n")
+    host.run("dynamo", "admin", "set", "key", "kept")
+    host.run("dynamo", "admin", "config", "set", "slowlog.max_len", "77")
+    host.run("dynamo", "admin", "config", "rewrite")
+    host.run(*service["ExecReload"].replace("$MAINPID", str(host.process.pid)).split())
+    assert host.stop() == 0
+    notified("STOPPING=1\n")
+
+    # An upgrade keeps the edited file and the data.
+    assert "one node at a time" in host.run("dpkg", "--install", "/dynamo.deb")
+    start()
+    notified("STATUS=ready\n")
+    assert "kept" in host.run("dynamo", "admin", "get", "key")
+    assert "77" in host.run("dynamo", "admin", "config", "get", "slowlog.max_len")
+    assert host.stop() == 0
+    host.run("dpkg", "--purge", "dynamo")
+    assert not host.path("/usr/bin/dynamo").exists() and not host.path("/etc/dynamo/dynamo.toml").exists()
+    assert host.path("/var/lib/dynamo/node.toml").exists()

@@ -1,0 +1,69 @@
+#!/usr/bin/env python3
+"""Tests the files in deploy/ without Docker, Kubernetes or systemd. Needs root, and changes nothing on the machine."""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import containers
+import monitoring
+import package
+import sandbox
+
+DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
+
+
+def obstacle(tools: Path) -> str | None:
+    """Why the tests cannot run here."""
+    programs = ["unshare", "nsenter", "ip", "openssl", "dpkg-deb", "objdump", "strip"]
+    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose")]
+    if missing := [program for program in programs if shutil.which(program) is None]:
+        return f"not installed: {' '.join(missing)}"
+    if subprocess.run([*sandbox.UNSHARE, "true"], capture_output=True).returncode != 0:
+        return "this user cannot make namespaces"
+    return None
+
+
+def run_all(directory: Path, binary: Path, tools: Path) -> None:
+    os.umask(0o022)
+    sandbox.prepare(directory)
+    try:
+        package.check(directory, binary)
+        print("ok      deploy/package", flush=True)
+        nodes = containers.compose(directory, binary, tools)
+        print("ok      deploy/compose", flush=True)
+        monitoring.check(directory, tools, nodes)
+        print("ok      deploy/dashboard and alerts", flush=True)
+        for uses_tls in False, True:
+            containers.chart(directory, binary, tools, uses_tls)
+            print(f"ok      deploy/chart{' with TLS' * uses_tls}", flush=True)
+    except BaseException:
+        for host in sandbox.Host.everyone[-3:]:
+            if host.log.exists():
+                print(f"--- {host.address}\n{host.log.read_text()[-3000:]}", file=sys.stderr)
+        raise
+
+
+def main() -> None:
+    arguments = argparse.ArgumentParser(description=__doc__)
+    arguments.add_argument("--binary", type=Path, required=True, help="the dynamo binary")
+    arguments.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="where setup.py installed")
+    arguments.add_argument("--sandbox", type=Path, help=argparse.SUPPRESS)
+    given = arguments.parse_args()
+    tools = given.dir.resolve() / "bin"
+    if given.sandbox:
+        run_all(given.sandbox, given.binary.resolve(), tools)
+    elif reason := obstacle(tools):
+        print(f"skipped deploy: {reason}")
+    else:
+        with tempfile.TemporaryDirectory() as directory:
+            again = [*sandbox.UNSHARE, sys.executable, *sys.argv, "--sandbox", directory]
+            sys.exit(subprocess.run(again).returncode)
+
+
+if __name__ == "__main__":
+    main()
