@@ -74,7 +74,12 @@ impl Outgoing {
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let stands = Arc::new(AtomicBool::new(false));
-        let paths = relay::choose_paths(Arc::clone(node), member.id, events.clone());
+        let paths = relay::choose_paths(
+            Arc::clone(node),
+            member.id,
+            Arc::clone(&stands),
+            events.clone(),
+        );
         let run = talk(
             Arc::clone(node),
             (member.id, member.peer_address.clone()),

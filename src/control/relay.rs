@@ -4,6 +4,7 @@
 //! work as on a direct link.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, BufReader};
@@ -65,15 +66,24 @@ impl Control {
 }
 
 /// Chooses the path to one peer, for as long as it is a member.
-pub(super) async fn choose_paths(node: Arc<Node>, to: NodeId, events: mpsc::Sender<Event>) {
+///
+/// `is_connected` tells whether this node's own control connection is open. Being reachable is not enough: a peer that has
+/// found a relay first answers probes on its connection, while this node still cannot dial it.
+pub(super) async fn choose_paths(
+    node: Arc<Node>,
+    to: NodeId,
+    is_connected: Arc<AtomicBool>,
+    events: mpsc::Sender<Event>,
+) {
     if !node.config.load().peer.relay {
         return;
     }
+    let is_connected = || is_connected.load(Ordering::Relaxed);
     let (mut searches, mut good_tests) = (0, 0);
+    path::until(&node, to, |known| !is_direct(known)).await;
     loop {
-        path::until(&node, to, |known| !is_direct(known)).await;
         let (current, is_up) = (path::of(&node, to), path::is_reachable(&node, to));
-        let (chosen, pause) = if is_up {
+        let (chosen, pause) = if is_up && is_connected() {
             let works = trial(&node, to, None, RETEST).await;
             (searches, good_tests) = (0, if works { good_tests + 1 } else { 0 });
             (current.filter(|_| good_tests < GOOD_TESTS), RETEST)
@@ -89,6 +99,9 @@ pub(super) async fn choose_paths(node: Arc<Node>, to: NodeId, events: mpsc::Send
         let turned = path::until(&node, to, |known| known.reachable != is_up);
         if timeout(pause, turned).await.is_ok() {
             searches = 0;
+        }
+        if is_connected() {
+            path::until(&node, to, |known| !is_direct(known)).await;
         }
     }
 }
