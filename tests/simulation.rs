@@ -36,6 +36,8 @@ mod serializability;
 mod sessions;
 #[path = "simulation/streams.rs"]
 mod streams;
+#[path = "simulation/tracking.rs"]
+mod tracking;
 #[path = "simulation/transactions.rs"]
 mod transactions;
 

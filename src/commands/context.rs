@@ -109,6 +109,8 @@ pub enum Wait {
         /// The library's name, which is the reply.
         name: Box<[u8]>,
     },
+    /// CLIENT TRACKING ON: the node begins to read the change feeds of its peers.
+    Tracking,
     /// DEBUG SLEEP.
     Sleep(Duration),
     /// RING STAGE and the like: the control task does it.

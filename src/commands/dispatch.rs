@@ -7,6 +7,7 @@ pub(crate) mod foresee;
 mod guard;
 mod known;
 mod locking;
+mod tracked;
 mod unknown;
 
 pub(crate) use cold::add_cold_keys;
@@ -14,6 +15,7 @@ pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};
 pub use foresee::{Foreseen, foresee};
 pub(in crate::commands) use locking::busy_error;
+pub(crate) use tracked::{end_caching, track_request};
 pub(in crate::commands) use unknown::{printed, wrong_subcommand};
 
 use std::sync::atomic::Ordering;
@@ -111,7 +113,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         out: &mut Vec<u8>,
     ) -> Ended {
         let start = out.len();
-        let ended = self.checked(session, placed, out);
+        let ended = self.tracked(session, placed, out);
         self.stage.ahead.clear();
         self.stage.published.clear();
         // What waits is answered, or run again, by the connection; what was sent leaves nothing here.
@@ -345,6 +347,7 @@ fn run_timed(
     if command.looked_up.1 > 0 {
         count_look_ups(command, context, argv);
     }
+    tracked::track_read(context, (command, argv), waits);
     let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
         notifications::run(command, context, argv)
     } else {

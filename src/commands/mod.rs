@@ -42,7 +42,9 @@ mod transaction;
 mod zset;
 
 pub use context::{Context, Flow, Outcome, Wait};
-pub(crate) use dispatch::{report_calls, report_end, report_start, show};
+pub(crate) use dispatch::{
+    end_caching, report_calls, report_end, report_start, show, track_request,
+};
 pub use elsewhere::is_to_write;
 pub use error::CommandError;
 pub(crate) use latency_totals::{read_latency, record_batch, write_latency};

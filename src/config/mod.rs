@@ -96,6 +96,10 @@ pub struct ClientConfig {
     pub(crate) sentinel_names: Vec<String>,
     /// The keyspace notifications to publish.
     pub(crate) notify_keyspace_events: EventClasses,
+    /// Keys that the node tracks for client-side caching; 0: no limit.
+    pub(crate) tracking_table_max_keys: usize,
+    /// HELLO names the server as Redis 7.4.
+    pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`Config::client_address`].
     pub advertise: String,
     /// Databases that SELECT knows.
@@ -285,6 +289,8 @@ impl Default for ClientConfig {
             tls_port: 0,
             cluster_port: 0,
             notify_keyspace_events: EventClasses::default(),
+            tracking_table_max_keys: 1_000_000,
+            hello_as_redis: false,
             sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),
             databases: 16,

@@ -154,10 +154,19 @@ impl Control {
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
         self.node.handovers.note(&before, &next, now.0);
+        let has_other_seats = next.has_other_seats(&before);
+        if has_other_seats {
+            // The new seats have confirmed none of the reads so far.
+            self.node.note_unconfirmed_read();
+        }
         self.node.view.store(Arc::clone(&next));
+        if next.layout != before.layout {
+            // A copy that this node gives away is never repaired, and a client may have read it.
+            self.node.keyspace.tracking.publish_all();
+        }
         self.node.viewed.notify_waiters();
         announce_switches(&self.node, &before, &next);
-        if next.has_other_seats(&before) {
+        if has_other_seats {
             // The lines of keys are at their seats.
             self.node.clients.lines_moved();
         }

@@ -32,6 +32,8 @@ pub(crate) enum Capability {
     Streams = 8,
     /// Function libraries.
     Functions = 10,
+    /// Forwarded writes that name their client, for NOLOOP.
+    Tracking = 11,
     /// Hash fields with a TTL, in records, excerpts and the effects of transactions.
     FieldExpiry = 12,
 }
@@ -45,6 +47,7 @@ impl Capability {
         Self::Users,
         Self::Streams,
         Self::Functions,
+        Self::Tracking,
         Self::FieldExpiry,
     ];
 
@@ -57,6 +60,7 @@ impl Capability {
             Self::Users => "users",
             Self::Streams => "streams",
             Self::Functions => "functions",
+            Self::Tracking => "tracking",
             Self::FieldExpiry => "field-expiry",
         }
     }
@@ -171,6 +175,7 @@ mod tests {
         assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
         assert_eq!(Capabilities::decode(&[0x80, 2]).to_string(), "streams");
         assert_eq!(Capabilities::decode(&[0x80, 8]).to_string(), "functions");
+        assert_eq!(Capabilities::decode(&[0x80, 16]).to_string(), "tracking");
         assert_eq!(
             Capabilities::decode(&[0x80, 32]).to_string(),
             "field-expiry"

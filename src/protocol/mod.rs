@@ -9,6 +9,7 @@
 //! - `rebalance`: the change from one layout to the next.
 //! - `seat`: the choice of the coordinator of each partition.
 //! - `throttle`: rate control of background work.
+//! - `tracking`: the change feed of client-side caching.
 
 pub mod anti_entropy;
 pub mod collection_sync;
@@ -19,4 +20,5 @@ pub mod partition_sync;
 pub mod rebalance;
 pub mod seat;
 pub mod throttle;
+pub(crate) mod tracking;
 pub(crate) mod transaction;

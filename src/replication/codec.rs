@@ -25,6 +25,7 @@ pub(crate) mod transaction;
 pub(crate) mod watermarks;
 
 use crate::node::Place;
+use crate::protocol::tracking::{Writer, decode_writer, encode_writer};
 use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, PartitionId, Token};
 use crate::version::wire::{Reader, WireError, put_varint};
@@ -92,6 +93,17 @@ pub(super) fn as_user(user: Option<Vec<u8>>, mut words: Vec<Box<[u8]>>) -> Vec<B
     words
 }
 
+/// This word and a client may stand before all other words of a write. Needs the capability `tracking`.
+const BY_CLIENT: &[u8] = b"BY";
+
+/// Puts a client with NOLOOP before the words, if there is one.
+pub(super) fn by_client(writer: Option<Writer>, mut words: Vec<Box<[u8]>>) -> Vec<Box<[u8]>> {
+    if let Some(writer) = writer {
+        words.splice(..0, [BY_CLIENT.into(), encode_writer(writer).collect()]);
+    }
+    words
+}
+
 impl Words<'_> {
     /// Of an item that is being written: the words come beside it.
     pub(super) const NONE: Words<'static> = Words {
@@ -101,11 +113,22 @@ impl Words<'_> {
 
     /// Removes the user that [`as_user`] has put first, if there is one.
     pub(super) fn take_user(&mut self) -> Option<Box<[u8]>> {
-        let rest = self.bytes.strip_prefix(&[AS_USER.len() as u8])?;
-        let mut reader = Reader::new(rest.strip_prefix(AS_USER)?);
-        let user = take_bytes(&mut reader).ok()?;
+        self.take_option(AS_USER)
+    }
+
+    /// Removes the client that [`by_client`] has put first, if there is one.
+    pub(super) fn take_writer(&mut self) -> Option<Writer> {
+        Some(decode_writer(&self.take_option(BY_CLIENT)?)?.0)
+    }
+
+    /// If the first word is `name`, removes it and the next one, which it returns.
+    #[inline]
+    fn take_option(&mut self, name: &[u8]) -> Option<Box<[u8]>> {
+        let rest = self.bytes.strip_prefix(&[name.len() as u8])?;
+        let mut reader = Reader::new(rest.strip_prefix(name)?);
+        let value = take_bytes(&mut reader).ok()?;
         (self.count, self.bytes) = (self.count.saturating_sub(2), reader.rest());
-        Some(user.into())
+        Some(value.into())
     }
 
     /// The words in memory of their own, copied as they stand here; all are there, [`take_command`] has

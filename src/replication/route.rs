@@ -23,7 +23,7 @@ use self::scripts::user_for_scripts;
 use self::session::{changes_replies, is_of_session};
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
-use super::codec::{PASSED_ON, UNIT, as_user};
+use super::codec::{PASSED_ON, UNIT, as_user, by_client};
 use super::data_plane::Plane;
 use super::pipeline::{Asked, Pass, Span, Waits};
 use super::quorum::read_before_write::Consulted;
@@ -33,7 +33,7 @@ use crate::commands::sort::names_others;
 use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
 use crate::membership::Capability;
 use crate::node::Locked;
-use crate::node::replication::routing_table::{Known, NodeIndex};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::transaction::message::CONTENDED;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
@@ -210,8 +210,14 @@ impl<'a> Hook<'a> {
             return Routed::Refused(self.overloaded());
         }
         let user = user_for_scripts(session, &send.what);
-        let has_users = |known: &Known| known.capabilities.contains(Capability::Users);
-        if user.is_some() && !self.plane.view.node(to).is_some_and(has_users) {
+        let has = |wanted| {
+            let known = self.plane.view.node(to);
+            known.is_some_and(|known| known.capabilities.contains(wanted))
+        };
+        let writer = session
+            .writer
+            .filter(|_| write && has(Capability::Tracking));
+        if user.is_some() && !has(Capability::Users) {
             // An older node cannot apply the rules, so the client's node runs the script.
             return if self.forwarded {
                 self.refuse(places, write)
@@ -223,14 +229,14 @@ impl<'a> Hook<'a> {
         let hop = if self.forwarded { PASSED_ON } else { 0 };
         self.tell_scripts(session, to, &send.what);
         let (flags, words) = match send.what {
-            What::Command(_, argv) if user.is_none() => {
+            What::Command(_, argv) if user.is_none() && writer.is_none() => {
                 self.send_words(session, (to, places), hop, write, argv.iter());
                 return Routed::Sent;
             }
             What::Command(_, argv) => (hop, argv.iter().map(Box::from).collect()),
             What::Unit => (hop | UNIT, unit_words(session)),
         };
-        let words = as_user(user, words);
+        let words = by_client(writer, as_user(user, words));
         let words = words.iter().map(|word| &**word);
         self.send_words(session, (to, places), flags, write, words);
         Routed::Sent

@@ -21,16 +21,20 @@
 //!   cells QUESTION   what this node lacks of a large collection (`protocol::collection_sync`): a bulk string
 //!   txn REQUEST      steps of a transaction (`protocol::transaction::message`): a bulk string, their answers
 //!   audience NAMES   how many clients of this node listen to each channel: a bulk string
+//!   changes READER   this node's change feed from a position on (`protocol::tracking`): a bulk string
+//!   changed NODE     the feed of that node has grown
 //! ```
 
 mod blocked;
 pub(crate) mod client;
 mod collection_sync;
 mod gc;
+mod tracking;
 
 pub use blocked::line;
 pub(crate) use blocked::{PROMISED, QUEUED};
 pub use gc::{decode_floor, encode_floor, take_floors};
+pub(crate) use tracking::feed_request;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -83,6 +87,10 @@ pub const CELLS: &[u8] = b"cells";
 pub(crate) const TRANSACTION: &[u8] = b"txn";
 /// Subscribers of channels that a transaction publishes to.
 pub(crate) const AUDIENCE: &[u8] = b"audience";
+/// A read of the change feed.
+pub(crate) const CHANGES: &[u8] = b"changes";
+/// The sender's change feed has grown.
+const CHANGED: &[u8] = b"changed";
 
 /// Behind the page: a claim waits for it, so it does not wait for its turn. Versions that do not know the
 /// word do not read so far.
@@ -125,6 +133,8 @@ pub fn answer(
                 .map(|channel| node.pubsub.audience(channel) as u64);
             reply.bulk(&codec::encode(&counts.collect::<Vec<u64>>()));
         }
+        CHANGES => tracking::changes(node, argument, reply),
+        CHANGED => tracking::changed(node, argument, reply),
         AGREED => reply.integer(node.facts.summary() as i64),
         FIX => reply.bulk(&put_fixed(&node.fix(&mut locked))),
         MARK => match take_markers(argument) {

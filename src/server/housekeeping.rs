@@ -221,6 +221,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             .store(seconds as u32, Ordering::Relaxed);
         node.lease_in_memory(now);
         node.keyspace.drop_idle_sieves(now);
+        node.keyspace.tracking.publish_due(now);
         steps += 1;
         if steps.is_multiple_of(SILENT_STEPS) {
             node.keyspace.forget_silent_waiters(now);

@@ -268,6 +268,7 @@ pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<W
     task::local("silent", close_silent(Rc::clone(&worker)));
     if number == 0 {
         task::local("housekeeping", housekeeping(Rc::clone(&worker)));
+        task::local("tracking", super::tracking::drive(Rc::clone(&worker)));
         task::local(
             "transaction recovery",
             super::transaction::recover(Rc::clone(&worker)),

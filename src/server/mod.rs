@@ -5,6 +5,7 @@
 //! - `peers`, `forwarded`: peer links and the commands that peers forward.
 //! - `retry`, `suspend`: the waits that both kinds of command share.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
+//! - `tracking`: client-side caching between nodes.
 
 pub(crate) mod connection;
 mod dialler;
@@ -18,6 +19,7 @@ mod retry;
 pub mod simulated;
 mod startup;
 mod suspend;
+mod tracking;
 mod transaction;
 
 use std::sync::Arc;
@@ -43,6 +45,7 @@ fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
 /// A connection has ended: nobody finds it any more. One may have had a million subscriptions: others have their turn
 /// in between.
 async fn goodbye(node: &Node, session: &mut Session) {
+    node.stop_tracking(session);
     while unsubscribe_some(node, session) {
         tokio::task::yield_now().await;
     }

@@ -76,6 +76,10 @@ pub(crate) async fn wait(
             node.facts.until_kept(ticket).await;
             reply.bulk(&name);
         }
+        Wait::Tracking => {
+            super::tracking::await_feeds(node, &session.handle).await;
+            reply.ok();
+        }
         Wait::Sleep(duration) => {
             sleep(duration).await;
             reply.ok();

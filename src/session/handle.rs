@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::login::Account;
 use super::mailbox::Mailbox;
+use super::tracker::Tracker;
 use super::turn::{Invitation, Turn};
 use crate::acl::DEFAULT;
 
@@ -86,6 +87,8 @@ pub struct ClientHandle {
     pub no_touch: AtomicBool,
     /// MONITOR.
     pub monitor: AtomicBool,
+    /// CLIENT TRACKING.
+    pub(crate) tracker: Mutex<Option<Box<Tracker>>>,
     /// To be closed at once.
     pub killed: AtomicBool,
     /// CLIENT UNBLOCK: 1 as by time-out, 2 with an error; 0: no.
@@ -125,6 +128,7 @@ impl ClientHandle {
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             monitor: AtomicBool::new(false),
+            tracker: Mutex::default(),
             killed: AtomicBool::new(false),
             unblock: AtomicU8::new(0),
             invitation: Mutex::default(),

@@ -8,6 +8,7 @@ mod pubsub;
 mod registry;
 mod script_move;
 mod timing;
+mod tracker;
 mod turn;
 
 use std::collections::BTreeSet;
@@ -22,10 +23,11 @@ pub use pubsub::{Message, PubSub};
 pub use registry::Clients;
 pub(crate) use script_move::{Offer, ScriptMove};
 pub(crate) use timing::{Timing, Unanswered};
+pub(crate) use tracker::{Tracker, TrackingMode};
 pub use turn::Turn;
 
 use crate::resp::{OwnedArgv, Protocol};
-use crate::types::Database;
+use crate::types::{Database, NodeId};
 
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub(crate) const NAME_BYTES_SHOWN: usize = 1_024;
@@ -147,6 +149,10 @@ pub struct Session {
     pub no_touch: bool,
     /// MONITOR is on.
     pub monitor: bool,
+    /// CLIENT TRACKING is on. Its options are in the handle.
+    pub(crate) is_tracking: bool,
+    /// The node and ID of the client whose command runs, if it has chosen NOLOOP.
+    pub(crate) writer: Option<(NodeId, u64)>,
     /// QUORUM for the connection.
     pub quorum: Quorum,
     /// QUORUM ONCE for the next command.
@@ -199,6 +205,8 @@ impl Session {
             reply_mode: ReplyMode::On,
             no_touch: false,
             monitor: false,
+            is_tracking: false,
+            writer: None,
             quorum: Quorum::default(),
             quorum_once: None,
             least_w: u8::MAX,

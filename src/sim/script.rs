@@ -229,7 +229,7 @@ impl Cluster {
     }
 }
 
-fn shown(reply: &Reply) -> String {
+pub(super) fn shown(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Bulk(text) => text.clone(),
         Reply::Bytes(bytes) => bytes.escape_ascii().to_string(),

@@ -63,6 +63,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     session.no_touch = false;
     session.quorum = Quorum::default();
     session.quorum_once = None;
+    context.node.stop_tracking(session);
     log_out(context.node, session);
     let id = session.handle.id;
     for channel in std::mem::take(&mut session.channels) {

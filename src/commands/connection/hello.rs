@@ -76,13 +76,18 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .handle
         .resp
         .store(if protocol == Protocol::Resp3 { 3 } else { 2 }, Relaxed);
+    let (server, version) = if context.node.config.load().client.hello_as_redis {
+        ("redis", "7.4.0")
+    } else {
+        ("dynamo", REDIS_VERSION)
+    };
     let reply = &mut context.reply;
     reply.set_protocol(protocol);
     reply.map(7);
     reply.bulk(b"server");
-    reply.bulk(b"dynamo");
+    reply.bulk(server.as_bytes());
     reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(version.as_bytes());
     reply.bulk(b"proto");
     reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");

@@ -1,4 +1,4 @@
-//! CLIENT ID GETNAME SETNAME SETINFO NO-EVICT NO-TOUCH TRACKINGINFO REPLY HELP.
+//! CLIENT ID GETNAME SETNAME SETINFO NO-EVICT NO-TOUCH REPLY HELP.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -89,20 +89,6 @@ pub(super) fn client_no_touch(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     context.session.no_touch = on;
     context.session.handle.no_touch.store(on, Relaxed);
     context.reply.ok();
-    Ok(Flow::Done)
-}
-
-/// Client-side caching is not offered, so tracking is always off.
-pub(super) fn client_trackinginfo(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let reply = &mut context.reply;
-    reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(1);
-    reply.bulk(b"off");
-    reply.bulk(b"redirect");
-    reply.integer(-1);
-    reply.bulk(b"prefixes");
-    reply.array(0);
     Ok(Flow::Done)
 }
 

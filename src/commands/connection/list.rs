@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::tracking::redirect_of;
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome, Registry};
 use crate::resp::Argv;
-use crate::session::{ClientHandle, ClientKind, NAME_BYTES_SHOWN};
+use crate::session::{ClientHandle, ClientKind, NAME_BYTES_SHOWN, TrackingMode};
 use crate::types::{Printable, WallMs};
 
 fn flags(handle: &ClientHandle) -> String {
@@ -20,6 +21,11 @@ fn flags(handle: &ClientHandle) -> String {
     flag(handle.kind() == ClientKind::Pubsub, 'P');
     flag(handle.queued.load(Relaxed) >= 0, 'x');
     flag(handle.blocked.load(Relaxed), 'b');
+    handle.with_tracker(|tracker| {
+        flag(true, 't');
+        flag(tracker.is_redirect_broken, 'R');
+        flag(tracker.mode == TrackingMode::Broadcast, 'B');
+    });
     flag(handle.no_evict.load(Relaxed), 'e');
     flag(handle.no_touch.load(Relaxed), 'T');
     if flags.is_empty() {
@@ -45,7 +51,7 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
         line,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
          multi={} qbuf={query} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=16384 rbp=16384 obl=0 oll=0 \
-         omem={output} tot-mem={} events=r cmd={command} user={} redir=-1 resp={} lib-name={} \
+         omem={output} tot-mem={} events=r cmd={command} user={} redir={} resp={} lib-name={} \
          lib-ver={}",
         handle.id,
         handle.peer,
@@ -62,6 +68,7 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
         handle.queued.load(Relaxed),
         query + output + handle.mailbox.bytes() as u64,
         handle.user_name(),
+        redirect_of(handle),
         handle.resp.load(Relaxed),
         text(&names.lib_name),
         text(&names.lib_ver),

@@ -6,6 +6,7 @@ mod identity;
 mod kill;
 mod list;
 mod table;
+mod tracking;
 
 pub(super) use basic::database_of;
 pub(super) use list::line as client_line;

@@ -1,6 +1,6 @@
 //! The connection: the table.
 
-use super::{basic, hello, identity, kill, list};
+use super::{basic, hello, identity, kill, list, tracking};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group};
 
 /// The table.
@@ -386,6 +386,61 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {
+                name: "tracking",
+                group: Group::Connection,
+                since: "6.0.0",
+                arity: -3,
+                flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
+                acl: &[Acl::Connection],
+                summary: "Turns the invalidations of client-side caching on or off.",
+                divergence: Some(
+                    "On a cluster, an invalidation can follow the reply to the write, and can be repeated. REDIRECT \
+                     names a connection to the same node.",
+                ),
+                args: &[
+                    Arg::one_of("status", &[Arg::word("on", "ON"), Arg::word("off", "OFF")]),
+                    Arg::new("client-id", ArgKind::Integer)
+                        .with("REDIRECT")
+                        .maybe(),
+                    Arg::new("prefix", ArgKind::String)
+                        .with("PREFIX")
+                        .maybe()
+                        .many(),
+                    Arg::word("bcast", "BCAST").maybe(),
+                    Arg::word("optin", "OPTIN").maybe(),
+                    Arg::word("optout", "OPTOUT").maybe(),
+                    Arg::word("noloop", "NOLOOP").maybe(),
+                ],
+                run: tracking::client_tracking,
+                ..CommandSpec::DEFAULT
+            },
+            CommandSpec {
+                name: "caching",
+                group: Group::Connection,
+                since: "6.0.0",
+                arity: 3,
+                flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
+                acl: &[Acl::Connection],
+                summary: "Sets whether the keys of the next command are tracked.",
+                args: &[Arg::one_of(
+                    "mode",
+                    &[Arg::word("yes", "YES"), Arg::word("no", "NO")],
+                )],
+                run: tracking::client_caching,
+                ..CommandSpec::DEFAULT
+            },
+            CommandSpec {
+                name: "getredir",
+                group: Group::Connection,
+                since: "6.0.0",
+                arity: 2,
+                flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
+                acl: &[Acl::Connection],
+                summary: "Returns the ID of the connection that receives this one's invalidations.",
+                run: tracking::client_getredir,
+                ..CommandSpec::DEFAULT
+            },
+            CommandSpec {
                 name: "trackinginfo",
                 group: Group::Connection,
                 since: "6.2.0",
@@ -393,7 +448,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Noscript, Flag::Loading, Flag::Stale],
                 acl: &[Acl::Connection],
                 summary: "Returns the connection's client-side caching state.",
-                run: identity::client_trackinginfo,
+                run: tracking::client_trackinginfo,
                 ..CommandSpec::DEFAULT
             },
             CommandSpec {

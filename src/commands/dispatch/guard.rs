@@ -43,6 +43,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             let start = out.len();
             let ended = self.refuse(session, Some(command), &error, out);
             session.settle_reply(start, out);
+            super::end_caching(session, argv);
             return ended;
         }
         let ended = self.execute_permitted(session, (argv, place), out);

@@ -17,10 +17,6 @@ const ABSENT: &[(&str, &str)] = &[
         "pfdebug pfselftest script|debug",
         "It is for debugging Redis.",
     ),
-    (
-        "client|caching client|getredir client|tracking",
-        "Not implemented yet.",
-    ),
 ];
 
 const INTRODUCTION: &str = "\

@@ -137,7 +137,7 @@ fn clients(context: &mut Context<'_>, out: &mut String) {
         "client_recent_max_input_buffer" => 0,
         "client_recent_max_output_buffer" => 0,
         "blocked_clients" => blocked,
-        "tracking_clients" => 0,
+        "tracking_clients" => context.node.keyspace.tracking.counts()[0],
         "pubsub_clients" => pubsub,
         "clients_in_timeout_table" => 0,
     );
@@ -217,6 +217,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
     let sums = &context.node.keyspace.sums;
     let commands = stats.sum(|worker| &worker.total_commands);
     let [operations, read, written] = stats.rates(context.keys.now);
+    let [_, keys, items, prefixes] = context.node.keyspace.tracking.counts();
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1_024.0);
     fields!(out, "Stats",
         "total_connections_received" => stats.connections.load(Relaxed),
@@ -236,6 +237,9 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "pubsub_patterns" => context.node.pubsub.patterns(),
         "pubsubshard_channels" => context.node.pubsub.shard_channels(None).len(),
         "latest_fork_usec" => 0,
+        "tracking_total_keys" => keys,
+        "tracking_total_items" => items,
+        "tracking_total_prefixes" => prefixes,
         "server_log_dropped_lines" => crate::env::log::dropped_lines(),
         "total_error_replies" => stats.errors().iter().map(|(_, count)| count).sum::<u64>(),
         "acl_access_denied_auth" => context.node.users.denials.get(Reason::Auth),

@@ -154,6 +154,7 @@ impl Workspace {
             stage.draft().answers = Arc::clone(&job.answers);
             let mut session = Session::new(Arc::clone(&job.handle), true);
             (session.protocol, session.database) = (job.protocol, job.database);
+            session.is_tracking = job.handle.tracker.lock().is_some();
             // The connection reports the commands, once, after the commit.
             (session.in_exec, session.in_unit, session.again) = (true, true, true);
             let mut executed = Vec::with_capacity(job.commands.len());

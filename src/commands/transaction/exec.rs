@@ -186,6 +186,7 @@ pub fn answer_at_once(wait: &Wait, reply: &mut Reply<'_>) {
         Wait::Replicas { .. } => reply.integer(0),
         Wait::Kept { count, .. } => reply.count_or_ok(*count),
         Wait::Loaded { name, .. } => reply.bulk(name),
+        Wait::Tracking => reply.ok(),
         // Whether this transaction is on the disk is not known before it is committed.
         Wait::Fsync { .. } => {
             reply.array(2);

@@ -134,6 +134,31 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.tracking_table_max_keys",
+        aliases: &["tracking-table-max-keys"],
+        default: "1000000",
+        allowed: "a whole number",
+        unit: "keys",
+        doc: "Keys that the node tracks for client-side caching. At the limit, each new key invalidates another. 0 \
+              means no limit.",
+        mutable: true,
+        get: |c| c.client.tracking_table_max_keys.to_string(),
+        put: |c, text| number(text, 0..=usize::MAX).map(|n| c.client.tracking_table_max_keys = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.hello_as_redis",
+        default: "false",
+        allowed: YES_NO,
+        doc: "HELLO names the server redis 7.4.0. redis-py turns on client-side caching only for such a server. The \
+              commands and INFO do not change.",
+        mutable: true,
+        shared: true,
+        get: |c| yes_no(c.client.hello_as_redis),
+        put: |c, text| truth(text).map(|on| c.client.hello_as_redis = on),
+        ..PLAIN
+    },
+    Setting {
         name: "client.sentinel_names",
         default: "[\"mymaster\"]",
         allowed: "a list of names, of printable ASCII characters",

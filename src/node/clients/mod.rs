@@ -3,6 +3,7 @@
 //! - `auth_limiter`: the rate limit on failed AUTH.
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
+//! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `functions`: function libraries.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
@@ -15,4 +16,5 @@ pub mod script_cache;
 pub(crate) mod script_traits;
 pub(crate) mod sentinel;
 pub(crate) mod slot_map;
+pub(crate) mod tracking;
 pub(crate) mod users;

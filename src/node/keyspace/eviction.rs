@@ -310,6 +310,7 @@ fn drop_key(
         keyspace.floors.lose();
     }
     keyspace.events.note(EVICTED, chosen.database, &chosen.key);
+    stage.notices.removed(chosen.database, &chosen.key);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

@@ -55,6 +55,10 @@ pub fn reap_due(
                 }
                 for key in space.table.keys_of(token) {
                     if let Some(since) = space.overdue_since(token, &key, now) {
+                        // It is found again until the seat has deleted it.
+                        if since == at {
+                            stage.notices.removed(database, &key);
+                        }
                         overdue.push(Overdue {
                             partition: id,
                             database,

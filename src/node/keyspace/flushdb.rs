@@ -145,6 +145,7 @@ impl Locked<'_> {
     /// Raises the markers of databases, and takes away what they cover. All partitions are locked.
     pub(in crate::node) fn flush_below(&mut self, markers: &[(Database, Floor)]) -> Left {
         self.keyspace().resets.fetch_add(1, Ordering::Release);
+        self.keyspace().tracking.publish_all();
         let mut flushed = self.keyspace().flushed.load().as_ref().clone();
         for (database, floor) in markers {
             let index = usize::from(database.0);

@@ -43,6 +43,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use siphasher::sip::SipHasher13;
 
+use super::clients::tracking::Tracking;
 use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
 use super::storage::barrier::Staged;
@@ -186,6 +187,8 @@ pub struct Keyspace {
     pub(crate) long_scripts: LongScripts,
     /// Keyspace notifications.
     pub(crate) events: Events,
+    /// Client-side caching.
+    pub(crate) tracking: Arc<Tracking>,
 }
 
 impl Keyspace {
@@ -222,6 +225,7 @@ impl Keyspace {
             opened_intents: AtomicU64::new(0),
             long_scripts: LongScripts::default(),
             events: Events::default(),
+            tracking: Arc::default(),
         })
     }
 

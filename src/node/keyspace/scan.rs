@@ -329,6 +329,7 @@ impl Locked<'_> {
                 emptied.add(partition.space_mut(*database).empty());
             }
         });
+        keyspace.tracking.publish_all();
         let keys = emptied.keys();
         emptied.let_go();
         self.stage.writes += 1;

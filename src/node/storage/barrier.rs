@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::batch::Stage;
+use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
 use crate::types::Hlc;
 
@@ -104,6 +105,7 @@ impl Keyspace {
     /// A stage for changes of this keyspace; `logged`: they go to a log.
     pub fn stage(&self, logged: bool) -> Stage {
         let mut stage = Stage::unlogged();
+        stage.notices = Notices::of(&self.tracking);
         if logged {
             stage.log_as(self.staged.join());
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::barrier::Groups;
 use crate::env::rng::Sampler;
+use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::blocked::Waiter;
 use crate::node::keyspace::large_values::{Ahead, LeftOut};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Parts, Patched};
@@ -79,6 +80,8 @@ pub struct Stage {
     /// PUBLISH as the command at hand has run it on this node: EXEC and scripts run on one, and the others are
     /// to be told.
     pub published: Vec<OwnedArgv>,
+    /// The changed keys, for client-side caching.
+    pub(crate) notices: Notices,
     /// A script is running. SORT then orders a set, as in Redis.
     pub(crate) is_in_script: bool,
     /// A buffer in which packed collections are encoded.
@@ -116,6 +119,7 @@ impl Stage {
             is_full: false,
             invited: Vec::new(),
             published: Vec::new(),
+            notices: Notices::default(),
             is_in_script: false,
             packed: Vec::new(),
             minted_by: None,
@@ -170,6 +174,7 @@ impl Stage {
             token,
             key,
         };
+        self.notices.written(database, key, at);
         if record.len() >= LONG_BYTES && self.patched(named, record, change, at) {
             return;
         }
@@ -180,15 +185,8 @@ impl Stage {
         if !self.logged {
             return;
         }
-        append_record(
-            &mut self.log,
-            flags(change),
-            partition,
-            database,
-            token,
-            key,
-            record,
-        );
+        let (log, flags) = (&mut self.log, flags(change));
+        append_record(log, flags, partition, database, token, key, record);
         self.noted((partition, database), change, at);
     }
 
@@ -208,6 +206,7 @@ impl Stage {
             token,
             key,
         };
+        self.notices.written(database, key, at);
         if self.patched(named, record, change, at) {
             return;
         }
@@ -269,6 +268,7 @@ impl Stage {
             }
             Shape::Delta(delta) => delta,
         };
+        self.notices.written(database, key, at);
         self.writes += 1;
         if let Some(fanout) = &mut self.fanout {
             let named = Named {
@@ -353,6 +353,7 @@ impl Stage {
     /// A pass is over, and the node's sums know of it.
     pub fn end_pass(&mut self) {
         self.waited = self.waiting_bytes();
+        self.notices.publish();
     }
 
     /// Is the pass at hand to end with this command, before which there were so many writes: since it has put in what
@@ -375,9 +376,7 @@ impl Stage {
     pub fn is_empty(&self) -> bool {
         self.entries == 0
     }
-}
 
-impl Stage {
     /// Empties the stage and keeps its memory, unless a burst made it large.
     pub fn clear(&mut self) {
         const KEPT_BYTES: usize = 1 << 20;

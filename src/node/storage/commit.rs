@@ -53,6 +53,8 @@ impl Node {
         self.keyspace
             .events
             .configure(config.client.notify_keyspace_events);
+        let max_keys = config.client.tracking_table_max_keys;
+        self.keyspace.tracking.limit(max_keys);
         let limit = config.slowlog.slower_than_us;
         self.slowlog_all
             .store((0..20).contains(&limit), Ordering::Relaxed);

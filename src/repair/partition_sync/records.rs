@@ -121,7 +121,9 @@ impl Repair {
                     record: &[],
                     actors: &[],
                 };
-                match locked.absorb_under(&incoming, floor) {
+                let absorbed = locked.absorb_under(&incoming, floor);
+                locked.stage.notices.publish();
+                match absorbed {
                     Ok(Absorbed::Cold) => {}
                     Ok(_) => return !locked.has_versions(place, key),
                     Err(_) => return false,

@@ -3,6 +3,7 @@
 use super::framing::{put_extended, put_frame};
 use super::{CommandItem, Malformed, Outcome};
 use crate::peer::{FrameKind, Parsed};
+use crate::protocol::tracking::Writer;
 use crate::replication::codec;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::request_age::{CLOCK, begin_window_us, clock_of};
@@ -34,6 +35,8 @@ pub struct Ask {
     pub quorum: Quorum,
     /// When it came, or should have if that was sooner, in microseconds since this node began.
     pub since_us: u64,
+    /// The client, if it has chosen NOLOOP.
+    pub(crate) writer: Option<Writer>,
     /// The name and permissions of the user whose scripts these are. `None`: unrestricted.
     pub(crate) user: Option<Box<[u8]>>,
     /// Name and arguments.
@@ -127,6 +130,7 @@ pub(in crate::replication) fn commands(
                 },
             },
             since_us,
+            writer: item.words.take_writer(),
             user: item.words.take_user(),
             words: item.words.to_owned(),
         });

@@ -32,6 +32,8 @@ struct Key {
     open: SmallVec<[(NodeIndex, u64); 2]>,
     /// Every node that was asked.
     asked: SmallVec<[NodeIndex; 4]>,
+    /// The seat, from when it is asked until it has answered.
+    seat: Option<NodeIndex>,
     /// Answers that are still needed.
     needed: u8,
     /// Too few owners are reachable, so a fallback was asked.
@@ -145,16 +147,18 @@ impl Read {
             digest: item.digest,
             open: SmallVec::new(),
             asked: SmallVec::new(),
+            seat: None,
             needed: r.saturating_sub(u8::from(counts_own)),
             has_fallback: false,
             is_available,
         };
         key.ask_owners(plane);
         let route = view.route(item.place.partition);
-        let seat = route
-            .seat
-            .filter(|seat| view.has_transactions() && key.asked.contains(seat));
-        if let Some(seat) = seat {
+        key.seat = route.seat.filter(|seat| key.asked.contains(seat));
+        if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
+            plane.node.note_unconfirmed_read();
+        }
+        if let Some(seat) = key.seat.filter(|_| view.has_transactions()) {
             let patience_us = SEAT_PATIENCE_US + plane.round_trip_us(seat);
             self.hedges_from_us = self.hedges_from_us.max(plane.pass_us + patience_us);
         }
@@ -210,7 +214,20 @@ impl Read {
     ) -> Option<Settled> {
         let settled = self.outcome(plane, last)?;
         self.forget(plane);
+        if plane.node.keyspace.tracking.is_on() {
+            self.report_unconfirmed(plane);
+        }
         Some(settled)
+    }
+
+    /// Covers the keys whose seat did not answer, for client-side caching. A write may have arrived since the read.
+    fn report_unconfirmed(&self, plane: &Plane) {
+        for key in self.keys.iter().filter(|key| key.seat.is_some()) {
+            plane.node.note_unconfirmed_read();
+            if !key.is_unchanged(plane) {
+                plane.node.keyspace.tracking.publish_key(&key.name);
+            }
+        }
     }
 
     fn unmet(&self, answered: u8) -> Settled {
@@ -268,6 +285,7 @@ impl Read {
                     Standing::Waiting => key.open.push((to, number)),
                     Standing::Answered(told) if told.heard => {
                         key.needed = key.needed.saturating_sub(1);
+                        key.seat = key.seat.filter(|seat| *seat != to);
                         self.again |= told.compared == Compared::Grown;
                         self.ahead.extend(told.ahead.map(|ahead| *ahead));
                     }

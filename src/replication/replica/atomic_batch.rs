@@ -5,6 +5,7 @@
 
 use super::Served;
 use super::merge::{Merged, Operation};
+use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{Named, PASSED_ON, UNITED};
 use crate::node::{Absorbed, Incoming, Locked, Node, Stage};
 use crate::protocol::seat::Epoch;
@@ -57,7 +58,8 @@ impl Served {
         now: WallMs,
     ) -> Option<(Named<'a>, Loaded)> {
         let all = Operation::all(entries, origin);
-        let partition = all.clone().next()?.named.partition;
+        let first = all.clone().next()?;
+        let partition = first.named.partition;
         if node.may_merge(entries.len(), stage).is_err() {
             self.refused.extend(all.map(|one| one.number));
             return None;
@@ -70,11 +72,13 @@ impl Served {
         drop(locked);
         let records = all.clone().filter_map(|one| one.record());
         stage.ahead.copy_records(records);
+        stage.notices.cause = self.cause_of(node, &first);
         let mut locked = Locked::new(&node.keyspace, Database(0), now, stage);
         locked.lock_at(partition);
         let merge = |one| (one, merge_now(node, &mut locked, &one, &self.actors));
         let merged: Vec<_> = all.map(merge).collect();
         drop(locked);
+        stage.notices.cause = Cause::Other;
         stage.ahead.clear();
         for (one, merged) in merged {
             self.note(node, &one, merged);

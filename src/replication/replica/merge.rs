@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Served;
 use super::atomic_batch::Loaded;
+use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{EXACT, Named, PASSED_ON};
 use crate::node::storage::LoadBatch;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, Stage};
@@ -165,16 +166,32 @@ impl Served {
         if let Some(record) = one.record() {
             stage.ahead.copy_record(record);
         }
+        stage.notices.cause = self.cause_of(node, one);
         let mut locked = Locked::new(&node.keyspace, one.named.database, now, stage);
         locked.lock_at(one.named.partition);
         let merged = one.merge(&mut locked, &self.actors);
         drop(locked);
+        stage.notices.cause = Cause::Other;
         stage.ahead.clear();
         if merged.0 == Ok(Absorbed::Cold) {
             return false;
         }
         self.note(node, one, merged);
         true
+    }
+
+    /// Whether the sender reports this change to tracking clients itself.
+    #[inline]
+    pub(super) fn cause_of(&self, node: &Node, one: &Operation<'_>) -> Cause {
+        if !node.keyspace.tracking.is_on() || one.flags & PASSED_ON != 0 {
+            return Cause::Other;
+        }
+        let view = node.view.load();
+        let seat = view.route(one.named.partition).seat;
+        match seat.and_then(|seat| view.node(seat)) {
+            Some(seat) if Some(seat.id) == self.peer => Cause::Echo,
+            _ => Cause::Other,
+        }
     }
 
     /// Notes what the next acknowledgement is to say of an operation.

@@ -129,8 +129,10 @@ impl Hook<'_> {
         let is_unseated = |at: &PartitionId| plane.view.is_unseated(*at);
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);
+        // For the same reason, a tracking client's script runs elsewhere only if it reads just its declared keys.
+        let is_tracked = session.is_tracking && placement != Placement::Declared;
         if is_spread && !is_local_read
-            || is_monitored && places.to.is_some_and(|to| to != NodeIndex::ME)
+            || (is_monitored || is_tracked) && places.to.is_some_and(|to| to != NodeIndex::ME)
             || placement == Placement::Buffered
             || placement == Placement::Partition && places.partitions.iter().any(is_unseated)
         {

@@ -8,6 +8,7 @@ use super::Hook;
 use crate::commands::CommandError;
 use crate::node::Locked;
 use crate::node::replication::outbox::{Fanout, Touched};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::select;
 use crate::protocol::transaction::Key;
 use crate::replication::codec::ReadItem;
@@ -93,6 +94,9 @@ impl Hook<'_> {
             drop(policies);
             self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
             return;
+        }
+        if self.local_only && !self.anyway {
+            self.plane.node.note_unconfirmed_read();
         }
         if self.local_only || self.compared {
             return;
@@ -181,6 +185,9 @@ impl Hook<'_> {
         for (key, quorum @ (r, _)) in read {
             let place = keys.place(key);
             if r < 2 && is_whole && owns(place.partition) {
+                if view.route(place.partition).seat != Some(NodeIndex::ME) {
+                    self.plane.node.note_unconfirmed_read();
+                }
                 continue;
             }
             let before = waits.asked_keys();

@@ -319,6 +319,7 @@ fn ask(passed_on: bool) -> Ask {
         protocol: 2,
         database: Database(0),
         quorum: crate::session::Quorum::default(),
+        writer: None,
         user: None,
         since_us: 0,
         words: OwnedArgv::from_words([]),

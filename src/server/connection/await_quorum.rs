@@ -237,6 +237,7 @@ impl Pipeline for Connection {
         self.session.reply_mode = mode;
         self.session.authenticated = authenticated;
         stage.fan_out(false);
+        stage.notices.publish();
         let mut cold = None;
         match ended {
             Ended::Load(database, key) => {

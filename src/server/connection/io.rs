@@ -57,6 +57,7 @@ impl Connection {
         if acl::refresh(&self.worker.node, &mut self.session) {
             return Err(ErrorKind::PermissionDenied.into());
         }
+        self.release_invalidations();
         if !self.session.handle.mailbox.drain(&mut self.output) {
             return Err(self.too_slow(DEAF));
         }
@@ -147,6 +148,7 @@ impl Connection {
 
     pub(super) async fn flush(&mut self) -> std::io::Result<()> {
         if self.output.is_empty() {
+            self.release_invalidations();
             return Ok(());
         }
         let written = self.output.len();
@@ -168,7 +170,17 @@ impl Connection {
         handle.output_bytes.store(0, Ordering::Relaxed);
         self.worker.stats.output_bytes.add(written as u64);
         self.output.clear();
+        self.release_invalidations();
         Ok(())
+    }
+
+    /// Sends the redirected invalidations that have waited for the replies so far.
+    #[inline]
+    fn release_invalidations(&self) {
+        if self.session.is_tracking {
+            let handle = &self.session.handle;
+            handle.with_tracker(|tracker| tracker.replied(handle));
+        }
     }
 
     /// The same before more is run. Others of this worker have their turn first, and among them whoever sends what the

@@ -139,6 +139,7 @@ mod tests {
             protocol: 2,
             database: Database(0),
             quorum: Quorum::default(),
+            writer: None,
             user: None,
             since_us: 0,
             words: OwnedArgv::from_words([]),

@@ -22,6 +22,7 @@ pub(super) fn prepare(session: &mut Session, ask: &Ask) {
     // Many clients' commands run in this session: none leaves anything behind.
     session.reply_mode = ReplyMode::On;
     session.no_touch = false;
+    session.writer = ask.writer;
     session.is_reported = true;
     // Whoever has the client waits; here its command finds what there is.
     session.in_exec = true;

@@ -22,6 +22,7 @@ fn ask(words: &[&str]) -> Ask {
         protocol: 2,
         database: Database(0),
         quorum: Quorum::default(),
+        writer: None,
         user: None,
         since_us: 0,
         words: OwnedArgv::from_words(words.iter().map(|word| word.as_bytes())),

@@ -90,7 +90,10 @@ impl Locked<'_> {
         if let Some(collection) = collections.of(found.record(), self.keyspace.element_key()) {
             return Ok(collection.record());
         }
-        Ok(record::decode(found.record())?)
+        let decoded = record::decode(found.record())?;
+        let tracking = &self.keyspace.tracking;
+        tracking.note_siblings(key, &decoded, self.now);
+        Ok(decoded)
     }
 
     /// The collection of a key, if it shows this kind. Errors: WRONGTYPE.
@@ -151,6 +154,7 @@ fn show_general<'r>(
     strict: bool,
     now: WallMs,
 ) -> Result<Option<Shown<'r>>, Refusal> {
+    keyspace.tracking.note_siblings(key, decoded, now);
     let actors = keyspace.actors.lock();
     decoded.unite_hyperloglogs(now, &actors);
     if decoded

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use crate::commands::dispatch::Ended;
 use crate::commands::{
-    Command, CommandError, Flag, Registry, Wait, answer_at_once, report_end, report_start, resolve,
-    show,
+    Command, CommandError, Flag, Registry, Wait, answer_at_once, end_caching, report_end,
+    report_start, resolve, show, track_request,
 };
 use crate::resp::{Reply, RequestReader, line_number, reply_length, split_line};
 use crate::server::connection::await_quorum::request_of;
@@ -53,6 +53,7 @@ impl Connection {
         let began = worker.node.clock.now();
         let command = resolve(argv.argv()).filter(|_| is_new && !self.session.is_reported);
         let timing = command.map(|command| report_start(&worker.stats, &self.session, command));
+        track_request(&worker.node, &self.session, argv.argv());
         // MONITOR shows an EXEC after its commands, and a script before its calls.
         let is_exec = self.session.queue.is_some();
         if let Some(command) = command.filter(|_| !is_exec) {
@@ -65,6 +66,7 @@ impl Connection {
         let mode = std::mem::take(&mut self.session.reply_mode);
         self.executed += consumed;
         let joined = self.whole(&words).await;
+        end_caching(&self.session, argv.argv());
         if let Some((command, mut timing)) = command.zip(timing) {
             if is_exec {
                 show(&worker.node, &self.session, command, argv.argv());

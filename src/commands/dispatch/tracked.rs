@@ -1,0 +1,101 @@
+//! Registers the keys that a tracking client reads, always before the read.
+//!
+//! On a cluster the read may run on another node, so the keys of a request are registered before it is routed. Every
+//! other read is registered where it runs: on a single node, in an EXEC, or in a script.
+
+use super::{Dispatch, Ended};
+use crate::commands::elsewhere::Elsewhere;
+use crate::commands::transaction::{is_exec, queued, resolve};
+use crate::commands::{Command, Context, Flag, is_script};
+use crate::node::clients::tracking::Cause;
+use crate::node::{Node, Place};
+use crate::resp::Argv;
+use crate::session::{Session, TrackingMode};
+
+impl<E: Elsewhere> Dispatch<'_, E> {
+    /// Runs a request, with what client-side caching needs around it.
+    #[inline]
+    pub(super) fn tracked(
+        &mut self,
+        session: &mut Session,
+        (argv, place): (Argv<'_>, Option<Place>),
+        out: &mut Vec<u8>,
+    ) -> Ended {
+        let is_tracked = session.is_tracking || session.writer.is_some();
+        if is_tracked {
+            self.stage.notices.cause = session.writer.map_or(Cause::Other, Cause::Client);
+            if self.elsewhere.is_some() {
+                track_request(self.node, session, argv);
+            }
+        }
+        let ended = self.checked(session, (argv, place), out);
+        if is_tracked {
+            self.stage.notices.cause = Cause::Other;
+            if !ended.runs_again() {
+                end_caching(session, argv);
+            }
+        }
+        ended
+    }
+}
+
+/// Registers the keys that a request may read. For a script, these are its declared keys.
+#[inline(never)]
+pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
+    if !session.is_tracking {
+        return;
+    }
+    let Some(command) = resolve(argv).filter(|it| it.spec.fits(argv.len())) else {
+        return;
+    };
+    let may_read = |command: &Command| command.spec.has(Flag::Readonly) || is_script(command);
+    if is_exec(command) {
+        let has_caching = queued(session).any(|(it, _)| it.full_name == "client|caching");
+        for call in queued(session).filter(|(it, _)| may_read(it)) {
+            remember(node, session, call, has_caching);
+        }
+    } else if session.queue.is_none() && may_read(command) {
+        remember(node, session, (command, argv), false);
+    }
+}
+
+/// Registers the keys of a command that is about to run here, unless it `was_routed`.
+#[inline]
+pub(super) fn track_read(context: &Context<'_>, call: (&Command, Argv<'_>), was_routed: bool) {
+    if context.session.is_tracking
+        && !was_routed
+        && call.0.spec.has(Flag::Readonly)
+        && !is_script(call.0)
+    {
+        remember(context.node, context.session, call, false);
+    }
+}
+
+#[inline(never)]
+fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>), always: bool) {
+    let handle = &session.handle;
+    let wants_keys = handle.with_tracker(|tracker| {
+        let is_covered = always || tracker.covers_read(session.again || session.is_reported);
+        if is_covered {
+            tracker.begin_read();
+        }
+        is_covered && tracker.mode != TrackingMode::Broadcast
+    });
+    if wants_keys == Some(true) {
+        let tracking = &node.keyspace.tracking;
+        tracking.remember(handle.id, command.keys(argv));
+    }
+}
+
+/// A request has ended. CLIENT CACHING covers one command or one transaction, and CLIENT commands do not count.
+#[inline(never)]
+pub(crate) fn end_caching(session: &Session, argv: Argv<'_>) {
+    let is_client = |name: &[u8]| name.eq_ignore_ascii_case(b"client");
+    if session.is_tracking
+        && !session.is_reported
+        && session.queue.is_none()
+        && !argv.get(0).is_some_and(is_client)
+    {
+        session.handle.with_tracker(|it| it.has_caching = false);
+    }
+}

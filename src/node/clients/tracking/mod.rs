@@ -1,0 +1,232 @@
+//! Client-side caching: turns changes of keys into invalidations (`docs/internals/tracking.md`).
+//!
+//! - `notices`: the keys that a worker has changed.
+//! - `table`: this node's tracking clients, and the keys that they have read.
+
+mod notices;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+pub(crate) use self::notices::{Cause, Notices};
+use self::table::{Client, Table};
+use crate::env::rng::random_u64;
+use crate::node::Node;
+use crate::protocol::tracking::{Feed, Notice};
+use crate::record::Record;
+use crate::session::Session;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, MonoMs, NodeId, WallMs};
+
+/// How far the clock of a seat may be ahead of this node's when this node answers an unconfirmed read.
+const SKEW_MS: u64 = 10_000;
+
+/// With more keys whose siblings expire, everything is invalidated.
+const EXPIRING_MAX: usize = 100_000;
+
+/// A peer whose feed this node reads.
+#[derive(Debug, Default)]
+pub(crate) struct Source {
+    /// The peer has more notices.
+    pub(crate) wake: Notify,
+    /// The first read has ended, with an answer or without.
+    pub(crate) is_tried: AtomicBool,
+}
+
+/// The tracking state of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    /// A write loads these two under its partition's lock. So it sees them if it follows a tracked read of its key.
+    has_clients: AtomicBool,
+    has_feed: AtomicBool,
+    /// Copies of the seat's writes up to this hybrid time are reported too.
+    echoes_until: AtomicU64,
+    table: Mutex<Table>,
+    feed: Mutex<Option<Feed>>,
+    /// Keys that were read with siblings, by the first expiry time among those.
+    expiring: Mutex<BTreeSet<(WallMs, Vec<u8>)>>,
+    pub(crate) sources: Mutex<BTreeMap<NodeId, Arc<Source>>>,
+    /// Wakes the driver.
+    pub(crate) work: Notify,
+}
+
+impl Tracking {
+    /// Whether a client of this node or another tracks keys.
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.has_clients() || self.has_feed.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn has_clients(&self) -> bool {
+        self.has_clients.load(Relaxed)
+    }
+
+    /// Sets `tracking-table-max-keys`.
+    pub(crate) fn limit(&self, max_keys: usize) {
+        self.table.lock().limit(max_keys);
+    }
+
+    /// Notes that a client is about to read these keys.
+    pub(crate) fn remember<'k>(&self, client: u64, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut table = self.table.lock();
+        keys.for_each(|key| table.remember(client, key));
+    }
+
+    /// INFO's counts of clients, keys, items and prefixes.
+    pub(crate) fn counts(&self) -> [usize; 4] {
+        self.table.lock().counts()
+    }
+
+    /// Invalidates keys for this node's clients. `None`: all keys.
+    pub(crate) fn invalidate(&self, notices: Option<&[Notice<'_>]>) {
+        match notices {
+            Some(notices) => self.table.lock().invalidate(notices),
+            None => self.table.lock().invalidate_all(),
+        }
+    }
+
+    /// Reports encoded notices of this node's copies, here and to peers.
+    fn publish(&self, notices: &[u8]) {
+        if self.has_clients() {
+            self.invalidate(Notice::decode_all(notices).as_deref());
+        }
+        self.change_feed(|feed| feed.append(notices));
+    }
+
+    /// Reports one key, outside a write batch.
+    pub(crate) fn publish_key(&self, key: &[u8]) {
+        let mut encoded = Vec::new();
+        Notice { key, writer: None }.encode(&mut encoded);
+        self.publish(&encoded);
+    }
+
+    /// Reports that any key of this node may have changed.
+    pub(crate) fn publish_all(&self) {
+        self.invalidate(None);
+        self.change_feed(Feed::skip);
+    }
+
+    /// A record is being read. The node reaps it when its last sibling expires, but the first changes what it shows.
+    pub(crate) fn note_siblings(&self, key: &[u8], record: &Record, now: WallMs) {
+        if self.is_on()
+            && record.siblings().len() > 1
+            && let Some(at) = record.live_siblings(now).filter_map(|it| it.expiry).min()
+        {
+            self.expiring.lock().insert((at, key.to_vec()));
+        }
+    }
+
+    /// Reports the keys of [`Self::note_siblings`] whose time has come.
+    pub(crate) fn publish_due(&self, now: WallMs) {
+        let mut expiring = self.expiring.lock();
+        if expiring.len() > EXPIRING_MAX {
+            expiring.clear();
+            self.publish_all();
+        }
+        for (_, key) in expiring.extract_if(..(WallMs(now.0 + 1), Vec::new()), |_| true) {
+            self.publish_key(&key);
+        }
+    }
+
+    fn change_feed(&self, change: impl FnOnce(&mut Feed)) {
+        if let Some(feed) = &mut *self.feed.lock() {
+            change(feed);
+            if feed.has_readers() {
+                self.work.notify_one();
+            }
+        }
+    }
+
+    /// Answers a peer's read of the feed, and opens the feed if it is closed.
+    pub(crate) fn read_feed(&self, reader: NodeId, position: u64, now: MonoMs) -> Vec<u8> {
+        let mut feed = self.feed.lock();
+        let feed = feed.get_or_insert_with(|| {
+            self.has_feed.store(true, Relaxed);
+            self.work.notify_one();
+            Feed::new(random_u64())
+        });
+        feed.read(reader, position, now)
+    }
+
+    /// The peers to wake. `None`: the feed is closed, which it is now if no peer reads it any more.
+    pub(crate) fn tend_feed(&self, now: MonoMs) -> Option<Vec<NodeId>> {
+        let mut feed = self.feed.lock();
+        if feed.take_if(|feed| feed.is_expired(now)).is_some() {
+            self.has_feed.store(false, Relaxed);
+        }
+        feed.as_mut().map(Feed::take_behind)
+    }
+}
+
+impl Node {
+    /// Registers a connection that has a tracker, or takes on its new options.
+    pub(crate) fn start_tracking(&self, session: &mut Session) {
+        let (tracking, handle) = (&self.keyspace.tracking, &session.handle);
+        let options = handle.with_tracker(|it| (it.no_loop, it.prefixes.clone()));
+        let (no_loop, prefixes) = options.unwrap_or_default();
+        session.is_tracking = true;
+        session.writer = no_loop.then_some((self.id, handle.id));
+        let default = Arc::clone(&self.users.default);
+        let client = Client::new(Arc::clone(handle), session.writer, prefixes, default);
+        let mut table = tracking.table.lock();
+        table.add(client);
+        if !tracking.has_clients.swap(true, Relaxed) {
+            tracking.work.notify_one();
+        }
+    }
+
+    /// CLIENT TRACKING OFF, RESET, or the end of a connection.
+    pub(crate) fn stop_tracking(&self, session: &mut Session) {
+        if !std::mem::take(&mut session.is_tracking) {
+            return;
+        }
+        let (tracking, handle) = (&self.keyspace.tracking, &session.handle);
+        session.writer = None;
+        let mut table = tracking.table.lock();
+        let has_clients = table.remove(handle.id);
+        tracking.has_clients.store(has_clients, Relaxed);
+        if let Some(mut tracker) = handle.tracker.lock().take() {
+            tracker.replied(handle);
+        }
+    }
+
+    /// The peers whose feeds this node must read.
+    pub(crate) fn tracked_peers(&self) -> Vec<NodeId> {
+        let view = self.view.load();
+        let linked = view.nodes.iter().skip(1).filter(|known| known.linked);
+        linked.map(|known| known.id).collect()
+    }
+
+    /// Whether this node has tried to read the feed of every peer.
+    pub(crate) fn has_tried_feeds(&self) -> bool {
+        let sources = self.keyspace.tracking.sources.lock();
+        let is_tried = |peer| {
+            sources
+                .get(peer)
+                .is_some_and(|it| it.is_tried.load(Relaxed))
+        };
+        self.tracked_peers().iter().all(is_tried)
+    }
+
+    /// This node shows a copy that the seat has not confirmed. The seat may have reported a newer write already, so
+    /// this node reports that write again when it arrives.
+    #[inline]
+    pub(crate) fn note_unconfirmed_read(&self) {
+        let tracking = &self.keyspace.tracking;
+        if !tracking.is_on() || is_planted(Wrong::LaggingReplicaIsSilent) {
+            return;
+        }
+        let now = self.keyspace.clock.last().wall().0.max(self.clock.wall().0);
+        let until = Hlc::from_wall(WallMs(now + SKEW_MS));
+        if tracking.echoes_until.load(Relaxed) < until.0 {
+            tracking.echoes_until.fetch_max(until.0, Relaxed);
+        }
+    }
+}

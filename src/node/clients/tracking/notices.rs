@@ -1,0 +1,82 @@
+//! Collects the keys that one worker changes, and publishes them at the end of its batch.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Tracking;
+use crate::protocol::tracking::{Notice, Writer};
+use crate::types::{Database, Hlc};
+
+/// A larger buffer is freed after its batch.
+const KEPT_BYTES: usize = 64 << 10;
+
+/// What makes the present changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Cause {
+    #[default]
+    Other,
+    /// A command of a client with NOLOOP.
+    Client(Writer),
+    /// The copy of a write that the seat has made, and reports itself.
+    Echo,
+}
+
+/// The notices of one write batch. The default collects nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Notices {
+    tracking: Option<Arc<Tracking>>,
+    encoded: Vec<u8>,
+    pub(crate) cause: Cause,
+}
+
+impl Notices {
+    pub(crate) fn of(tracking: &Arc<Tracking>) -> Self {
+        Self {
+            tracking: Some(Arc::clone(tracking)),
+            ..Self::default()
+        }
+    }
+
+    #[inline]
+    fn active(&self) -> Option<&Tracking> {
+        self.tracking.as_deref().filter(|tracking| tracking.is_on())
+    }
+
+    /// A write with this hybrid time has changed a key. Its partition is locked.
+    #[inline]
+    pub(crate) fn written(&mut self, database: Database, key: &[u8], at: Hlc) {
+        let Some(tracking) = self.active() else {
+            return;
+        };
+        match self.cause {
+            Cause::Echo if at.0 > tracking.echoes_until.load(Relaxed) => {}
+            Cause::Echo | Cause::Other => self.add(database, key, None),
+            Cause::Client(writer) => self.add(database, key, Some(writer)),
+        }
+    }
+
+    /// A key has expired or been evicted. That is no client's own write, even if a client's command has caused it.
+    pub(crate) fn removed(&mut self, database: Database, key: &[u8]) {
+        if self.active().is_some() {
+            self.add(database, key, None);
+        }
+    }
+
+    #[inline(never)]
+    fn add(&mut self, database: Database, key: &[u8], writer: Option<Writer>) {
+        if database != Database::INTERNAL {
+            Notice { key, writer }.encode(&mut self.encoded);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn publish(&mut self) {
+        if !self.encoded.is_empty()
+            && let Some(tracking) = &self.tracking
+        {
+            tracking.publish(&self.encoded);
+            self.encoded.clear();
+            self.encoded.shrink_to(KEPT_BYTES);
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The tracking clients of this node, with their keys and prefixes. As in Redis, a key's database plays no part.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::acl::User;
+use crate::node::keyspace::lazy_free::free;
+use crate::protocol::tracking::{Notice, Writer};
+use crate::session::{Account, ClientHandle};
+
+/// A table with more keys is freed on another thread.
+const LARGE_KEYS: usize = 1_000;
+
+/// Client IDs in ascending order. Some may have stopped tracking.
+type Readers = SmallVec<[u64; 2]>;
+
+#[derive(Debug)]
+pub(super) struct Client {
+    handle: Arc<ClientHandle>,
+    /// Set with NOLOOP.
+    writer: Option<Writer>,
+    /// Empty unless the mode is BCAST.
+    prefixes: BTreeSet<Bytes>,
+    /// The account of a connection that has not logged in to another.
+    default: Arc<Account>,
+    /// The rules that have filtered its last broadcast.
+    user: Arc<User>,
+}
+
+impl Client {
+    pub(super) fn new(
+        handle: Arc<ClientHandle>,
+        writer: Option<Writer>,
+        prefixes: BTreeSet<Bytes>,
+        default: Arc<Account>,
+    ) -> Self {
+        let user = handle.account().as_ref().unwrap_or(&default).user();
+        Self {
+            handle,
+            writer,
+            prefixes,
+            default,
+            user,
+        }
+    }
+
+    fn has_written(&self, writer: Option<Writer>) -> bool {
+        writer.is_some() && writer == self.writer
+    }
+
+    fn invalidate(&self, keys: Option<&[&[u8]]>) {
+        let handle = &self.handle;
+        handle.with_tracker(|tracker| tracker.invalidate(handle, keys));
+    }
+
+    /// Sends the keys that its user may see.
+    fn broadcast(&mut self, changed: &[(&[u8], Option<Writer>)]) {
+        let user = self
+            .handle
+            .account()
+            .as_ref()
+            .unwrap_or(&self.default)
+            .user();
+        let former = std::mem::replace(&mut self.user, Arc::clone(&user));
+        if !Arc::ptr_eq(&former, &user) && !user.sees_all() {
+            // The client may have cached keys that it no longer hears about.
+            return self.invalidate(None);
+        }
+        let shown = changed
+            .iter()
+            .filter(|(key, writer)| !self.has_written(*writer) && user.sees(key));
+        let keys: Vec<&[u8]> = shown.map(|(key, _)| *key).collect();
+        if !keys.is_empty() {
+            self.invalidate(Some(&keys));
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    clients: BTreeMap<u64, Client>,
+    keys: BTreeMap<Box<[u8]>, Readers>,
+    /// The readers of all keys.
+    items: usize,
+    prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
+    /// 0: no limit.
+    max_keys: usize,
+}
+
+impl Table {
+    pub(super) fn counts(&self) -> [usize; 4] {
+        [
+            self.clients.len(),
+            self.keys.len(),
+            self.items,
+            self.prefixes.len(),
+        ]
+    }
+
+    pub(super) fn limit(&mut self, max_keys: usize) {
+        self.max_keys = max_keys;
+        if self.is_over_limit() {
+            self.invalidate_all();
+        }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        (1..self.keys.len()).contains(&self.max_keys)
+    }
+
+    /// Adds a client, or replaces its options. A client's prefixes only grow.
+    pub(super) fn add(&mut self, client: Client) {
+        let id = client.handle.id;
+        for prefix in &client.prefixes {
+            self.prefixes.entry(prefix.clone()).or_default().insert(id);
+        }
+        self.clients.insert(id, client);
+    }
+
+    /// Returns whether other clients remain.
+    pub(super) fn remove(&mut self, id: u64) -> bool {
+        let prefixes = self.clients.remove(&id).map(|client| client.prefixes);
+        for prefix in prefixes.unwrap_or_default() {
+            let ids = self.prefixes.get_mut(&prefix);
+            if ids.is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+                self.prefixes.remove(&prefix);
+            }
+        }
+        if self.clients.is_empty() {
+            self.forget_keys();
+        }
+        !self.clients.is_empty()
+    }
+
+    pub(super) fn remember(&mut self, id: u64, key: &[u8]) {
+        let Some(readers) = self.keys.get_mut(key) else {
+            self.keys.insert(key.into(), Readers::from_slice(&[id]));
+            self.items += 1;
+            return self.make_room(key);
+        };
+        if readers.binary_search(&id).is_ok() {
+            return;
+        }
+        self.items -= readers.len();
+        // Without this, a key that never changes would collect the ID of every connection that ever read it.
+        if readers.len() == readers.capacity() {
+            readers.retain(|id| self.clients.contains_key(id));
+        }
+        readers.insert(readers.partition_point(|other| *other < id), id);
+        self.items += readers.len();
+    }
+
+    /// Evicts the successor of a new key. That is arbitrary, and first in, first out for ascending names.
+    fn make_room(&mut self, new: &[u8]) {
+        if !self.is_over_limit() {
+            return;
+        }
+        let later = self.keys.range::<[u8], _>((Excluded(new), Unbounded));
+        if let Some(key) = later.chain(&self.keys).next().map(|(key, _)| key.clone()) {
+            self.invalidate_readers(&key, None);
+        }
+    }
+
+    fn invalidate_readers(&mut self, key: &[u8], writer: Option<Writer>) {
+        let Some((name, mut readers)) = self.keys.remove_entry(key) else {
+            return;
+        };
+        self.items -= readers.len();
+        // The writer stays, because it may have read the key again before this notice arrived.
+        readers.retain(|id| match self.clients.get(id) {
+            Some(client) if client.has_written(writer) => true,
+            Some(client) if client.prefixes.is_empty() => {
+                client.invalidate(Some(&[key]));
+                false
+            }
+            _ => false,
+        });
+        if !readers.is_empty() {
+            self.items += readers.len();
+            self.keys.insert(name, readers);
+        }
+    }
+
+    pub(super) fn invalidate(&mut self, notices: &[Notice<'_>]) {
+        for notice in notices {
+            self.invalidate_readers(notice.key, notice.writer);
+        }
+        if self.prefixes.is_empty() {
+            return;
+        }
+        // A key has a writer only if no one else has changed it.
+        let mut changed: BTreeMap<&[u8], Option<Writer>> = BTreeMap::new();
+        for notice in notices {
+            let writer = changed.entry(notice.key).or_insert(notice.writer);
+            *writer = writer.filter(|_| *writer == notice.writer);
+        }
+        for (prefix, ids) in &self.prefixes {
+            let from = changed.range::<[u8], _>((Included(&**prefix), Unbounded));
+            let matching = from.take_while(|(key, _)| key.starts_with(prefix));
+            let matching: Vec<_> = matching.map(|(key, writer)| (*key, *writer)).collect();
+            if matching.is_empty() {
+                continue;
+            }
+            for id in ids {
+                if let Some(client) = self.clients.get_mut(id) {
+                    client.broadcast(&matching);
+                }
+            }
+        }
+    }
+
+    pub(super) fn invalidate_all(&mut self) {
+        self.forget_keys();
+        self.clients.values().for_each(|it| it.invalidate(None));
+    }
+
+    fn forget_keys(&mut self) {
+        self.items = 0;
+        let keys = std::mem::take(&mut self.keys);
+        if keys.len() > LARGE_KEYS {
+            free(keys);
+        }
+    }
+}

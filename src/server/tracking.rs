@@ -1,0 +1,87 @@
+//! Drives client-side caching between nodes: reads the change feeds of peers, and wakes the readers of this node's.
+//!
+//! While no client in the cluster tracks keys, the task sleeps and sends nothing.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::env::clock::sleep;
+use crate::env::task;
+use crate::node::Node;
+use crate::node::clients::tracking::Source;
+use crate::protocol::tracking::Cursor;
+use crate::replication::rpc;
+use crate::session::ClientHandle;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, NodeId};
+use crate::worker::Worker;
+
+/// A feed is read at least this often. While it cannot be read, this is how long a client keeps a value.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The least time between two reads of a feed, so that a busy one is read in batches.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// Runs as long as the worker lives.
+pub(super) async fn drive(worker: Rc<Worker>) {
+    let (node, tracking) = (&worker.node, &worker.node.keyspace.tracking);
+    loop {
+        // Created first, so that no newer view is missed.
+        let viewed = node.viewed.notified();
+        let has_clients = tracking.has_clients();
+        if has_clients {
+            for peer in node.tracked_peers() {
+                tracking.sources.lock().entry(peer).or_insert_with(|| {
+                    let source = Arc::default();
+                    let run = follow(Rc::clone(&worker), peer, Arc::clone(&source));
+                    task::local("change feed", run);
+                    source
+                });
+            }
+        }
+        let behind = tracking.tend_feed(MonoMs(node.mono_ms()));
+        for reader in behind.iter().flatten() {
+            worker.refreshed().wake_reader(*reader);
+            worker.want_fan_out();
+        }
+        tokio::select! {
+            biased;
+            () = tracking.work.notified() => {}
+            () = viewed, if has_clients => {}
+            () = sleep(PERIOD), if behind.is_some() => {}
+        }
+    }
+}
+
+/// Reads one peer's feed while this node has tracking clients and the peer belongs to the cluster.
+async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
+    let (node, tracking) = (&worker.node, &worker.node.keyspace.tracking);
+    let mut cursor = Cursor::default();
+    while tracking.has_clients() && node.tracked_peers().contains(&peer) {
+        let request = rpc::feed_request(node.id, cursor.position());
+        let answer = worker.ask_inner(peer, &[rpc::CHANGES, &request]).await;
+        let notices = cursor.advance(answer.as_deref());
+        if notices.is_some() || !is_planted(Wrong::FeedGapsAreIgnored) {
+            tracking.invalidate(notices.as_deref());
+        }
+        source.is_tried.store(true, Relaxed);
+        sleep(PAUSE).await;
+        // A wake-up and the timeout both lead to the next read.
+        let _ = tokio::time::timeout(PERIOD, source.wake.notified()).await;
+    }
+    tracking.sources.lock().remove(&peer);
+    // The peer's last notices are unread.
+    tracking.invalidate(None);
+    tracking.work.notify_one();
+}
+
+/// Delays the reply to CLIENT TRACKING ON until every feed has been tried, or for the request timeout.
+pub(super) async fn await_feeds(node: &Node, handle: &ClientHandle) {
+    let deadline = node.mono_ms() + node.view.load().request_timeout_ms;
+    while !node.has_tried_feeds() && node.mono_ms() < deadline {
+        sleep(PAUSE).await;
+    }
+    handle.with_tracker(|tracker| tracker.is_starting = false);
+}

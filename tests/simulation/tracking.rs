@@ -1,0 +1,170 @@
+//! Client-side caching on a cluster: a client never keeps a stale value.
+
+use std::rc::Rc;
+
+use dynamo::sim::{Cache, Cluster, Wrong, script};
+use dynamo::types::planted::plant;
+use tokio::task::spawn_local;
+
+use super::scenarios::{NOTICED_MS, key_of};
+
+/// A key whose seat is node 0. Node 1 is another owner, and node 4 is none.
+fn key(cluster: &Cluster) -> String {
+    key_of(cluster, |owners| {
+        owners[0] == 0 && owners.contains(&1) && !owners.contains(&4)
+    })
+}
+
+async fn set(cluster: &Cluster, node: u8, key: &str, value: &str) {
+    assert_eq!(cluster.ask(node, &format!("SET {key} {value}")).await, "OK");
+}
+
+/// Runs a scenario that returns what its client shows in the end: as it is, and with an injected bug.
+fn catches<F: Future<Output = String> + 'static>(wrong: Wrong, scenario: fn(Cluster) -> F) {
+    assert_eq!(script(5, scenario), "new");
+    plant(Some(wrong));
+    let shown = script(5, scenario);
+    plant(None);
+    assert_eq!(shown, "old", "{wrong:?} was not caught");
+}
+
+#[test]
+fn a_healthy_cluster_invalidates_each_write_once() {
+    script(5, |cluster| async move {
+        let key = key(&cluster);
+        let other = key_of(&cluster, |owners| owners[0] == 3);
+        // The first read follows CLIENT TRACKING at once, before any other node has had a tracking client.
+        let mut cache = Cache::tracking(4, "").await.unwrap();
+        assert_eq!(cache.get(&key).await, "(nil)");
+        let replica = Cache::broadcast(1, 1).await.unwrap();
+        let mut writer = Cache::tracking(2, "BCAST NOLOOP").await.unwrap();
+        for (node, write, value) in [
+            (0, "SET K 1", "1"),
+            (1, "INCR K", "2"),
+            (3, "RENAME K OTHER", "(nil)"),
+            (4, "COPY OTHER K", "2"),
+        ] {
+            let write = write.replace('K', &key).replace("OTHER", &other);
+            assert!(!cluster.ask(node, &write).await.starts_with('-'));
+            cluster.wait_ms(100).await;
+            assert_eq!(cache.get(&key).await, value, "{write}");
+            for client in [&cache, &replica, &writer] {
+                let mut heard = client.heard();
+                heard.retain(|one| *one != other);
+                assert_eq!(heard, [&*key], "{write}");
+            }
+        }
+        writer.ask(&[&format!("SET {key} own PX 500")]).await;
+        cluster.wait_ms(100).await;
+        assert_eq!(writer.heard(), [""; 0]);
+        assert_eq!(cache.get(&key).await, "own");
+        cluster.wait_ms(700).await;
+        assert_eq!(cache.get(&key).await, "(nil)");
+
+        set(&cluster, 0, &key, "1").await;
+        cluster.wait_ms(100).await;
+        let read = format!("EVAL return(redis.call('GET',ARGV[1])) 1 {{{key}}}declared {key}");
+        assert_eq!(cache.fetch(&key, &[&read]).await, "1");
+        set(&cluster, 0, &key, "2").await;
+        cluster.wait_ms(100).await;
+        assert_eq!(cache.get(&key).await, "2");
+        assert_eq!(cluster.ask(2, "FLUSHALL").await, "OK");
+        cluster.wait_ms(100).await;
+        assert_eq!(cache.get(&key).await, "(nil)");
+    });
+}
+
+/// The seat's notice arrives before its write reaches the replica from which the client reads again.
+#[test]
+fn a_lagging_replica_invalidates_what_it_has_shown() {
+    catches(Wrong::LaggingReplicaIsSilent, |cluster| async move {
+        let key = key(&cluster);
+        set(&cluster, 0, &key, "old").await;
+        let mut cache = Cache::broadcast(4, 1).await.unwrap();
+        cache.ask(&["READONLY"]).await;
+        cluster.slow(0, 1, 100);
+        set(&cluster, 0, &key, "new").await;
+        cluster.wait_ms(30).await;
+        assert_eq!(cache.heard(), [&*key]);
+        assert_eq!(cache.get(&key).await, "old");
+        cluster.wait_ms(300).await;
+        cache.get(&key).await
+    });
+}
+
+/// The reply to the read waits for a slow write in its pipeline, while the key changes.
+#[test]
+fn an_invalidation_does_not_overtake_the_reply_that_it_covers() {
+    catches(Wrong::RedirectOvertakesReply, |cluster| async move {
+        let (key, slow) = (key(&cluster), key_of(&cluster, |owners| owners[0] == 3));
+        set(&cluster, 0, &key, "old").await;
+        let mut cache = Cache::tracking(4, "").await.unwrap();
+        cluster.slow(3, 4, 100);
+        let cluster = Rc::new(cluster);
+        let (writer, written) = (Rc::clone(&cluster), key.clone());
+        spawn_local(async move {
+            writer.wait_ms(30).await;
+            set(&writer, 0, &written, "new").await;
+        });
+        let pipeline = [&*format!("GET {key}"), &*format!("SET {slow} 1")];
+        assert_eq!(cache.fetch(&key, &pipeline).await, "old");
+        cluster.wait_ms(300).await;
+        cache.get(&key).await
+    });
+}
+
+/// The seat dies before the client's node has read its notice, and stays down.
+#[test]
+fn a_lost_notice_invalidates_everything() {
+    catches(Wrong::FeedGapsAreIgnored, |cluster| async move {
+        let key = key(&cluster);
+        set(&cluster, 0, &key, "old").await;
+        let mut cache = Cache::tracking(4, "").await.unwrap();
+        assert_eq!(cache.get(&key).await, "old");
+        cluster.deafen(0, 4);
+        set(&cluster, 0, &key, "new").await;
+        cluster.kill(0);
+        cluster.wait_ms(NOTICED_MS + 2_000).await;
+        cache.get(&key).await
+    });
+}
+
+/// Clients read and write all the time while one fault follows another. After each, every cache must catch up.
+#[test]
+fn caches_converge_after_every_fault() {
+    let faults: [fn(&Cluster); 5] = [
+        |cluster| cluster.slow(0, 1, 150),
+        |cluster| cluster.reset(0, 4),
+        |cluster| cluster.part(&[1, 4]),
+        |cluster| cluster.deafen(2, 1),
+        |cluster| cluster.kill(0),
+    ];
+    script(5, move |cluster| async move {
+        let keys: Vec<String> = (0..6).map(|number| format!("key{number}")).collect();
+        let mut caches = [
+            Cache::tracking(1, "").await.unwrap(),
+            Cache::tracking(4, "NOLOOP").await.unwrap(),
+            Cache::broadcast(4, 1).await.unwrap(),
+        ];
+        caches[2].ask(&["READONLY"]).await;
+        for (round, fault) in faults.into_iter().enumerate() {
+            fault(&cluster);
+            for (step, key) in keys.iter().cycle().take(18).enumerate() {
+                let write = format!("SET {key} {round}.{step}");
+                cluster.ask(1 + step as u8 % 4, &write).await;
+                cluster.wait_ms(20 + 100 * u64::from(step < 12)).await;
+                for cache in &mut caches {
+                    cache.get(key).await;
+                }
+            }
+            cluster.heal();
+            cluster.wait_ms(10_000).await;
+            for key in &keys {
+                let truth = cluster.ask(2, &format!("GET {key}")).await;
+                for cache in &mut caches {
+                    assert_eq!(cache.get(key).await, truth, "{key} in round {round}");
+                }
+            }
+        }
+    });
+}
