@@ -392,6 +392,7 @@ fn run_timed(
         }
     };
     if !context.session.again {
+        let waits = waits || matches!(ended, Ended::Wait(Wait::Keys(_)));
         count((command, argv), context, instant, (failed, waits));
     }
     ended

@@ -33,6 +33,25 @@ fn a_read_behind_watch_shows_what_watch_has_seen() {
     });
 }
 
+#[test]
+fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
+    for nodes in [1, 3] {
+        script(nodes, |cluster| async move {
+            let all = "CONFIG SET slowlog-log-slower-than 0";
+            assert_eq!(cluster.ask(0, all).await, "OK");
+            let cluster = Rc::new(cluster);
+            let client = Rc::clone(&cluster);
+            let popped = spawn_local(async move { client.ask(0, "BLPOP list 0").await });
+            cluster.wait_ms(100).await;
+            let logged = async || cluster.ask(0, "SLOWLOG GET").await.matches("BLPOP").count();
+            assert_eq!(logged().await, 0);
+            cluster.ask(0, "RPUSH list a").await;
+            assert_eq!(popped.await.expect("it ends"), "[list, a]");
+            assert_eq!(logged().await, 1);
+        });
+    }
+}
+
 /// Only what may write needs W nodes.
 #[test]
 fn a_node_that_is_alone_reads_by_commands_that_could_write() {

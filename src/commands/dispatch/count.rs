@@ -76,7 +76,7 @@ pub(crate) fn show(node: &Node, session: &Session, command: &Command, argv: Argv
     }
 }
 
-/// Counts a command that has run here. `waits`: its reply may yet wait for other nodes.
+/// Counts a command that has run here. `waits`: its reply may yet wait for other nodes, or for its keys.
 pub(super) fn count(
     (command, argv): (&Command, Argv<'_>),
     context: &mut Context<'_>,

@@ -53,6 +53,8 @@ impl Connection {
         let began = worker.node.clock.now();
         let command = resolve(argv.argv()).filter(|_| is_new && !self.session.is_reported);
         let timing = command.map(|command| report_start(&worker.stats, &self.session, command));
+        // Dispatch has counted a command that blocks on a single node, and has left its report to the end.
+        let timing = timing.or_else(|| self.session.timing.take());
         track_request(&worker.node, &self.session, argv.argv());
         // MONITOR shows an EXEC after its commands, and a script before its calls.
         let is_exec = self.session.queue.is_some();
@@ -67,12 +69,12 @@ impl Connection {
         self.executed += consumed;
         let joined = self.whole(&words).await;
         end_caching(&self.session, argv.argv());
-        if let Some((command, mut timing)) = command.zip(timing) {
-            if is_exec {
+        if let Some(mut timing) = timing {
+            if let Some(command) = command.filter(|_| is_exec) {
                 show(&worker.node, &self.session, command, argv.argv());
             }
             // As in Redis, the time that a client is blocked does not count.
-            if !command.waits {
+            if command.is_some_and(|command| !command.waits) {
                 timing.nanos = (worker.node.clock.now() - began).as_nanos() as u64;
             }
             timing.replied(&joined);
