@@ -124,7 +124,7 @@ pub fn answer(
             if locked.lacks_cells(argument, std::iter::empty()) {
                 return Some((database, argument.into()));
             }
-            reply.integer(locked.fingerprint(argument) as i64);
+            reply.integer(locked.watch(argument) as i64);
         }
         AUDIENCE => {
             let channels: Vec<Box<[u8]>> = codec::decode(argument).unwrap_or_default();

@@ -9,12 +9,17 @@ use crate::resp::Argv;
 
 pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let mut change = context.keys.change(args.bytes()?, Kind::Set)?;
+    let key = args.bytes()?;
+    let before = context.keys.before_write(key);
+    let mut change = context.keys.change(key, Kind::Set)?;
     let mut new = 0;
     while !args.is_done() {
         new += i64::from(change.add(args.bytes()?));
     }
     drop(change);
+    if new == 0 {
+        context.keys.changed_nothing(key, before);
+    }
     context.reply.integer(new);
     Ok(Flow::Done)
 }
@@ -112,7 +117,11 @@ pub(super) fn smove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let is_there = set.contains(member);
     context.keys.members(destination)?;
     if is_there && source != destination {
+        let before = context.keys.before_write(destination);
         context.session.only_rewrote = !context.keys.change(destination, Kind::Set)?.add(member);
+        if context.session.only_rewrote {
+            context.keys.changed_nothing(destination, before);
+        }
         context.keys.change(source, Kind::Set)?.remove(member);
     }
     context.reply.integer(i64::from(is_there));

@@ -238,7 +238,7 @@ fn watch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let database = context.session.database;
     let keys = context.session.unwatched(argv.from(1).iter());
     for key in keys.map_err(CommandError::text)? {
-        let fingerprint = context.keys.fingerprint(key);
+        let fingerprint = context.keys.watch(key);
         context.session.watched.push(Watched {
             database,
             key: key.into(),

@@ -29,6 +29,34 @@ fn queued_commands_run_as_one() {
 }
 
 #[test]
+fn an_add_that_changes_nothing_does_not_abort_a_watch() {
+    let mut bench = Bench::new();
+    bench.check(&[("SADD s a", ":1"), ("ZADD z 1 a", ":1")]);
+    for (writes, exec) in [
+        ("SADD s a; SADD s a a; ZADD z 1 a; ZINCRBY z 0 a", "[]"),
+        ("SADD other a; SMOVE other s a", "[]"),
+        ("SADD s b; SADD s a", "nil"),
+        ("SADD s a; SREM s b", "nil"),
+        ("SADD s c; SREM s c; SADD s a", "nil"),
+        ("ZADD z 2 a; ZADD z 2 a", "nil"),
+        ("SADD s a; ZADD z 2 a", "[]"),
+    ] {
+        bench.run("WATCH s z");
+        for write in writes.split("; ") {
+            bench.run(write);
+        }
+        bench.run("MULTI");
+        assert_eq!(bench.run("EXEC"), exec, "{writes}");
+    }
+}
+
+#[test]
+fn an_add_that_watch_does_not_see_still_wins_over_a_concurrent_removal() {
+    let (before, shown) = (["SADD s a"], [("SMEMBERS s", "[a]")]);
+    crate::commands::testing::apart(&before, &["WATCH s", "SADD s a"], &["SREM s a"], &shown);
+}
+
+#[test]
 fn whoever_monitors_sees_where_a_transaction_ends() {
     let mut bench = Bench::new();
     bench.run("MONITOR");

@@ -162,11 +162,13 @@ pub(in crate::commands) fn put_all(
     options: Options,
     pairs: &[(f64, &[u8])],
 ) -> Outcome {
+    let before = context.keys.before_write(key);
     let mut change = context.keys.change(key, Kind::SortedSet)?;
-    let (mut counted, mut last, mut is_changed) = (0, Put::Held, false);
+    let (mut counted, mut last, mut is_changed, mut has_same) = (0, Put::Held, false, false);
     for (score, member) in pairs {
         last = options.put(&mut change, member, *score)?;
         is_changed |= matches!(last, Put::New(_) | Put::Changed(_));
+        has_same |= matches!(last, Put::Same(_));
         counted += match last {
             Put::New(_) => 1,
             Put::Changed(_) => i64::from(options.changed),
@@ -175,6 +177,10 @@ pub(in crate::commands) fn put_all(
     }
     drop(change);
     context.session.only_rewrote = !is_changed;
+    // Without an existing member, the write may have deleted an expired key.
+    if has_same && !is_changed {
+        context.keys.changed_nothing(key, before);
+    }
     match last {
         _ if !options.increment => context.reply.integer(counted),
         Put::Held => context.reply.null(),

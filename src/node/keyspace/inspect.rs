@@ -103,9 +103,9 @@ impl Locked<'_> {
         }
     }
 
-    /// What WATCH remembers of a key, for [`is_as_it_was`]. It is of all versions, tombstones too:
-    /// whoever sets a key and deletes it again has written it.
-    pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
+    /// A hash of all versions of a key, for [`is_as_it_was`]. It includes tombstones, so setting a key and deleting it
+    /// again changes it.
+    pub(crate) fn exact_fingerprint(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let (now, keyspace) = (self.now, self.keyspace);
         let Some(bytes) = self.record_bytes(key, false) else {

@@ -8,7 +8,7 @@
 //! - `partition`, `cold_filter`, `locked`, `long_scripts`: data in memory, and access to it.
 //! - `write`, `collection`, `merge`: local writes and replicated writes.
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
-//! - `scan`, `inspect`, `blocked`: iteration, metadata and wait queues.
+//! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `events`: keyspace notifications.
 //! - `hlc`, `policy`: the clock and conflict policies.
 //! - `prefetch`, `large_values`: optimisations.
@@ -32,6 +32,7 @@ pub(super) mod merge;
 pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;
+mod rewrites;
 pub(super) mod scan;
 pub(super) mod write;
 

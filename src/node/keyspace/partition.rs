@@ -14,6 +14,7 @@ use super::collection::slab::Collections;
 use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
+use super::rewrites::Watches;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
 use crate::record::collection::Lack;
@@ -47,6 +48,8 @@ pub struct Space {
     pub dead: Dead,
     /// Who waits for something to come into which key.
     pub waiting: Waiting,
+    /// The collections that were watched last.
+    pub(in crate::node) watches: Watches,
 }
 
 impl Space {

@@ -178,7 +178,13 @@ impl Applier {
         kind: Kind,
         elements: &[(Text, Text)],
     ) -> Result<(), Refusal> {
+        let before = keys.before_write(key);
         let mut change = keys.change(key, kind)?;
+        let is_there = |(name, value): &(Text, Text)| {
+            let element = change.collection().element(kind, name);
+            element.is_some_and(|it| *it.value() == Value::from_bytes(kind, value))
+        };
+        let is_same = matches!(kind, Kind::Set | Kind::SortedSet) && elements.iter().all(is_there);
         for (name, value) in elements {
             if let Some(joined) = self.joined(&change, name, value) {
                 change.put_encoded(name, joined);
@@ -186,6 +192,10 @@ impl Applier {
             {
                 change.put(name, Value::from_bytes(kind, value));
             }
+        }
+        drop(change);
+        if is_same {
+            keys.changed_nothing(key, before);
         }
         Ok(())
     }

@@ -222,7 +222,7 @@ impl<'a> Seat<'a> {
                 Text::default()
             };
             let name = select(keys, &effect.key);
-            let fingerprint = keys.fingerprint(name);
+            let fingerprint = keys.exact_fingerprint(name);
             effects.push(Prepared {
                 effect,
                 fingerprint,
@@ -298,7 +298,7 @@ impl<'a> Seat<'a> {
         let is_late = |prepared: &Prepared| {
             let name = select(&mut keys, &prepared.effect.key);
             // Expiry alone makes nothing late: the effects are applied at the transaction's time.
-            let now = keys.fingerprint(name);
+            let now = keys.exact_fingerprint(name);
             !is_as_it_was(prepared.fingerprint, now) && prepared.fingerprint ^ now != 1
         };
         let late: Vec<bool> = intent.effects.iter().map(is_late).collect();

@@ -69,6 +69,17 @@ impl Notices {
         }
     }
 
+    /// A mark for [`Self::withdraw`].
+    #[inline]
+    pub(crate) fn mark(&self) -> usize {
+        self.encoded.len()
+    }
+
+    /// Drops the notices since the mark.
+    pub(crate) fn withdraw(&mut self, mark: usize) {
+        self.encoded.truncate(mark);
+    }
+
     #[inline]
     pub(crate) fn publish(&mut self) {
         if !self.encoded.is_empty()

@@ -1,0 +1,93 @@
+//! Hides writes that change nothing from WATCH and from tracking clients.
+//!
+//! SADD and ZADD write an existing member again, so that the add wins over a concurrent removal. That changes the
+//! collection's clock, and with it the fingerprint. For the collections that were watched last, the seat therefore
+//! keeps the fingerprint from before such writes. Losing an entry can abort a transaction, but never lets one pass.
+
+use std::collections::VecDeque;
+
+use super::locked::Locked;
+use crate::types::Token;
+
+/// Entries for each partition and database.
+const WATCHED_MAX: usize = 32;
+
+#[derive(Clone, Copy, Debug)]
+struct Alias {
+    token: Token,
+    /// While the exact fingerprint is this,
+    exact: u64,
+    /// WATCH sees this one.
+    shown: u64,
+}
+
+/// The collections of one space that were watched last, oldest first.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Watches(VecDeque<Alias>);
+
+/// The state of a key before a write that may change nothing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BeforeWrite {
+    fingerprint: Option<u64>,
+    notices: usize,
+}
+
+impl Locked<'_> {
+    #[inline]
+    fn alias(&mut self, key: &[u8]) -> Option<Alias> {
+        let place = self.place(key);
+        let space = self.partition(place.partition).space(self.database)?;
+        let mut aliases = space.watches.0.iter();
+        aliases.find(|alias| alias.token == place.token).copied()
+    }
+
+    fn set_alias(&mut self, key: &[u8], shown: u64) {
+        let (exact, place, database) =
+            (self.exact_fingerprint(key), self.place(key), self.database);
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let (aliases, token) = (&mut space.watches.0, place.token);
+        aliases.retain(|alias| alias.token != token);
+        if aliases.len() == WATCHED_MAX {
+            aliases.pop_front();
+        }
+        aliases.push_back(Alias {
+            token,
+            exact,
+            shown,
+        });
+    }
+
+    /// What WATCH remembers of a key, for [`is_as_it_was`](super::inspect::is_as_it_was).
+    pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
+        let exact = self.exact_fingerprint(key);
+        let alias = self.alias(key).filter(|alias| alias.exact == exact);
+        alias.map_or(exact, |alias| alias.shown)
+    }
+
+    /// WATCH: returns the key's fingerprint, which writes that change nothing then keep.
+    pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
+        let (shown, place) = (self.fingerprint(key), self.place(key));
+        if self.collection_at(place, key).is_some() {
+            self.set_alias(key, shown);
+        }
+        shown
+    }
+
+    /// Call this before a write that may change nothing.
+    #[inline]
+    pub(crate) fn before_write(&mut self, key: &[u8]) -> BeforeWrite {
+        BeforeWrite {
+            fingerprint: self.alias(key).map(|_| self.fingerprint(key)),
+            notices: self.stage.notices.mark(),
+        }
+    }
+
+    /// The write since `before` has changed nothing that a client can see.
+    #[inline]
+    pub(crate) fn changed_nothing(&mut self, key: &[u8], before: BeforeWrite) {
+        self.stage.notices.withdraw(before.notices);
+        if let Some(shown) = before.fingerprint {
+            self.set_alias(key, shown);
+        }
+    }
+}
