@@ -14,6 +14,8 @@ mod common;
 mod configuration;
 #[path = "startup/logging.rs"]
 mod logging;
+#[path = "startup/unix_socket.rs"]
+mod unix_socket;
 
 use std::collections::BTreeSet;
 use std::fs;

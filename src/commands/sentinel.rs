@@ -58,8 +58,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 }];
 
 fn sentinels<'v>(context: &Context<'_>, view: &'v View) -> Sentinels<'v> {
-    let port = context.session.handle.local.port();
-    let has_tls = context.node.config.load().is_tls_port(port);
+    let (handle, config) = (&context.session.handle, context.node.config.load());
+    // A client of the Unix socket is sent to the plain port, if there is one.
+    let port = match handle.unix_socket {
+        Some(_) => config.client_port(),
+        None => handle.local.port(),
+    };
+    let has_tls = config.is_tls_port(port);
     Sentinels { view, has_tls }
 }
 

@@ -92,6 +92,10 @@ pub struct ClientConfig {
     pub tls_port: u16,
     /// The port of Redis Cluster clients; 0: closed.
     pub(crate) cluster_port: u16,
+    /// The path of the Unix socket; empty: none.
+    pub(crate) unix_socket: String,
+    /// Its mode; 0: what the umask gives.
+    pub(crate) unix_socket_permissions: u32,
     /// The master names that SENTINEL answers for.
     pub(crate) sentinel_names: Vec<String>,
     /// The keyspace notifications to publish.
@@ -288,6 +292,8 @@ impl Default for ClientConfig {
             port: 6379,
             tls_port: 0,
             cluster_port: 0,
+            unix_socket: String::new(),
+            unix_socket_permissions: 0,
             notify_keyspace_events: EventClasses::default(),
             tracking_table_max_keys: 1_000_000,
             hello_as_redis: false,

@@ -7,18 +7,23 @@ mod stream;
 pub(crate) mod tls;
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::Interest;
+use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
 pub use stream::{
     Handed, Listener, Stream, hand_over, has_ended, listen, of_tcp, read_there, take_over,
 };
 pub use tls::{HandedTls, TlsStream};
+
+/// Stands for both ends of a Unix socket. Its clients count as local.
+pub(crate) const UNIX_ADDRESS: SocketAddr =
+    SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
 /// Every address of `host:port`, each as `ip:port`.
 pub(crate) async fn resolve(address: &str) -> io::Result<Vec<String>> {
@@ -37,7 +42,7 @@ pub(crate) fn needs_lookup(address: &str) -> bool {
     if simulated::is_installed() {
         return false;
     }
-    address.parse::<std::net::SocketAddr>().is_err()
+    address.parse::<SocketAddr>().is_err()
 }
 
 /// Sets an option of the stream's socket. A simulated stream has none.
@@ -108,8 +113,11 @@ fn cork(_socket: &SockRef<'_>) -> io::Result<()> {
 
 /// Has the other side closed, or shut its half? That shows behind bytes which nobody has read yet, too.
 fn is_shut(stream: &TcpStream) -> bool {
-    let ready = pin!(stream.ready(Interest::READABLE));
-    let ready = ready.poll(&mut Context::from_waker(Waker::noop()));
+    is_read_closed(stream.ready(Interest::READABLE))
+}
+
+fn is_read_closed(ready: impl Future<Output = io::Result<Ready>>) -> bool {
+    let ready = pin!(ready).poll(&mut Context::from_waker(Waker::noop()));
     matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
 }
 

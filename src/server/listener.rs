@@ -2,9 +2,9 @@
 
 mod bind;
 mod tls;
+mod unix;
 
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,6 +54,7 @@ pub struct Server {
     bound: Vec<(SocketAddr, Socket)>,
     listeners: Vec<std::net::TcpListener>,
     tls_listeners: Vec<std::net::TcpListener>,
+    unix: Option<unix::UnixSocket>,
     /// Workers live as long as this: longer than anybody is accepted.
     shared: Rc<Shared>,
 }
@@ -87,6 +88,7 @@ impl Server {
             bound: bound.0,
             listeners: Vec::new(),
             tls_listeners: Vec::new(),
+            unix: bound.1,
             shared: Rc::new(Shared {
                 node,
                 workers: Workers {
@@ -145,7 +147,10 @@ impl Server {
         let _tls = (!listeners.is_empty())
             .then(|| tls::start(listeners, Arc::clone(node), Arc::clone(spread)))
             .transpose()?;
-        std::future::pending().await
+        match self.unix.take() {
+            Some(socket) => socket.accept(&self.shared).await,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -199,9 +204,12 @@ async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
     };
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
-    let descriptor = stream.socket().map_or(-1, AsRawFd::as_raw_fd);
-    let mut handle = ClientHandle::new(id, peer, local, descriptor, now);
-    handle.is_cluster_client = local.port() == node.config.load().client.cluster_port;
+    let mut handle = ClientHandle::new(id, peer, local, stream.descriptor(), now);
+    if let Stream::Unix(_) = stream {
+        handle.unix_socket = Some(node.config.load().client.unix_socket.as_str().into());
+    } else {
+        handle.is_cluster_client = local.port() == node.config.load().client.cluster_port;
+    }
     let handle = Arc::new(handle);
     node.clients.add(Arc::clone(&handle));
     let worker = spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));

@@ -49,6 +49,8 @@ pub struct ClientHandle {
     pub created_ms: u64,
     /// It has connected to `client.cluster_port`.
     pub(crate) is_cluster_client: bool,
+    /// The path of the Unix socket to which it has connected.
+    pub(crate) unix_socket: Option<Box<str>>,
     /// Texts.
     pub names: Mutex<Names>,
     /// `None`: the default user.
@@ -109,6 +111,7 @@ impl ClientHandle {
             fd,
             created_ms,
             is_cluster_client: false,
+            unix_socket: None,
             names: Mutex::default(),
             account: Mutex::default(),
             active_ms: AtomicU64::new(created_ms),
@@ -166,6 +169,21 @@ impl ClientHandle {
         if let Some(account) = self.account() {
             account.disconnect();
         }
+    }
+
+    /// The `addr` of CLIENT LIST.
+    pub(crate) fn peer_text(&self) -> String {
+        self.address_text(self.peer)
+    }
+
+    /// The `laddr` of CLIENT LIST.
+    pub(crate) fn local_text(&self) -> String {
+        self.address_text(self.local)
+    }
+
+    fn address_text(&self, address: SocketAddr) -> String {
+        let path = self.unix_socket.as_ref();
+        path.map_or_else(|| address.to_string(), |path| format!("{path}:0"))
     }
 
     /// The `mode` of HELLO and INFO.

@@ -31,11 +31,11 @@ impl Filter {
             && self
                 .peer
                 .as_ref()
-                .is_none_or(|peer| *peer == handle.peer.to_string())
+                .is_none_or(|peer| *peer == handle.peer_text())
             && self
                 .local
                 .as_ref()
-                .is_none_or(|local| *local == handle.local.to_string())
+                .is_none_or(|local| *local == handle.local_text())
             && self.kind.is_none_or(|kind| kind.0 == Some(handle.kind()))
             && self
                 .user

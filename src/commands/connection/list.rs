@@ -26,6 +26,7 @@ fn flags(handle: &ClientHandle) -> String {
         flag(tracker.is_redirect_broken, 'R');
         flag(tracker.mode == TrackingMode::Broadcast, 'B');
     });
+    flag(handle.unix_socket.is_some(), 'U');
     flag(handle.no_evict.load(Relaxed), 'e');
     flag(handle.no_touch.load(Relaxed), 'T');
     if flags.is_empty() {
@@ -54,8 +55,8 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
          omem={output} tot-mem={} events=r cmd={command} user={} redir={} resp={} lib-name={} \
          lib-ver={}",
         handle.id,
-        handle.peer,
-        handle.local,
+        handle.peer_text(),
+        handle.local_text(),
         handle.fd,
         text(&names.name),
         seconds(handle.created_ms),

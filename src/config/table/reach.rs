@@ -122,6 +122,34 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.unix_socket",
+        aliases: &["unixsocket"],
+        default: "\"\"",
+        allowed: "a path",
+        doc: "Unix socket for Redis clients, in addition to the ports. If empty, there is none. A stale socket file is \
+              replaced, and any other file at the path stops the start.",
+        get: |c| c.client.unix_socket.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.client.unix_socket);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.unix_socket_permissions",
+        aliases: &["unixsocketperm"],
+        default: "\"0\"",
+        allowed: "an octal number from 0 to 777",
+        doc: "Permissions of the Unix socket, such as 770. 0 leaves them to the umask.",
+        get: |c| format!("{:o}", c.client.unix_socket_permissions),
+        put: |c, text| {
+            let mode = u32::from_str_radix(text, 8).ok();
+            mode.filter(|mode| *mode <= 0o777)
+                .map(|mode| c.client.unix_socket_permissions = mode)
+        },
+        ..PLAIN
+    },
+    Setting {
         name: "client.notify_keyspace_events",
         aliases: &["notify-keyspace-events"],
         default: "\"\"",

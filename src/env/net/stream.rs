@@ -1,14 +1,15 @@
-//! Connections and listeners. A connection is a TCP socket, TLS on such a socket, or an end in the simulated network.
-//! Builds with the simulator have all three, because their other tests use real sockets.
+//! Connections and listeners. A connection is a TCP socket, TLS on such a socket, a Unix socket, or an end in the
+//! simulated network. Builds with the simulator have all, because their other tests use real sockets.
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 
 #[cfg(feature = "simulation")]
 use super::simulated::{self, End, Port};
@@ -21,6 +22,8 @@ pub enum Stream {
     Tcp(TcpStream),
     /// A socket after a TLS handshake.
     Tls(TlsStream),
+    /// A client's Unix socket.
+    Unix(UnixStream),
     /// An end in the simulated network.
     #[cfg(feature = "simulation")]
     Simulated(End),
@@ -43,6 +46,8 @@ pub enum Handed {
     Tcp(std::net::TcpStream),
     /// A socket with its TLS state.
     Tls(HandedTls),
+    /// A Unix socket.
+    Unix(std::os::unix::net::UnixStream),
     /// An end, which stays where it is.
     #[cfg(feature = "simulation")]
     Simulated(End),
@@ -53,6 +58,7 @@ pub fn hand_over(stream: Stream) -> io::Result<Handed> {
     Ok(match stream {
         Stream::Tcp(stream) => Handed::Tcp(stream.into_std()?),
         Stream::Tls(stream) => Handed::Tls(stream.hand_over()?),
+        Stream::Unix(stream) => Handed::Unix(stream.into_std()?),
         #[cfg(feature = "simulation")]
         Stream::Simulated(end) => Handed::Simulated(end),
     })
@@ -63,6 +69,7 @@ pub fn take_over(handed: Handed) -> io::Result<Stream> {
     Ok(match handed {
         Handed::Tcp(stream) => Stream::Tcp(TcpStream::from_std(stream)?),
         Handed::Tls(stream) => Stream::Tls(stream.take_over()?),
+        Handed::Unix(stream) => Stream::Unix(UnixStream::from_std(stream)?),
         #[cfg(feature = "simulation")]
         Handed::Simulated(end) => Stream::Simulated(end),
     })
@@ -84,6 +91,7 @@ pub fn has_ended(stream: &Stream) -> bool {
     match stream {
         Stream::Tcp(stream) => super::is_shut(stream),
         Stream::Tls(stream) => stream.has_ended(),
+        Stream::Unix(stream) => super::is_read_closed(stream.ready(Interest::READABLE)),
         #[cfg(feature = "simulation")]
         Stream::Simulated(end) => end.has_ended(),
     }
@@ -94,6 +102,7 @@ pub fn read_there(stream: &Stream, into: &mut Vec<u8>) -> io::Result<usize> {
     match stream {
         Stream::Tcp(stream) => super::read_available(stream, into),
         Stream::Tls(stream) => stream.try_read_buf(into),
+        Stream::Unix(stream) => stream.try_read_buf(into),
         #[cfg(feature = "simulation")]
         Stream::Simulated(_) => stream.try_read_buf(into),
     }
@@ -138,13 +147,22 @@ impl Stream {
         TcpStream::connect(address).await.map(Self::Tcp)
     }
 
-    /// The socket, for its options. A simulated stream has none.
+    /// The TCP socket, for its options.
     pub(crate) fn socket(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => Some(stream.socket()),
+            Self::Unix(_) => None,
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => None,
+        }
+    }
+
+    /// The file descriptor, or −1 for a simulated stream.
+    pub(crate) fn descriptor(&self) -> RawFd {
+        match self {
+            Self::Unix(stream) => stream.as_raw_fd(),
+            _ => self.socket().map_or(-1, AsRawFd::as_raw_fd),
         }
     }
 
@@ -158,6 +176,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.try_read_buf(into),
             Self::Tls(stream) => stream.try_read_buf(into),
+            Self::Unix(stream) => stream.try_read_buf(into),
             #[cfg(feature = "simulation")]
             Self::Simulated(end) => {
                 let bytes = end.try_read(into.remaining_mut())?;
@@ -173,6 +192,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.try_write(bytes),
             Self::Tls(stream) => stream.try_write(bytes),
+            Self::Unix(stream) => stream.try_write(bytes),
             #[cfg(feature = "simulation")]
             Self::Simulated(end) => end.try_write(bytes),
         }
@@ -191,6 +211,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.poll_read_ready(context),
             Self::Tls(stream) => stream.poll_read_ready(context),
+            Self::Unix(stream) => stream.poll_read_ready(context),
             #[cfg(feature = "simulation")]
             Self::Simulated(end) => end.poll_readable(context).map(Ok),
         }
@@ -198,6 +219,9 @@ impl Stream {
 
     /// Waits until something may be written.
     pub async fn writable(&self) -> io::Result<()> {
+        if let Self::Unix(stream) = self {
+            return stream.writable().await;
+        }
         match self.socket() {
             Some(socket) => socket.writable().await,
             None => Ok(()),
@@ -209,6 +233,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.peer_addr(),
             Self::Tls(stream) => stream.socket().peer_addr(),
+            Self::Unix(_) => Ok(super::UNIX_ADDRESS),
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(simulated::NOWHERE),
         }
@@ -219,6 +244,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.local_addr(),
             Self::Tls(stream) => stream.socket().local_addr(),
+            Self::Unix(_) => Ok(super::UNIX_ADDRESS),
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(simulated::NOWHERE),
         }
@@ -234,6 +260,7 @@ impl AsyncRead for Stream {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_read(context, into),
             Self::Tls(stream) => stream.poll_read(context, into),
+            Self::Unix(stream) => Pin::new(stream).poll_read(context, into),
             #[cfg(feature = "simulation")]
             Self::Simulated(end) => {
                 std::task::ready!(end.poll_readable(context));
@@ -254,6 +281,7 @@ impl AsyncWrite for Stream {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
             Self::Tls(stream) => stream.poll_write(context, bytes),
+            Self::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
             #[cfg(feature = "simulation")]
             Self::Simulated(end) => Poll::Ready(end.try_write(bytes)),
         }
@@ -268,6 +296,7 @@ impl AsyncWrite for Stream {
         match &mut *self {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => stream.poll_shutdown(context),
+            Self::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Poll::Ready(Ok(())),
         }

@@ -51,9 +51,10 @@ impl Node {
     #[cold]
     pub fn show_to_monitors(&self, session: &Session, argv: Argv<'_>) {
         let micros = self.clock.wall_micros();
-        let who = match session.script_since_us {
-            Some(_) => "lua".to_owned(),
-            None => session.handle.peer.to_string(),
+        let who = match (session.script_since_us, &session.handle.unix_socket) {
+            (Some(_), _) => "lua".to_owned(),
+            (None, Some(path)) => format!("unix:{path}"),
+            (None, None) => session.handle.peer.to_string(),
         };
         let mut line = format!(
             "+{}.{:06} [{} {who}]",

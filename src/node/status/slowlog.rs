@@ -96,7 +96,7 @@ impl Node {
             at_seconds,
             micros,
             arguments: shortened(argv),
-            peer: session.handle.peer.to_string(),
+            peer: session.handle.peer_text(),
             client_name: name,
         });
         *next_id += 1;

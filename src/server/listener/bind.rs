@@ -4,12 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::unix::UnixSocket;
 use crate::config::ClientConfig;
 
 /// Why the node cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Not an address.
+    /// Not an address, or not a usable path for the Unix socket.
     #[error("cannot listen on {address}: {reason}")]
     Address {
         /// What was configured.
@@ -33,7 +34,10 @@ pub enum ListenError {
 /// The client port's addresses, taken but not listened on yet: a second node is refused before it
 /// touches any data, and clients are not kept waiting while the log is replayed.
 #[derive(Debug)]
-pub struct Bound(pub(super) Vec<(SocketAddr, Socket)>);
+pub struct Bound(
+    pub(super) Vec<(SocketAddr, Socket)>,
+    pub(super) Option<UnixSocket>,
+);
 
 impl Bound {
     /// Takes all configured addresses.
@@ -65,7 +69,14 @@ impl Bound {
         if let Some(error) = skipped.filter(|_| bound.is_empty()) {
             return Err(error);
         }
-        Ok(Self(bound))
+        let path = &config.unix_socket;
+        let unix =
+            (!path.is_empty()).then(|| UnixSocket::open(path, config.unix_socket_permissions));
+        let unix = unix.transpose().map_err(|error| ListenError::Address {
+            address: path.clone(),
+            reason: error.to_string(),
+        })?;
+        Ok(Self(bound, unix))
     }
 }
 
