@@ -31,8 +31,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from src/commands/ by `BLESS=1 cargo test --test generated`. -->
 
 [dynamo's own commands](#dynamo) come first, with syntax, reply and an example, and then the rules of [ACL](#acl),
-[Cluster and Sentinel clients](#kinds-of-client), [keyspace notifications](#keyspace-notifications) and
-[functions](#functions).
+[Cluster and Sentinel clients](#kinds-of-client), [keyspace notifications](#keyspace-notifications),
+[client-side caching](#client-side-caching) and [functions](#functions).
 The Redis commands follow, by group. They have the syntax and replies of Redis 7.2, except where a note says otherwise.
 [Limits](limits.md) lists the size limits, [Compatibility](compatibility.md) the missing commands,
 and [Data types](types.md) says how concurrent
@@ -59,6 +59,7 @@ pub fn markdown() -> String {
     page.push_str(include_str!("docs/acl.txt"));
     page.push_str(include_str!("docs/clients.txt"));
     page.push_str(include_str!("docs/notifications.txt"));
+    page.push_str(include_str!("docs/tracking.txt"));
     page.push_str(include_str!("docs/functions.txt"));
     for group in GROUPS {
         let _ = write!(
