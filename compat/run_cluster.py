@@ -21,6 +21,8 @@ SHARED = [
     suite("transactions.py", TIMEOUT_S, needs="python"),
     suite("transaction_effects.py", TIMEOUT_S, needs="python"),
     suite("serializability.py", TIMEOUT_S, needs="python"),
+    suite("redis_py_caching.py", TIMEOUT_S, needs="python"),
+    suite("valkey_benchmark.py", TIMEOUT_S, needs="current"),
     suite("app_bull.mjs", TIMEOUT_S, needs="node"),
     suite("app_bullmq.mjs", TIMEOUT_S, needs="node"),
     suite("app_rq.py", TIMEOUT_S, needs="python"),
@@ -31,7 +33,7 @@ SHARED = [
     suite("app_sidekiq.py", TIMEOUT_S, needs="sidekiq"),
 ]
 # Their long transactions queue for the same keys. In a debug build on a busy machine, that can take over a second.
-PATIENT = {"app_bullmq", "app_rq"}
+PATIENT = {"app_bullmq", "app_rq", "redis_py_caching", "valkey_benchmark"}
 # These suites start their own clusters, because they kill nodes. They need at least three.
 FAULTS = [
     suite("transaction_faults.py", TIMEOUT_S, needs="python"),

@@ -152,6 +152,21 @@ fn keyspace_notifications_are_those_of_redis() {
     compare_on_one_and_three_nodes("notifications.py", [&[], &[]]);
 }
 
+/// Tracking clients get the replies and invalidations that they would get from Redis.
+#[test]
+fn client_side_caching_is_that_of_redis() {
+    compare_on_one_and_three_nodes("tracking.py", [&[], &[]]);
+}
+
+/// redis-py with its local cache, and all of `valkey-benchmark`, on one node. The test of applications runs them on
+/// three.
+#[test]
+fn caching_clients_and_valkey_benchmark_work_on_one_node() {
+    set_up();
+    let suites = "--nodes 1 --suite redis_py_caching --suite valkey_benchmark";
+    run_suites("run_cluster.py", suites);
+}
+
 /// Lua's libraries and FUNCTION answer as in Redis.
 #[test]
 fn scripts_and_functions_are_those_of_redis() {
