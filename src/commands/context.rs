@@ -179,6 +179,17 @@ pub enum Walk {
         /// Their names.
         found: Found,
     },
+    /// CONFLICTS.
+    Conflicts {
+        /// Where it continues.
+        cursor: u64,
+        /// PREFIX.
+        prefix: Vec<u8>,
+        /// COUNT, or what is left of it.
+        count: usize,
+        /// Keys so far.
+        found: Found,
+    },
     /// SCAN.
     Scan {
         /// Where it goes on.

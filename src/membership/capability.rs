@@ -36,6 +36,8 @@ pub(crate) enum Capability {
     Tracking = 11,
     /// Hash fields with a TTL, in records, excerpts and the effects of transactions.
     FieldExpiry = 12,
+    /// CONFLICTS, and merge functions in policies.
+    Conflicts = 14,
 }
 
 impl Capability {
@@ -49,6 +51,7 @@ impl Capability {
         Self::Functions,
         Self::Tracking,
         Self::FieldExpiry,
+        Self::Conflicts,
     ];
 
     /// The name that operators see.
@@ -62,6 +65,7 @@ impl Capability {
             Self::Functions => "functions",
             Self::Tracking => "tracking",
             Self::FieldExpiry => "field-expiry",
+            Self::Conflicts => "conflicts",
         }
     }
 
@@ -179,6 +183,10 @@ mod tests {
         assert_eq!(
             Capabilities::decode(&[0x80, 32]).to_string(),
             "field-expiry"
+        );
+        assert_eq!(
+            Capabilities::decode(&[0x80, 0x80, 1]).to_string(),
+            "conflicts"
         );
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);

@@ -47,6 +47,7 @@ pub use keyspace::merge::{
 };
 pub use keyspace::policy::{Conflict, Policies, Policy};
 pub use keyspace::prefetch::TOGETHER;
+pub(crate) use keyspace::scan::Select;
 pub use keyspace::scan::{DatabaseSummary, HeldPage, Scanned, Wanted, cursor_at, partition_of};
 pub use keyspace::write::Deadline;
 pub use keyspace::{Founding, Keyspace, Place};

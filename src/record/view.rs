@@ -58,6 +58,11 @@ impl Record {
         values.count().max(usize::from(!self.siblings().is_empty()))
     }
 
+    /// Whether a live value has a sibling: another value, a tombstone or an expired value.
+    pub(crate) fn has_conflict(&self, now: WallMs) -> bool {
+        self.sibling_count() > 1 && self.live_siblings(now).next().is_some()
+    }
+
     /// How many siblings a write that has seen `context` would leave, itself among them.
     pub fn sibling_count_after(&self, context: &History) -> usize {
         let unseen = |v: &&Version| v.counts.run.is_none() && !context.covers(v.dot);

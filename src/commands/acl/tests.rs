@@ -138,7 +138,8 @@ fn commands_over_all_keys_and_channels_are_accounted_for() {
     let is_admin = |command: &Command| command.spec.has(Flag::Admin);
     assert_eq!(
         names(&|it| it.spec.keys == KeySpec::All && !is_admin(it)),
-        "cluster|countkeysinslot cluster|getkeysinslot dbsize flushall flushdb info keys memory|stats randomkey scan swapdb"
+        "cluster|countkeysinslot cluster|getkeysinslot conflicts dbsize flushall flushdb info keys memory|stats \
+         randomkey scan swapdb"
     );
     assert_eq!(
         names(&|it| it.write && it.spec.keys == KeySpec::None && !is_admin(it)),

@@ -1,6 +1,7 @@
 //! Versions, contexts, policies, quorums: the table.
 
 use super::{excerpts, policy, quorum, versions};
+use crate::commands::generic::walks;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const READ: CommandSpec = CommandSpec {
@@ -133,6 +134,22 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
         run: versions::delctx,
         ..WRITE
+    },
+    CommandSpec {
+        name: "conflicts",
+        arity: -2,
+        keys: KeySpec::All,
+        summary: "Iterates over the keys that have siblings, in the whole cluster.",
+        complexity: "O(1) for a call, O(N) for the walk, N keys",
+        args: &[
+            Arg::new("cursor", ArgKind::Integer),
+            Arg::new("prefix", ArgKind::String).with("PREFIX").maybe(),
+            Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+        ],
+        tips: &["nondeterministic_output"],
+        semantics: Semantics::Coverage,
+        run: walks::conflicts,
+        ..READ
     },
     CommandSpec {
         name: "quorum",

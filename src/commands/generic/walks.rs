@@ -1,4 +1,4 @@
-//! SCAN KEYS RANDOMKEY: walks over the keyspace. When keys may be in the tree only, the walk runs on a
+//! SCAN KEYS RANDOMKEY CONFLICTS: walks over the keyspace. When keys may be in the tree only, the walk runs on a
 //! thread where it may block, and the connection waits.
 
 use crate::commands::acl::key_filter;
@@ -7,10 +7,10 @@ use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
-use crate::node::{Locked, Node, Stage, cursor_at, partition_of};
+use crate::node::{Locked, Node, Select, Stage, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
-use crate::types::{Database, WallMs, slot_of};
+use crate::types::{Database, PartitionId, WallMs, slot_of};
 
 /// Keys that a walk looks for in one step. Between two, others have their turn.
 const STEP_KEYS: usize = 1_000;
@@ -64,11 +64,7 @@ pub(super) fn scan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         } else if args.take("TYPE") {
             kind = Some(args.bytes()?.to_vec());
         } else if args.take("COUNT") {
-            let wanted = integer(args.bytes()?)?;
-            count = usize::try_from(wanted)
-                .ok()
-                .filter(|n| *n > 0)
-                .ok_or(CommandError::Syntax)?;
+            count = count_in(&mut args)?;
         } else {
             return Err(CommandError::Syntax);
         }
@@ -84,6 +80,37 @@ pub(super) fn scan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             found,
         },
     )
+}
+
+pub(in crate::commands) fn conflicts(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let cursor = cursor(argv.get(1).unwrap_or_default())?;
+    let (mut prefix, mut count) = (Vec::new(), SCAN_COUNT);
+    let mut args = Args::new(argv, 2);
+    while !args.is_done() {
+        if args.take("PREFIX") {
+            prefix = args.bytes()?.to_vec();
+        } else if args.take("COUNT") {
+            count = count_in(&mut args)?;
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let found = found_upto(context, SCAN_BYTES);
+    walk(
+        context,
+        Walk::Conflicts {
+            cursor,
+            prefix,
+            count,
+            found,
+        },
+    )
+}
+
+/// The number after COUNT.
+fn count_in(args: &mut Args<'_>) -> Result<usize, CommandError> {
+    let count = usize::try_from(integer(args.bytes()?)?).ok();
+    count.filter(|n| *n > 0).ok_or(CommandError::Syntax)
 }
 
 pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Outcome {
@@ -175,14 +202,38 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             let fitting = step.keys.into_iter().filter(fits);
             fitting.for_each(|(key, _)| found.add(&key));
             (*cursor, *count) = (step.cursor, *count - wanted);
-            if *cursor != 0 && *count > 0 && !found.is_full() && mine(partition_of(*cursor)) {
-                return false;
-            }
-            reply.array(2);
-            reply.bulk(cursor.to_string().as_bytes());
-            found.write(reply);
+            return end_page((*cursor, *count), found, &mine, reply);
+        }
+        Walk::Conflicts {
+            cursor,
+            prefix,
+            count,
+            found,
+        } => {
+            let wanted = STEP_KEYS.min(*count);
+            let step =
+                locked.scan_for(Select::Conflicts(prefix), (*cursor, wanted), durable, &mine);
+            step.keys.iter().for_each(|(key, _)| found.add(key));
+            (*cursor, *count) = (step.cursor, *count - wanted);
+            return end_page((*cursor, *count), found, &mine, reply);
         }
     }
+    true
+}
+
+/// Writes the reply of SCAN or CONFLICTS. False: the walk takes another step first.
+fn end_page(
+    (cursor, count): (u64, usize),
+    found: &Found,
+    mine: &dyn Fn(PartitionId) -> bool,
+    reply: &mut Reply<'_>,
+) -> bool {
+    if cursor != 0 && count > 0 && !found.is_full() && mine(partition_of(cursor)) {
+        return false;
+    }
+    reply.array(2);
+    reply.bulk(cursor.to_string().as_bytes());
+    found.write(reply);
     true
 }
 

@@ -9,22 +9,23 @@
 
 mod cold;
 mod digests;
+mod select;
 pub(in crate::node) mod stored;
 
 pub use digests::{HeldPage, Wanted};
+pub(crate) use select::Select;
 pub(in crate::node) use stored::{Where, stored};
 
 use std::collections::BTreeSet;
 
+use super::Place;
 use super::flushdb::reclaim::Emptied;
 use super::locked::Locked;
-use super::partition::Space;
-use super::{Keyspace, Place};
 use crate::env::rng::Sampler;
 use crate::node::storage::Durable;
-use crate::record::{self, Kind, Peek, Simple};
-use crate::store::table::{Entry, entry};
-use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::record::Kind;
+use crate::store::table::{Slot, entry};
+use crate::types::{Database, PartitionId, Token};
 
 /// Bits of the token in a cursor.
 const TOKEN_BITS: u32 = 40;
@@ -52,9 +53,6 @@ pub struct DatabaseSummary {
 /// Entries that a step may look at for each key it is asked for: dead ones and other walks' finds
 /// cost time too, and a step holds up its worker.
 const LOOKED_PER_KEY: usize = 10;
-
-/// What a step may look at in any case: some pages.
-const LOOKED_LEAST: usize = 1_000;
 
 fn cursor_of(partition: PartitionId, token: Token) -> u64 {
     1 + (u64::from(partition.0) << TOKEN_BITS | token.0 >> (64 - TOKEN_BITS))
@@ -109,10 +107,23 @@ impl Locked<'_> {
         durable: Option<&Durable>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Scanned {
+        self.scan_for(Select::Live, (cursor, count), durable, mine)
+    }
+
+    /// [`Self::scan_of`] for the keys that `select` names.
+    pub(crate) fn scan_for(
+        &mut self,
+        select: Select<'_>,
+        (cursor, count): (u64, usize),
+        durable: Option<&Durable>,
+        mine: &dyn Fn(PartitionId) -> bool,
+    ) -> Scanned {
         let (mut id, mut from) = place_of(cursor);
         let mut keys = Vec::new();
         let partitions = self.keyspace().partition_count();
-        let mut left = count.saturating_mul(LOOKED_PER_KEY).max(LOOKED_LEAST);
+        let mut left = count
+            .saturating_mul(LOOKED_PER_KEY)
+            .max(select.least_effort());
         while id.0 < partitions {
             if !mine(id) {
                 return Scanned {
@@ -121,7 +132,7 @@ impl Locked<'_> {
                 };
             }
             let wanted = count.saturating_sub(keys.len()).max(1);
-            let stretch = self.stretch(id, from, (wanted, left), durable);
+            let stretch = self.stretch(select, id, from, (wanted, left), durable);
             left = left.saturating_sub(stretch.looked);
             let mut last = None;
             for (token, key, kind) in stretch.keys {
@@ -153,35 +164,44 @@ impl Locked<'_> {
     /// first and the tree opened after, so a key that moves from one to the other is seen.
     fn stretch(
         &mut self,
+        select: Select<'_>,
         id: PartitionId,
         from: Token,
         (wanted, left): (usize, usize),
         durable: Option<&Durable>,
     ) -> Stretch {
         let (database, now, keyspace) = (self.database, self.now, self.keyspace());
-        let (mut known, mut end, complete) = self.with_partition(id, |partition| {
+        let (mut known, mut end, complete, mut looked) = self.with_partition(id, |partition| {
             let Some(space) = partition.space(database) else {
-                return (Vec::new(), None, partition.complete);
+                return (Vec::new(), None, partition.complete, 0);
             };
-            let (slots, end) = space.table.page_sorted(from);
-            // A key that is being loaded is still in the tree, and only there.
-            let known: Vec<_> = slots
-                .iter()
-                .filter(|slot| !slot.entry.is(entry::LOADING))
-                .map(|slot| {
-                    let kind = shown_kind(keyspace, space, &slot.entry, now);
-                    (slot.token, slot.entry.key().to_vec(), kind)
-                })
-                .collect();
             // Warming may have come to its end while it is loaded: then the table has everything
             // but the record that the placeholder stands for.
-            let loading = slots.iter().any(|slot| slot.entry.is(entry::LOADING));
-            (known, end, partition.complete && !loading)
+            let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
+            let complete = partition.complete && !space.table.page(from).any(is_loading);
+            let (mut known, mut looked) = (Vec::new(), 0);
+            // A key that is being loaded is still in the tree, and only there.
+            for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
+                looked += 1;
+                let kind = select.in_table((keyspace, space), &slot.entry, now);
+                // An entry that is not selected still hides its older record in the tree.
+                if kind.is_some() || !complete {
+                    known.push((slot.token, slot.entry.key().to_vec(), kind));
+                }
+            }
+            (known, space.table.page_end(from), complete, looked)
         });
-        let (mut keys, mut looked) = (Vec::new(), known.len());
+        let mut keys = Vec::new();
         if let Some(durable) = durable.filter(|_| !complete) {
             let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let cold = cold::cold_keys(self, durable, id, (from, end), (wanted, left), &hot);
+            let cold = cold::cold_keys(
+                self,
+                durable,
+                (select, id),
+                (from, end),
+                (wanted, left),
+                &hot,
+            );
             if let Some(stopped) = cold.end {
                 end = Some(stopped);
                 known.retain(|(token, _, _)| *token < stopped);
@@ -231,7 +251,11 @@ impl Locked<'_> {
                 let live: Vec<_> = space
                     .table
                     .sample_page(choice)
-                    .filter(|slot| shown_kind(keyspace, space, &slot.entry, now).is_some())
+                    .filter(|slot| {
+                        Select::Live
+                            .in_table((keyspace, space), &slot.entry, now)
+                            .is_some()
+                    })
                     .collect();
                 let index = ((u128::from(choice) * live.len() as u128) >> 64) as usize;
                 live.get(index).map(|slot| slot.entry.key().to_vec())
@@ -334,28 +358,6 @@ impl Locked<'_> {
         emptied.let_go();
         self.stage.writes += 1;
         tracing::info!(keys, databases = databases.len(), "flushed");
-    }
-}
-
-/// The type that an entry shows. `None`: it holds no value that a reader may see.
-fn shown_kind(keyspace: &Keyspace, space: &Space, found: &Entry, now: WallMs) -> Option<Kind> {
-    if !found.is(entry::COUNTED) || found.is(entry::ABSENT | entry::LOADING) {
-        return None;
-    }
-    match record::peek(found.record()) {
-        Ok(Peek::Simple(Simple { expiry, value, .. })) => {
-            (value.is_some() && expiry.is_none_or(|at| now < at)).then_some(Kind::String)
-        }
-        Ok(Peek::Collection(_) | Peek::Packed) => {
-            let collection = space
-                .collections
-                .of(found.record(), keyspace.element_key())?;
-            collection.shown_kind(now, || keyspace.actors.lock().clone())
-        }
-        _ => {
-            let decoded = record::decode(found.record()).ok()?;
-            decoded.shown_kind(now, &keyspace.actors.lock())
-        }
     }
 }
 

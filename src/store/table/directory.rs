@@ -248,6 +248,13 @@ impl Directory {
         (slots, Self::after(page, from))
     }
 
+    /// The slots from a token to the end of its page, in no order.
+    pub(crate) fn page(&self, from: Token) -> impl Iterator<Item = &Slot> {
+        let page = self.pages.get(self.page_number(from));
+        let slots = page.into_iter().flat_map(|page| page.slots.iter());
+        slots.filter(move |slot| slot.token >= from)
+    }
+
     /// Where the page behind the one that holds `from` begins (`None` after the last).
     pub fn page_end(&self, from: Token) -> Option<Token> {
         let page = self.pages.get(self.page_number(from))?;

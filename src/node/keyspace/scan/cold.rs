@@ -3,20 +3,18 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use super::{Stretch, behind};
-use crate::node::keyspace::Keyspace;
+use super::{Select, Stretch, behind};
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::{Durable, unflushed};
-use crate::record::collection::stored::Head;
-use crate::record::{self, Kind};
+use crate::record::Kind;
 use crate::store::key::{parse_record_key, parse_record_value, token_range};
-use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::types::{PartitionId, Token};
 
 /// Keys that only the tree has, from a token on, until there are enough.
 pub(super) fn cold_keys(
     locked: &Locked<'_>,
     durable: &Durable,
-    id: PartitionId,
+    (select, id): (Select<'_>, PartitionId),
     (from, end): (Token, Option<Token>),
     (wanted, left): (usize, usize),
     hot: &BTreeSet<&[u8]>,
@@ -44,7 +42,8 @@ pub(super) fn cold_keys(
         }
         if let Some((key, bytes)) = parse_record_value(parsed.name, value)
             && !hot.contains(key)
-            && let Some(kind) = shown_in_tree(keyspace, database, bytes, now)
+            && let Some(bytes) = unflushed(keyspace, database, bytes)
+            && let Some(kind) = select.in_tree(keyspace, (key, &*bytes), now)
         {
             keys.push((parsed.token, key.to_vec(), kind));
         }
@@ -58,20 +57,4 @@ pub(super) fn cold_keys(
         end: stopped,
         looked,
     }
-}
-
-/// The type that a record of the tree shows. `None`: it holds no value that a reader may see.
-fn shown_in_tree(
-    keyspace: &Keyspace,
-    database: Database,
-    bytes: &[u8],
-    now: WallMs,
-) -> Option<Kind> {
-    let left = unflushed(keyspace, database, bytes)?;
-    if Head::is(&left) {
-        let head = Head::decode(&left).ok()?;
-        return head.shown_kind(now, || keyspace.actors.lock().clone());
-    }
-    let decoded = record::decode(&left).ok()?;
-    decoded.shown_kind(now, &keyspace.actors.lock())
 }

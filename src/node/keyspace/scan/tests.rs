@@ -7,8 +7,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::node::keyspace::fixture::{Fixture, START};
 use crate::node::keyspace::write::Deadline;
-use crate::record::encode_simple;
-use crate::types::Hlc;
+use crate::record::{Simple, encode_simple};
+use crate::store::table::Entry;
+use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, Floor};
 
 fn scan(fixture: &mut Fixture, cursor: u64, count: usize) -> Scanned {

@@ -4,7 +4,7 @@
 //! - `per_key`: MGET, MSET and DEL, split by key.
 //! - `migrate_keys`: MIGRATE, also on a single node.
 //! - `watch`: WATCH.
-//! - `scan`: SCAN, KEYS and DBSIZE.
+//! - `scan`, `listing`: SCAN, CONFLICTS, KEYS and DBSIZE.
 //! - `broadcast`: commands for every node.
 //! - `legacy`, `sort`: what runs instead of a transaction in the middle of an upgrade.
 //! - `rpc`, `replies`: the sub-requests of all these.
@@ -12,6 +12,7 @@
 mod broadcast;
 pub(super) mod legacy;
 mod migrate_keys;
+mod listing;
 mod per_key;
 pub(super) mod replies;
 mod rpc;

@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::listing::Listing;
+use super::replies::error;
 use crate::commands::dispatch::Ended;
 use crate::commands::{
     Command, CommandError, Flag, Registry, Wait, answer_at_once, end_caching, report_end,
     report_start, resolve, show, track_request,
 };
+use crate::membership::Capability;
 use crate::resp::{Reply, RequestReader, line_number, reply_length, split_line};
 use crate::server::connection::await_quorum::request_of;
 use crate::server::connection::blocking::{is_refusal, is_wrong_type};
@@ -121,7 +124,17 @@ impl Connection {
             return self.block(command, words).await;
         }
         let told = match command.full_name.as_str() {
-            "scan" => self.scan(words).await,
+            "scan" => self.scan(Listing::Keys, words).await,
+            "conflicts" => match self
+                .worker
+                .node
+                .view
+                .load_full()
+                .require(Capability::Conflicts)
+            {
+                Ok(()) => self.scan(Listing::Conflicts, words).await,
+                Err(refusal) => error(&refusal),
+            },
             "keys" => return self.keys(words).await,
             "randomkey" => self.random_key().await,
             "dbsize" => self.size().await,

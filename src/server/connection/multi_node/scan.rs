@@ -1,7 +1,7 @@
 //! Scans the keyspace across nodes.
 //!
-//! SCAN, KEYS, RANDOMKEY and DBSIZE over all partitions. An owner's walk stops at the first partition that it
-//! does not own; its cursor stands there, good for any node, so that a walk goes from owner to owner and
+//! SCAN, CONFLICTS, KEYS, RANDOMKEY and DBSIZE over all partitions. An owner's walk stops at the first partition that
+//! it does not own; its cursor stands there, good for any node, so that a walk goes from owner to owner and
 //! nobody remembers it.
 //!
 //! A step of SCAN and KEYS is walked by R owners and joined, so that it meets every acknowledged write, as any
@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::listing::Listing;
 use super::replies::{Told, error};
 use crate::commands::acl::key_filter;
 use crate::commands::context::Found;
@@ -23,7 +24,6 @@ use crate::node::{Place, cursor_at, partition_of};
 use crate::replication::{Question, rpc};
 use crate::resp::MAX_REPLY_BYTES;
 use crate::server::connection::Connection;
-use crate::server::connection::await_quorum::request_of;
 use crate::server::retry::RETRY;
 use crate::server::suspend::{DESERTED, is_deserted};
 use crate::types::{PartitionId, Token};
@@ -106,9 +106,9 @@ impl Connection {
 
     /// SCAN's step at R owners of the cursor's partition. Who is not its owner any more, or lacks some of its
     /// data, walks nothing, and another one is asked.
-    async fn step(&mut self, cursor: u64, rest: &[Box<[u8]>]) -> Step {
+    async fn step(&mut self, listing: Listing, cursor: u64, rest: &[Box<[u8]>]) -> Step {
         let mut later = (partition_of(cursor).0..self.partitions()).map(PartitionId);
-        let partition = later.find(|it| self.shows(*it));
+        let partition = later.find(|it| listing == Listing::Conflicts || self.shows(*it));
         let partition = partition.unwrap_or(PartitionId(self.partitions()));
         let cursor = if partition == partition_of(cursor) {
             cursor
@@ -124,7 +124,7 @@ impl Connection {
                 keys: Vec::new(),
             };
         }
-        let mut words: Vec<Box<[u8]>> = vec![b"SCAN"[..].into()];
+        let mut words: Vec<Box<[u8]>> = vec![listing.command().into()];
         words.push(cursor.to_string().into_bytes().into());
         words.extend_from_slice(rest);
         let deadline = self.worker.node.clock.now() + self.patience();
@@ -162,7 +162,7 @@ impl Connection {
                 }
             }
             if walked.len() >= r {
-                return self.join(walked).await;
+                return self.join(listing, walked).await;
             }
         }
     }
@@ -173,7 +173,7 @@ impl Connection {
         usize::from(self.session.quorum.r.unwrap_or(view.r).min(view.n)).max(1)
     }
 
-    async fn join(&mut self, walked: Vec<Walked>) -> Step {
+    async fn join(&mut self, listing: Listing, walked: Vec<Walked>) -> Step {
         let Joined {
             cursor,
             mut keys,
@@ -182,7 +182,7 @@ impl Connection {
             let keyspace = &self.worker.node.keyspace;
             joined(walked, |key| cursor_at(keyspace.place(key)))
         };
-        if self.session.handle.is_cluster_client {
+        if self.session.handle.is_cluster_client && listing == Listing::Keys {
             let is_shown = |key: &Vec<u8>| self.shows(self.worker.node.keyspace.partition_of(key));
             keys.retain(is_shown);
             doubtful.retain(is_shown);
@@ -192,19 +192,17 @@ impl Connection {
             doubtful.retain(|key| user.sees(key));
         }
         if !doubtful.is_empty() {
-            let exists = |key: &Vec<u8>| request_of([&b"EXISTS"[..], key].into_iter());
-            let requests = doubtful.iter().map(exists).collect();
+            let requests = doubtful.iter().map(|key| listing.probe(key)).collect();
             let told = self.run_in(self.session.database, requests).await;
             let found = doubtful.into_iter().zip(told);
-            // One that cannot be read now may be there.
-            let found = found.filter(|(_, told)| *told != Told::Integer(0));
+            let found = found.filter(|(_, told)| listing.confirms(told));
             keys.extend(found.map(|(key, _)| key));
         }
         Step::Went { cursor, keys }
     }
 
-    /// SCAN.
-    pub(super) async fn scan(&mut self, words: &[Box<[u8]>]) -> Told {
+    /// SCAN and CONFLICTS.
+    pub(super) async fn scan(&mut self, listing: Listing, words: &[Box<[u8]>]) -> Told {
         let text = words.get(1).and_then(|text| std::str::from_utf8(text).ok());
         let rest = words.get(2..).unwrap_or_default();
         let cursor = match text.map(|text| (text, text.parse::<u64>())) {
@@ -215,7 +213,7 @@ impl Connection {
         let wanted = count_of(rest);
         let (mut at, mut found, mut bytes) = (cursor, Vec::new(), 0);
         for _ in 0..STEPS_MAX {
-            match self.step(at, rest).await {
+            match self.step(listing, at, rest).await {
                 Step::Went { cursor, keys } => {
                     bytes += keys.iter().map(Vec::len).sum::<usize>();
                     found.extend(keys);
@@ -246,7 +244,7 @@ impl Connection {
         let clock = self.worker.node.clock.clone();
         let since = clock.now();
         loop {
-            match self.step(at, &rest).await {
+            match self.step(Listing::Keys, at, &rest).await {
                 Step::Went { cursor, keys } => {
                     keys.iter().for_each(|key| found.add(key));
                     at = cursor;
@@ -269,7 +267,7 @@ impl Connection {
         let mut at = random_cursor(&self.worker.node, rng::random_u64());
         let (since, mut has_wrapped) = (self.worker.node.clock.now(), false);
         loop {
-            let (cursor, keys) = match self.step(at, &rest).await {
+            let (cursor, keys) = match self.step(Listing::Keys, at, &rest).await {
                 Step::Went { cursor, keys } => (cursor, keys),
                 Step::Refused(told) => return told,
             };

@@ -1,0 +1,109 @@
+//! Which keys a scan returns.
+
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::partition::Space;
+use crate::record::collection::stored::Head;
+use crate::record::{self, Cell, Kind, Peek, Record, Simple};
+use crate::store::table::{Entry, entry};
+use crate::types::WallMs;
+use crate::version::History;
+
+/// The keys that a scan returns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Select<'a> {
+    /// Keys that exist.
+    Live,
+    /// Keys with this prefix that have siblings.
+    Conflicts(&'a [u8]),
+}
+
+impl Select<'_> {
+    /// The entries that one step may examine, however few keys it is asked for.
+    pub(super) fn least_effort(self) -> usize {
+        match self {
+            Self::Live => 1_000,
+            // Most entries are rejected by their header.
+            Self::Conflicts(_) => 10_000,
+        }
+    }
+
+    /// The type of a memtable entry, if it is selected.
+    pub(super) fn in_table(
+        self,
+        (keyspace, space): (&Keyspace, &Space),
+        found: &Entry,
+        now: WallMs,
+    ) -> Option<Kind> {
+        if !found.is(entry::COUNTED) || found.is(entry::ABSENT | entry::LOADING) {
+            return None;
+        }
+        let (key, bytes) = (found.key(), found.record());
+        if !self.admits(key) {
+            return None;
+        }
+        if !matches!(record::peek(bytes), Ok(Peek::Collection(_) | Peek::Packed)) {
+            return self.of_record(keyspace, bytes, now);
+        }
+        let collection = space.collections.of(bytes, keyspace.element_key())?;
+        match self {
+            Self::Live => collection.shown_kind(now, || keyspace.actors.lock().clone()),
+            Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
+        }
+    }
+
+    /// The type of a record of the LSM tree, if it is selected.
+    pub(super) fn in_tree(
+        self,
+        keyspace: &Keyspace,
+        (key, bytes): (&[u8], &[u8]),
+        now: WallMs,
+    ) -> Option<Kind> {
+        if !self.admits(key) {
+            return None;
+        }
+        if !Head::is(bytes) {
+            return self.of_record(keyspace, bytes, now);
+        }
+        let head = Head::decode(bytes).ok()?;
+        match self {
+            Self::Live => head.shown_kind(now, || keyspace.actors.lock().clone()),
+            Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
+        }
+    }
+
+    fn admits(self, key: &[u8]) -> bool {
+        match self {
+            Self::Live => true,
+            Self::Conflicts(prefix) => key.starts_with(prefix),
+        }
+    }
+
+    fn of_record(self, keyspace: &Keyspace, bytes: &[u8], now: WallMs) -> Option<Kind> {
+        match (self, record::peek(bytes).ok()?) {
+            (Self::Live, Peek::Simple(Simple { expiry, value, .. })) => {
+                (value.is_some() && expiry.is_none_or(|at| now < at)).then_some(Kind::String)
+            }
+            (Self::Live, _) => {
+                let decoded = record::decode(bytes).ok()?;
+                decoded.shown_kind(now, &keyspace.actors.lock())
+            }
+            (Self::Conflicts(_), Peek::Simple(_)) => None,
+            (Self::Conflicts(_), _) if record::plain_dot(bytes).is_some() => None,
+            (Self::Conflicts(_), _) => conflict_in(keyspace, record::decode(bytes).ok()?, now),
+        }
+    }
+}
+
+/// A collection can have strings beside it, after concurrent writes of different types.
+fn conflict_among(keyspace: &Keyspace, cells: &[Cell], now: WallMs) -> Option<Kind> {
+    let strings = cells.iter().find(|cell| cell.kind == Kind::String)?;
+    let record = Record::from_parts(History::default(), vec![strings.clone()]);
+    conflict_in(keyspace, record, now)
+}
+
+/// Counters and `HyperLogLogs` merge by themselves, so their versions are no conflict.
+fn conflict_in(keyspace: &Keyspace, record: Record, now: WallMs) -> Option<Kind> {
+    let mut read = record.into_read();
+    read.unite_hyperloglogs(now, &keyspace.actors.lock());
+    read.has_conflict(now).then_some(Kind::String)
+}
