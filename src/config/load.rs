@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::encoding::{self, NOT_UTF8, has_escapes};
 use super::settings::{find, set};
 use super::{Config, PolicyConfig, redis_conf, rules, value};
+use crate::types::Reads;
 
 /// What is wrong with the configuration: one line a problem.
 #[derive(Debug, thiserror::Error)]
@@ -240,8 +241,11 @@ fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
                 (policy.ttl_seconds.map(|_| ()), "seconds, at least 1")
             }
             "reads" => (
-                value::word(&text, &[("strict", false), ("available", true)])
-                    .map(|available| policy.available_reads = Some(available)),
+                value::word(
+                    &text,
+                    &[("strict", Reads::Strict), ("available", Reads::Available)],
+                )
+                .map(|reads| policy.reads = Some(reads)),
                 "strict or available",
             ),
             other => {
@@ -360,7 +364,7 @@ mod tests {
             w: Some(1),
             dw: None,
             ttl_seconds: Some(60),
-            available_reads: Some(true),
+            reads: Some(Reads::Available),
         };
         let prefixes: Vec<_> = config.policies.iter().map(|p| p.prefix.as_str()).collect();
         assert_eq!(prefixes, ["a", "cart:"]);

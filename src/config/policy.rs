@@ -1,5 +1,7 @@
 //! The `[policy."prefix"]` sections.
 
+use crate::types::Reads;
+
 /// `[policy."prefix"]`: what holds for the keys under one prefix, when the data is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyConfig {
@@ -15,6 +17,6 @@ pub struct PolicyConfig {
     pub dw: Option<u8>,
     /// Seconds to live for writes that name no expiry.
     pub ttl_seconds: Option<u64>,
-    /// Whether a read that cannot reach R copies answers from fewer.
-    pub(crate) available_reads: Option<bool>,
+    /// What a read does when it cannot reach R copies.
+    pub(crate) reads: Option<Reads>,
 }

@@ -18,7 +18,6 @@ use super::storage::{self, Durable, DurableConfig, OpenError, Storage};
 use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, SlowLog, Stats, Wholeness};
 use crate::config::{Config, Engine};
 use crate::env::{Clock, rng};
-use crate::session::Reads;
 use crate::session::{Clients, PubSub};
 use crate::types::{Actor, Hlc};
 use crate::version::{ActorTable, Floor, lease_above};
@@ -264,13 +263,7 @@ pub(super) fn policies_of(config: &Config) -> Policies {
             w: asked.w,
             dw: asked.dw,
             ttl_seconds: asked.ttl_seconds,
-            reads: asked.available_reads.map(|available| {
-                if available {
-                    Reads::Available
-                } else {
-                    Reads::Strict
-                }
-            }),
+            reads: asked.reads,
         };
         policies.set(asked.prefix.as_bytes(), policy);
     }

@@ -28,6 +28,7 @@ pub use turn::Turn;
 
 use crate::resp::{OwnedArgv, Protocol};
 use crate::types::{Database, NodeId};
+pub(crate) use crate::types::Reads;
 
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub(crate) const NAME_BYTES_SHOWN: usize = 1_024;
@@ -92,30 +93,6 @@ pub struct Quorum {
     /// Milliseconds.
     pub timeout_ms: Option<u64>,
     pub(crate) reads: Option<Reads>,
-}
-
-/// What a read does when fewer than R replicas are reachable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reads {
-    /// It fails.
-    Strict,
-    /// It answers from those that are.
-    Available,
-}
-
-impl Reads {
-    /// The word in commands and in the text of a policy.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Strict => "strict",
-            Self::Available => "available",
-        }
-    }
-
-    pub(crate) fn parse(word: &[u8]) -> Option<Self> {
-        let mut all = [Self::Strict, Self::Available].into_iter();
-        all.find(|one| word.eq_ignore_ascii_case(one.name().as_bytes()))
-    }
 }
 
 /// One connection's own state.

@@ -10,6 +10,7 @@ mod id;
 mod key;
 pub mod planted;
 mod printable;
+mod reads;
 mod time;
 
 pub use digits::hex;
@@ -18,4 +19,5 @@ pub use fetch::{fetch, fetch_all};
 pub use id::{Actor, ActorIndex, ClusterId, Database, NodeId, PartitionId, Slot, Token};
 pub use key::{MAX_BULK_BYTES, SLOTS, crc16, hash_tag, slot_of};
 pub(crate) use printable::Printable;
+pub(crate) use reads::Reads;
 pub use time::{Hlc, MonoMs, WallMs};
