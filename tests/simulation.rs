@@ -24,6 +24,8 @@ mod deletes;
 mod flushes;
 #[path = "simulation/late_writes.rs"]
 mod late_writes;
+#[path = "simulation/merges.rs"]
+mod merges;
 #[path = "simulation/oracle.rs"]
 mod oracle;
 #[path = "simulation/partial_failures.rs"]

@@ -161,7 +161,7 @@ impl Scratch {
             floor: Floor::default(),
             complete: true,
         });
-        keyspace.policies.store(real.policies.load_full());
+        keyspace.adopt_policies(real);
         let mut stage = Stage::unlogged();
         let now = node.clock.wall();
         let before = fill(&keyspace, now, &mut stage, (held, again.chance))?;

@@ -39,6 +39,7 @@ impl Bench {
         config.cluster.partitions = 16;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
         let node = Node::open(config, Clock::Manual(Arc::clone(&time))).expect("it opens");
+        super::enable_merge_functions(&node);
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = ClientHandle::new(1, nowhere, nowhere, 0, 0);
         Self {

@@ -302,6 +302,8 @@ fn keyspace(node: &Node, page: &mut Page) {
         (catalog::SIBLINGS_CREATED, &sums.siblings_created),
         (catalog::SIBLINGS_RESOLVED, &sums.siblings_resolved),
         (catalog::CONFLICTS_MASKED, &sums.conflicts_masked),
+        (catalog::MERGE_CALLS, &sums.merge_calls),
+        (catalog::MERGE_FAILURES, &sums.merge_failures),
         (catalog::CONTEXTS_REJECTED, &sums.contexts_rejected),
     ];
     for (metric, sum) in counters {

@@ -70,6 +70,8 @@ catalog! {
 
     SIBLINGS_CREATED: Counter "siblings_created_total" [], "versions", "Siblings created by writes.";
     SIBLINGS_RESOLVED: Counter "siblings_resolved_total" [], "keys", "Keys that went from several versions back to one.";
+    MERGE_CALLS: Counter "merge_calls_total" [], "calls", "Runs of the merge functions of policies.";
+    MERGE_FAILURES: Counter "merge_failures_total" [], "calls", "Merges that failed or lacked their function.";
     CONFLICTS_MASKED: Counter "conflicts_masked_total" [], "reads", "Reads that found siblings and returned only one.";
     CONTEXTS_REJECTED: Counter "contexts_rejected_total" [], "commands", "Contexts rejected with BADCTX.";
 

@@ -63,6 +63,19 @@ impl Record {
         self.sibling_count() > 1 && self.live_siblings(now).next().is_some()
     }
 
+    /// The live versions of the string cell, and its deletes. An expired value is no delete: no client asked for one.
+    pub(crate) fn unexpired_siblings(&self, now: WallMs) -> impl Iterator<Item = &Version> {
+        let is_delete = |version: &Version| version.value.is_none() && version.expiry.is_none();
+        let siblings = self.siblings().iter();
+        siblings.filter(move |version| version.is_live(now) || is_delete(version))
+    }
+
+    /// When the last live sibling expires. `None`: one of them never does.
+    pub(crate) fn last_expiry_of_siblings(&self, now: WallMs) -> Option<WallMs> {
+        let mut live = self.live_siblings(now);
+        live.try_fold(now, |last, version| Some(last.max(version.expiry?)))
+    }
+
     /// How many siblings a write that has seen `context` would leave, itself among them.
     pub fn sibling_count_after(&self, context: &History) -> usize {
         let unseen = |v: &&Version| v.counts.run.is_none() && !context.covers(v.dot);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use super::listener::Server;
+use crate::commands::enable_merge_functions;
 use crate::config::Config;
 use crate::control::{
     self, Control, Event, JoinError, Joined, Started, accepted, local_of, second_cluster,
@@ -131,6 +132,7 @@ pub(crate) fn part(
 
 /// The control task, ready to run. Workers know where to tell it something.
 fn start(node: &Arc<Node>, workers: &Workers, joined: Joined) -> Started {
+    enable_merge_functions(node);
     let started = Control::start(Arc::clone(node), joined, workers.all());
     for worker in workers.all() {
         // A worker's queue is empty before anybody is accepted.

@@ -122,10 +122,11 @@ pub(super) fn backup(
     let words = [word(&status, "cluster"), of.clone()];
     let words = words.iter().map(String::as_bytes);
     backup.say(&BEGINS.into_iter().chain(words).collect::<Vec<_>>())?;
-    backup.policies(&client.ask(&["POLICY", "LIST"])?)?;
     for code in functions::codes(&mut client)? {
         backup.say(&[&functions::BEGINS[..], &[&code]].concat())?;
     }
+    // After the libraries, because POLICY SET checks its merge function.
+    backup.policies(&client.ask(&["POLICY", "LIST"])?)?;
     for user in users::entries(&client.ask(&["ACL", "LIST"])?) {
         backup.say(&user)?;
     }
@@ -163,12 +164,12 @@ impl Backup<'_> {
             let (Answer::Text(prefix), Answer::Map(fields)) = (prefix, policy) else {
                 continue;
             };
-            let options = fields.iter().filter(|(name, _)| name.plain() != "conflict");
-            let options = options.flat_map(|(name, value)| [name.plain(), value.plain()]);
-            let rest: Vec<String> = [word(policy, "conflict")]
-                .into_iter()
-                .chain(options)
-                .collect();
+            // `conflict` comes first and `function` next. POLICY SET takes both without their names.
+            let words = fields.iter().flat_map(|(name, value)| {
+                let name = Some(name.plain()).filter(|it| it != "conflict" && it != "function");
+                name.into_iter().chain([value.plain()])
+            });
+            let rest: Vec<String> = words.collect();
             let before = [&b"POLICY"[..], b"SET", prefix].into_iter();
             let all = before.chain(rest.iter().map(String::as_bytes));
             self.say(&all.collect::<Vec<_>>())?;

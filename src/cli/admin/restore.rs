@@ -15,6 +15,7 @@ use crate::resp::MAX_REQUEST_BYTES;
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, replay, report};
 use crate::types::MAX_BULK_BYTES;
+use crate::types::Printable;
 
 /// Commands on their way, and their bytes, before their answers are read.
 const BATCH: usize = 512;
@@ -280,10 +281,21 @@ impl Sender<'_> {
             return Ok(());
         };
         self.flush()?;
-        if self.client.ask(&[&b"POLICY"[..], b"GET", prefix])? == Answer::Null {
-            self.client.ask(words)?;
+        if self.client.ask(&[&b"POLICY"[..], b"GET", prefix])? != Answer::Null {
+            return Ok(());
         }
-        Ok(())
+        match (self.client.call(words)?, words) {
+            // The data matters more than its policy, and SIBLINGS hides none of it.
+            (Answer::Error(text), [_, _, _, b"merge", _, options @ ..]) => {
+                tracing::warn!(prefix = %Printable::new(prefix), "restoring a MERGE policy as SIBLINGS: {text}");
+                let siblings: [&[u8]; 4] = [b"POLICY", b"SET", prefix, b"SIBLINGS"];
+                self.client
+                    .ask(&[&siblings[..], options].concat())
+                    .map(drop)
+            }
+            (Answer::Error(text), _) => bail!("{text}"),
+            _ => Ok(()),
+        }
     }
 
     /// Sends what waits, and what was not taken again, until all of it is.

@@ -3,9 +3,15 @@
 use std::sync::Arc;
 
 use crate::commands::args::Args;
+use crate::commands::scripting::find_merge_function;
 use crate::commands::{CommandError, Context, Flow, Outcome, help};
-use crate::node::{Conflict, Policy};
+use crate::membership::Capability;
+use crate::node::{Conflict, Node, Policy};
 use crate::resp::{Argv, Reply};
+use crate::types::Printable;
+
+/// The name is a part of the policy's fact.
+const FUNCTION_NAME_BYTES_MAX: usize = 512;
 
 fn count(args: &mut Args<'_>) -> Result<u8, CommandError> {
     u8::try_from(args.integer()?)
@@ -14,13 +20,35 @@ fn count(args: &mut Args<'_>) -> Result<u8, CommandError> {
         .ok_or(CommandError::NotInteger)
 }
 
+/// Checks the word after `MERGE`, and returns the name as its library spells it.
+fn merge_function(node: &Node, name: &[u8]) -> Result<String, String> {
+    node.view.load().require(Capability::Conflicts)?;
+    if name.len() > FUNCTION_NAME_BYTES_MAX {
+        return Err(format!(
+            "ERR the name of a merge function can have at most {FUNCTION_NAME_BYTES_MAX} bytes"
+        ));
+    }
+    match find_merge_function(node, name) {
+        Ok(callable) => Ok(callable.function.name.clone()),
+        Err(reason) => Err(format!(
+            "ERR the merge function '{}' {reason}",
+            Printable::new(name)
+        )),
+    }
+}
+
 pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 2);
     let prefix = args.bytes()?;
-    let conflict = if args.take("LWW") {
-        Conflict::Lww
+    let (conflict, function) = if args.take("LWW") {
+        (Conflict::Lww, None)
     } else if args.take("SIBLINGS") {
-        Conflict::Siblings
+        (Conflict::Siblings, None)
+    } else if args.take("MERGE") {
+        (
+            Conflict::Siblings,
+            Some(merge_function(context.node, args.bytes()?)?),
+        )
     } else {
         return Err(CommandError::Syntax);
     };
@@ -48,10 +76,11 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let _one_at_a_time = context.node.changing.lock();
     context.node.check_prefix(prefix)?;
     let mut policies = context.node.keyspace.policies.load().as_ref().clone();
-    policies.set(prefix, policy);
+    policies.set_with(prefix, policy, function.as_deref());
+    let text = policies.text(prefix);
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
-    let ticket = context.node.say_policy(prefix, Some(&policy));
+    let ticket = context.node.say_policy_text(prefix, text);
     Ok(context.once_kept(ticket, None))
 }
 
@@ -69,7 +98,7 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(context.once_kept(ticket, Some(1)))
 }
 
-fn describe(reply: &mut Reply<'_>, policy: &Policy) {
+fn describe(reply: &mut Reply<'_>, policy: &Policy, function: Option<&str>) {
     let rows: Vec<(&[u8], Option<u64>)> = vec![
         (b"r", policy.r.map(u64::from)),
         (b"w", policy.w.map(u64::from)),
@@ -80,12 +109,18 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy) {
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
-    reply.map(1 + set.len() + usize::from(policy.reads.is_some()));
+    reply
+        .map(1 + set.len() + usize::from(function.is_some()) + usize::from(policy.reads.is_some()));
     reply.bulk(b"conflict");
     reply.bulk(match policy.conflict {
         Conflict::Lww => b"lww",
+        Conflict::Siblings if function.is_some() => b"merge",
         Conflict::Siblings => b"siblings",
     });
+    if let Some(function) = function {
+        reply.bulk(b"function");
+        reply.bulk(function.as_bytes());
+    }
     for (name, value) in set {
         reply.bulk(name);
         reply.integer(value as i64);
@@ -98,8 +133,9 @@ fn describe(reply: &mut Reply<'_>, policy: &Policy) {
 
 pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let policies = context.node.keyspace.policies.load();
-    match policies.get(argv.get(2).unwrap_or_default()) {
-        Some(policy) => describe(&mut context.reply, &policy),
+    let prefix = argv.get(2).unwrap_or_default();
+    match policies.get(prefix) {
+        Some(policy) => describe(&mut context.reply, &policy, policies.function(prefix)),
         None => context.reply.null(),
     }
     Ok(Flow::Done)
@@ -110,7 +146,7 @@ pub(super) fn list(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     context.reply.map(policies.iter().len());
     for (prefix, policy) in policies.iter() {
         context.reply.bulk(prefix);
-        describe(&mut context.reply, policy);
+        describe(&mut context.reply, policy, policies.function(prefix));
     }
     Ok(Flow::Done)
 }

@@ -195,7 +195,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::new("prefix", ArgKind::String),
                     Arg::one_of(
                         "conflict",
-                        &[Arg::word("lww", "LWW"), Arg::word("siblings", "SIBLINGS")],
+                        &[
+                            Arg::word("lww", "LWW"),
+                            Arg::word("siblings", "SIBLINGS"),
+                            Arg::new("function", ArgKind::String).with("MERGE"),
+                        ],
                     ),
                     Arg::new("r", ArgKind::Integer).with("R").maybe(),
                     Arg::new("w", ArgKind::Integer).with("W").maybe(),

@@ -103,6 +103,14 @@ pub(super) fn serve<T>(calls: &RefCell<Calls<'_, '_>>, script: impl FnOnce() -> 
     CALL.set(&call, script)
 }
 
+/// Runs a merge function. It must not reach the commands of a script that is running on this thread.
+pub(super) fn refuse<T>(merge: impl FnOnce() -> T) -> T {
+    let call = |lua: &Lua, _: &MultiValue, _: Function| -> mlua::Result<Value> {
+        Err(raised(lua, "a merge function cannot call commands"))
+    };
+    CALL.set(&call, merge)
+}
+
 impl Calls<'_, '_> {
     /// Has the script done what others may have seen?
     pub(super) fn has_written(&self) -> bool {

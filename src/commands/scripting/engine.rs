@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
 use super::call::BEGINS_AGAIN;
-use super::watchdog::{in_time, in_time_at, stopped};
+use super::watchdog::{in_time, in_time_at, spend, stopped};
 use super::{guards, json_settings, library};
 use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
@@ -103,10 +103,18 @@ pub(super) fn discard() {
 
 impl Engine {
     fn new() -> mlua::Result<Self> {
+        Self::with_limit(MEMORY, None)
+    }
+
+    /// `restrictions` is Lua code that replaces standard functions before scripts get them.
+    pub(super) fn with_limit(memory: usize, restrictions: Option<&str>) -> mlua::Result<Self> {
         let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
-        lua.set_memory_limit(MEMORY)?;
+        lua.set_memory_limit(memory)?;
         let sealed = guards::install(&lua)?;
+        if let Some(code) = restrictions {
+            lua.load(code).set_name("=restrictions").exec()?;
+        }
         let prelude = lua
             .load(include_str!("prelude.lua"))
             .set_name("=prelude")
@@ -118,6 +126,7 @@ impl Engine {
         let keep = |chunk| lua.create_string(format!("={chunk}"));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
         lua.set_hook(triggers, |lua, _| {
+            spend(INSTRUCTIONS);
             if in_time(lua).is_ok() {
                 return Ok(VmState::Continue);
             }
@@ -173,14 +182,21 @@ impl Engine {
         text: &[u8],
         flushes: u64,
     ) -> mlua::Result<Function> {
-        if flushes != self.flushes || self.compiled.len() >= COMPILED_MAX {
+        if flushes != self.flushes {
             self.compiled.clear();
             self.flushes = flushes;
+        }
+        self.cached(name, text, SCRIPT_CHUNK)
+    }
+
+    fn cached(&mut self, name: &Name, text: &[u8], chunk: &str) -> mlua::Result<Function> {
+        if self.compiled.len() >= COMPILED_MAX {
+            self.compiled.clear();
         }
         if let Some(made) = self.compiled.get(name) {
             return Ok(made.clone());
         }
-        let made = self.compile(text, SCRIPT_CHUNK)?;
+        let made = self.compile(text, chunk)?;
         self.compiled.insert(*name, made.clone());
         Ok(made)
     }
@@ -193,6 +209,10 @@ impl Engine {
             }
             library => library?,
         };
+        self.run_library(library)
+    }
+
+    fn run_library(&self, library: Function) -> mlua::Result<Result<Table, String>> {
         json_settings::reset(&self.lua);
         Ok(match self.load.call(library)? {
             (true, Value::Table(registry)) => Ok(registry),
@@ -217,17 +237,18 @@ impl Engine {
                 Err(error) => return Ok(Err(error)),
             };
         }
-        let (registry, name) = (
-            self.libraries.get(&callable.library_id),
-            callable.function.name.to_ascii_lowercase(),
-        );
-        match registry
-            .map(|it| it.raw_get::<Option<Table>>(name))
-            .transpose()?
-            .flatten()
-        {
-            Some(entry) => entry.raw_get("callback").map(Ok),
-            None => Ok(Err("ERR Function not found".to_owned())),
+        callback(self.libraries.get(&callable.library_id), callable)
+    }
+
+    /// Runs the function's library again, so that its variables hold nothing from earlier calls.
+    pub(super) fn fresh_function(
+        &mut self,
+        callable: &Callable,
+    ) -> mlua::Result<Result<Function, String>> {
+        let library = self.cached(&callable.library_id, &callable.library.code, FUNCTION_CHUNK)?;
+        match self.run_library(library)? {
+            Ok(registry) => callback(Some(&registry), callable),
+            Err(error) => Ok(Err(error)),
         }
     }
 
@@ -243,6 +264,19 @@ impl Engine {
             .set_mode(mlua::chunk::ChunkMode::Text)
             .set_environment(self.globals.clone())
             .into_function()
+    }
+}
+
+/// A function in the registry of its library. The error is the reply.
+fn callback(
+    registry: Option<&Table>,
+    callable: &Callable,
+) -> mlua::Result<Result<Function, String>> {
+    let name = callable.function.name.to_ascii_lowercase();
+    let entry = registry.map(|it| it.raw_get::<Option<Table>>(name));
+    match entry.transpose()?.flatten() {
+        Some(entry) => entry.raw_get("callback").map(Ok),
+        None => Ok(Err("ERR Function not found".to_owned())),
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use mlua::Lua;
 use scoped_tls_hkt::scoped_thread_local;
+use smallvec::SmallVec;
 
 use super::call::BEGINS_AGAIN;
 use super::engine::Failure;
@@ -21,6 +22,12 @@ use crate::types::MonoMs;
 
 /// A script that runs longer is stopped: its keys are locked meanwhile.
 const LONGEST: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
+
+/// The instructions of a merge function. Unlike time, they run out at the same point on a busy node and an idle one.
+const MERGE_INSTRUCTIONS: u32 = 10_000_000;
+
+/// Bounds the time that a merge function spends in library functions, which count as one instruction each.
+const MERGE_LONGEST: Duration = Duration::from_secs(1);
 
 /// A slow script starts on a script worker for this long.
 const SLOW_MS: u64 = 60_000;
@@ -67,8 +74,14 @@ impl Stop {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     FirstSlice,
-    SecondSlice { ends: Instant },
+    SecondSlice {
+        ends: Instant,
+    },
     Slow,
+    /// It is a merge function, with so many instructions left. It is never listed, killed or moved.
+    Merge {
+        left: u32,
+    },
 }
 
 /// The watchdog of one run.
@@ -146,6 +159,9 @@ impl<'a> Watchdog<'a> {
 
     #[cold]
     fn judge(&self, now: Instant, age: Duration) -> Option<Stop> {
+        if let Phase::Merge { .. } = self.phase.get() {
+            return (age >= MERGE_LONGEST).then_some(Stop::Timeout);
+        }
         if self.list().is_killed() {
             return Some(Stop::Killed);
         }
@@ -161,7 +177,7 @@ impl<'a> Watchdog<'a> {
                 traits.update(self.name, |traits| traits.pace = Pace::Slow { until });
                 return (self.may_move && !self.has_written.get()).then_some(Stop::Move);
             }
-            Phase::SecondSlice { .. } | Phase::Slow => {}
+            Phase::SecondSlice { .. } | Phase::Slow | Phase::Merge { .. } => {}
         }
         None
     }
@@ -196,6 +212,31 @@ impl<'a> Watchdog<'a> {
     pub(super) fn verdict(&self) -> Option<(Stop, Option<usize>)> {
         Some((self.stop.get()?, self.line.get()))
     }
+}
+
+/// Runs a merge function under a watchdog of its own, also inside a script. `None`: it was stopped.
+pub(super) fn watch_merge<T>(node: &Node, name: &Name, merge: impl FnOnce() -> T) -> Option<T> {
+    let watchdog = Watchdog::new(node, name, Held::Only(SmallVec::new()), false);
+    watchdog.phase.set(Phase::Merge {
+        left: MERGE_INSTRUCTIONS,
+    });
+    let ran = WATCHDOG.set(&watchdog, merge);
+    watchdog.verdict().is_none().then_some(ran)
+}
+
+/// Counts instructions that have run against the budget of a merge function.
+pub(super) fn spend(instructions: u32) {
+    if !WATCHDOG.is_set() {
+        return;
+    }
+    WATCHDOG.with(|it| {
+        if let Phase::Merge { left } = it.phase.get() {
+            match left.checked_sub(instructions) {
+                Some(left) => it.phase.set(Phase::Merge { left }),
+                None => it.stop(Stop::Timeout),
+            }
+        }
+    });
 }
 
 /// Ends a script that must stop. No hook runs while Rust works for it, so long functions call this themselves.

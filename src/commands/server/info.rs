@@ -315,6 +315,8 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "siblings_created" => sums.siblings_created.load(Relaxed),
         "siblings_resolved" => sums.siblings_resolved.load(Relaxed),
         "conflicts_masked" => sums.conflicts_masked.load(Relaxed),
+        "merge_calls" => sums.merge_calls.load(Relaxed),
+        "merge_failures" => sums.merge_failures.load(Relaxed),
         "context_rejected" => sums.contexts_rejected.load(Relaxed),
         "table_bytes" => sums.table_bytes.load(Relaxed),
         "dirty_bytes" => sums.dirty_bytes.load(Relaxed),

@@ -142,6 +142,9 @@ fn put_shown(
         complete: true,
     });
     let mut stage = Stage::unlogged();
+    if keys.keyspace().policies.load().function_for(key).is_some() {
+        keyspace.adopt_policies(keys.keyspace());
+    }
     let mut apart = Locked::new(&keyspace, Database(0), keys.now, &mut stage);
     apart.lock_all();
     for (copy, actors) in copies.iter().zip(&numbers) {
@@ -158,7 +161,11 @@ fn put_shown(
     if record.is_dead(keys.now) {
         return Ok(Restored::Known);
     }
-    let siblings: Vec<&Version> = record.live_siblings(keys.now).collect();
+    // A merge function also gets the concurrent deletes.
+    let siblings: Vec<&Version> = match keys.keyspace().merge_function(key, &record, keys.now) {
+        Some(_) => record.unexpired_siblings(keys.now).collect(),
+        None => record.live_siblings(keys.now).collect(),
+    };
     if siblings.len() > 1 && !record.is_counted() {
         put_siblings(keys, key, siblings, &table)?;
     } else if let Some(whole) = apart.whole(key)? {
@@ -182,12 +189,12 @@ fn put_siblings(
 ) -> Result<(), Refusal> {
     siblings.sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
     for (place, version) in siblings.into_iter().enumerate() {
-        let value = version.value.as_deref().unwrap_or_default();
+        let value = version.value.as_deref();
         if place == 0 {
-            keys.set(key, value, deadline(version.expiry))?;
+            keys.overwrite(key, value, version.expiry, None)?;
         } else {
             let unseen = History::default();
-            keys.write_with_context(key, &unseen, Some(value), version.expiry)?;
+            keys.write_with_context(key, &unseen, value, version.expiry)?;
         }
     }
     Ok(())

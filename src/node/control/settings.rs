@@ -140,8 +140,7 @@ fn fact_of(setting: &Setting, config: &Config) -> Said {
     (setting.name.into(), setting.get(config).into())
 }
 
-fn policy_fact(prefix: &[u8], policy: Option<&Policy>) -> Said {
-    let text = policy.map(Policy::to_string).unwrap_or_default();
+fn policy_fact(prefix: &[u8], text: String) -> Said {
     ([POLICY, prefix].concat().into(), text.into())
 }
 
@@ -171,7 +170,12 @@ impl Node {
 
     /// Tells the cluster the policy of a prefix, or that it has none any more.
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
-        self.facts.say(vec![policy_fact(prefix, policy)])
+        self.say_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
+    }
+
+    /// The same for the [text](Policies::text) of a policy, which can name a merge function.
+    pub(crate) fn say_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
+        self.facts.say(vec![policy_fact(prefix, text)])
     }
 
     /// What a cluster begins with: the settings and policies of the node that founds it.
@@ -180,10 +184,10 @@ impl Node {
         let settings = shared().map(|setting| fact_of(setting, &config));
         let settings = settings.filter(|(_, value)| !value.is_empty());
         let policies = self.keyspace.policies.load();
-        let policies = policies
+        let facts = policies
             .iter()
-            .map(|(prefix, policy)| policy_fact(prefix, Some(policy)));
-        settings.chain(policies).collect()
+            .map(|(prefix, _)| policy_fact(prefix, policies.text(prefix)));
+        settings.chain(facts).collect()
     }
 
     /// Takes on what the cluster agrees upon. The first time, a file that says otherwise is told.
@@ -246,11 +250,11 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
         let prefix = name.get(POLICY.len()..).unwrap_or_default();
         let text = String::from_utf8_lossy(value);
         let conflict = held.get(prefix).unwrap_or_default().conflict;
-        let policy = Policy::parse(&text, conflict);
-        if policy.to_string() != text {
+        policies.set_text(prefix, &text, conflict);
+        let policy = policies.text(prefix);
+        if policy != text {
             tracing::warn!(?name, %text, %policy, "a policy has options that this version does not support");
         }
-        policies.set(prefix, policy);
     }
     policies
 }
@@ -365,7 +369,8 @@ mod tests {
         let mut facts = Registers::default();
         for number in 0..MAX_POLICIES {
             let prefix = number.to_string();
-            let said = policy_fact(prefix.as_bytes(), (number > 0).then_some(&policy));
+            let text = (number > 0).then(|| policy.to_string());
+            let said = policy_fact(prefix.as_bytes(), text.unwrap_or_default());
             tell(&mut facts, 1, vec![said]);
         }
         assert_eq!(node.check_prefix(b"new"), Ok(()));

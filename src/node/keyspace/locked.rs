@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use super::collection::slab::Collections;
 use super::eviction::victims::Use;
 use super::hlc::Pinned;
+use super::merge_policy::MergeFailure;
 use super::partition::{Partition, Space};
 use super::prefetch::glance;
 use super::{Keyspace, Place};
@@ -30,6 +31,9 @@ pub enum Refusal {
     /// Several versions, under policy `siblings`.
     #[error("CONFLICT {0} concurrent versions of this key; use GETVERSIONS and PUTCTX")]
     Conflict(usize),
+    /// Several versions, which the function of policy `merge` could not merge.
+    #[error(transparent)]
+    Unmerged(Box<MergeFailure>),
     /// The key holds another type.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,

@@ -10,7 +10,7 @@
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
 //! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `events`: keyspace notifications.
-//! - `hlc`, `policy`: the clock and conflict policies.
+//! - `hlc`, `policy`, `merge_policy`: the clock, conflict policies and their merge functions.
 //! - `prefetch`, `large_values`: optimisations.
 
 pub(super) mod blocked;
@@ -29,6 +29,7 @@ pub(super) mod lazy_free;
 pub(super) mod locked;
 pub(crate) mod long_scripts;
 pub(super) mod merge;
+pub(crate) mod merge_policy;
 pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;
@@ -38,7 +39,7 @@ pub(super) mod write;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
@@ -56,6 +57,7 @@ use events::Events;
 use eviction::victims::{Eviction, Use};
 use hlc::HybridClock;
 use long_scripts::LongScripts;
+use merge_policy::MergeRunner;
 use partition::Partition;
 use policy::Policies;
 
@@ -104,6 +106,10 @@ pub struct Sums {
     pub(crate) filter_bytes: Arc<AtomicU64>,
     /// Reads that found siblings and showed one.
     pub conflicts_masked: AtomicU64,
+    /// Runs of merge functions.
+    pub(crate) merge_calls: AtomicU64,
+    /// Merges that failed, or whose function was missing.
+    pub(crate) merge_failures: AtomicU64,
     /// Siblings made by writes.
     pub siblings_created: AtomicU64,
     /// The most that a write here has left a key with.
@@ -165,6 +171,8 @@ pub struct Keyspace {
     pub(super) resets: AtomicU64,
     /// Conflict policies by prefix.
     pub policies: ArcSwap<Policies>,
+    /// Runs their merge functions. Set when the node starts.
+    pub(crate) merge_runner: OnceLock<Arc<dyn MergeRunner>>,
     /// How eviction counts uses, and what it does.
     pub eviction: Eviction,
     /// Now, as entries note their use (seconds since the node started).
@@ -215,6 +223,7 @@ impl Keyspace {
             flushed: ArcSwap::from_pointee(Vec::new()),
             resets: AtomicU64::new(0),
             policies: ArcSwap::from_pointee(Policies::default()),
+            merge_runner: OnceLock::new(),
             eviction: Eviction::default(),
             use_clock: AtomicU32::new(0),
             may_be_cold: AtomicBool::new(!founding.complete),

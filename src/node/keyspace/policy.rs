@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use crate::session::Reads;
 
@@ -83,6 +84,9 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policies {
     by_prefix: BTreeMap<Vec<u8>, Policy>,
+    /// The merge functions of some policies. Those have [`Conflict::Siblings`], which is all that an older release and
+    /// the commit log keep of them: without the function, a read fails and hides nothing.
+    functions: BTreeMap<Vec<u8>, Arc<str>>,
 }
 
 impl Policies {
@@ -92,11 +96,43 @@ impl Policies {
         if self.by_prefix.is_empty() {
             return Policy::default();
         }
-        self.by_prefix
-            .iter()
+        self.longest_match(key)
+            .map_or_else(Policy::default, |(_, policy)| *policy)
+    }
+
+    #[inline]
+    fn longest_match(&self, key: &[u8]) -> Option<(&[u8], &Policy)> {
+        self.iter()
             .filter(|(prefix, _)| key.starts_with(prefix))
             .max_by_key(|(prefix, _)| prefix.len())
-            .map_or_else(Policy::default, |(_, policy)| *policy)
+    }
+
+    /// The merge function of a key's policy.
+    pub(crate) fn function_for(&self, key: &[u8]) -> Option<&Arc<str>> {
+        self.functions.get(self.longest_match(key)?.0)
+    }
+
+    /// The merge function of exactly this prefix.
+    pub(crate) fn function(&self, prefix: &[u8]) -> Option<&str> {
+        self.functions.get(prefix).map(|name| &**name)
+    }
+
+    pub(crate) fn has_functions(&self) -> bool {
+        !self.functions.is_empty()
+    }
+
+    /// The policy of a prefix as the cluster's facts have it: `siblings w=1 merge=name`. Empty if there is none.
+    pub(crate) fn text(&self, prefix: &[u8]) -> String {
+        match (self.get(prefix), self.function(prefix)) {
+            (Some(policy), Some(function)) => format!("{policy} merge={function}"),
+            (policy, _) => policy.map(|it| it.to_string()).unwrap_or_default(),
+        }
+    }
+
+    /// Sets the policy of a prefix from its [text](Self::text). `conflict` is as in [`Policy::parse`].
+    pub(crate) fn set_text(&mut self, prefix: &[u8], text: &str, conflict: Conflict) {
+        let function = text.split(' ').find_map(|word| word.strip_prefix("merge="));
+        self.set_with(prefix, Policy::parse(text, conflict), function);
     }
 
     /// Is none set?
@@ -112,11 +148,21 @@ impl Policies {
 
     /// Sets the policy of a prefix.
     pub fn set(&mut self, prefix: &[u8], policy: Policy) {
+        self.set_with(prefix, policy, None);
+    }
+
+    /// Sets the policy of a prefix and its merge function.
+    pub(crate) fn set_with(&mut self, prefix: &[u8], policy: Policy, function: Option<&str>) {
         self.by_prefix.insert(prefix.to_vec(), policy);
+        match function {
+            Some(function) => self.functions.insert(prefix.to_vec(), function.into()),
+            None => self.functions.remove(prefix),
+        };
     }
 
     /// Removes the policy of a prefix; was there one?
     pub fn remove(&mut self, prefix: &[u8]) -> bool {
+        self.functions.remove(prefix);
         self.by_prefix.remove(prefix).is_some()
     }
 
@@ -176,6 +222,19 @@ mod tests {
             let parsed = Policy::parse(later, Conflict::Siblings);
             assert_eq!(parsed, known, "{later}");
         }
+    }
+
+    /// The released version reads the text with [`Policy::parse`].
+    #[test]
+    fn an_older_node_reads_a_merge_policy_as_siblings() {
+        let (mut policies, text) = (Policies::default(), "siblings w=1 merge=f");
+        policies.set_text(b"cart:", text, Conflict::Lww);
+        assert_eq!(policies.function(b"cart:"), Some("f"));
+        assert_eq!(policies.text(b"cart:"), text);
+        assert_eq!(
+            Policy::parse(text, Conflict::Lww).to_string(),
+            "siblings w=1"
+        );
     }
 
     #[test]

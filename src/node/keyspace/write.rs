@@ -55,10 +55,16 @@ impl Locked<'_> {
 
     /// DEL: a tombstone over all that this node sees. A key that is missing stays unwritten.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Refusal> {
-        if !self.exists(key)? {
-            // What has outlived the deadline of a collection would show once that has ended.
+        let exists = match self.exists(key) {
+            // Only its reply needs the merged value, so it works when the function does not.
+            Err(Refusal::Unmerged(_)) => true,
+            exists => exists?,
+        };
+        if !exists {
+            // What has outlived the deadline of a collection would show once that has ended. So would siblings that
+            // merge to nil, once their function changes.
             let place = self.place(key);
-            if self.collection_at(place, key).is_some() {
+            if self.collection_at(place, key).is_some() || self.needs_merge(key) {
                 self.overwrite(key, None, None, None)?;
             }
             return Ok(false);

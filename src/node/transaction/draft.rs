@@ -61,7 +61,12 @@ struct State {
 
 impl State {
     fn of(keys: &mut Locked<'_>, name: &[u8]) -> Self {
-        let expiry = keys.expiry_of(name).ok().flatten();
+        // Whatever siblings merge to, a command that changes them writes the whole key, so their function need not run.
+        let expiry = if keys.needs_merge(name) {
+            Some(None)
+        } else {
+            keys.expiry_of(name).ok().flatten()
+        };
         Self {
             fingerprint: keys.fingerprint(name),
             exists: expiry.is_some(),
@@ -189,7 +194,7 @@ impl Copies<'_, '_> {
             floor: Floor::default(),
             complete: true,
         });
-        keyspace.policies.store(real.policies.load_full());
+        keyspace.adopt_policies(real);
         let mut stage = Stage::sampling(Sampler::seeded(seed));
         // List positions end in their writer's name, which must differ between nodes.
         stage.minted_by = Some((actor, own_actor(real).0));

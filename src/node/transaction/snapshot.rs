@@ -32,6 +32,14 @@ pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snap
         return Ok(None);
     }
     let fingerprint = keys.fingerprint(name);
+    if keys.needs_merge(name) {
+        // The executor merges them, so a function that fails is the error of one command and not of the transaction.
+        let bytes = record_of(keys, name).ok_or(CodecError::Unreadable)?;
+        return Ok(Some(Snapshot {
+            fingerprint,
+            content: Content::Record { bytes },
+        }));
+    }
     if !keys.touch(name)? {
         let content = Content::Missing;
         return Ok(Some(Snapshot {

@@ -1,6 +1,6 @@
 //! Reads the visible value of a key.
 //!
-//! What readers see of a key: the winner of its versions, as its policy says, or its collection.
+//! What readers see of a key: the winner or the merge of its versions, as its policy says, or its collection.
 
 use std::sync::atomic::Ordering;
 
@@ -12,13 +12,13 @@ use crate::types::WallMs;
 use crate::version::History;
 
 impl Locked<'_> {
-    /// A key as GET shows it. Errors: CONFLICT under policy `siblings`, WRONGTYPE.
+    /// A key as GET shows it. Errors: CONFLICT under policy `siblings` or if a merge function fails, WRONGTYPE.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
         self.show(key, true, true)
     }
 
-    /// A key as STRLEN, TTL and TYPE show it: the winner's view, never CONFLICT.
+    /// A key as STRLEN, TTL and TYPE show it: CONFLICT only if a merge function fails.
     pub fn peek(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
         self.show(key, false, false)
     }
@@ -119,7 +119,7 @@ impl Locked<'_> {
             }
             Peek::Simple(_) | Peek::General => {
                 let decoded = record::decode(found.record())?;
-                let shown = decoded.shown_kind(now, &keyspace.actors.lock());
+                let shown = keyspace.shown_kind(key, &decoded, now)?;
                 let is_other = shown.is_some_and(|shown| shown != kind);
                 return if is_other {
                     Err(Refusal::WrongType)
@@ -155,8 +155,11 @@ fn show_general<'r>(
     now: WallMs,
 ) -> Result<Option<Shown<'r>>, Refusal> {
     keyspace.tracking.note_siblings(key, decoded, now);
+    if decoded.has_conflict(now) {
+        decoded.unite_hyperloglogs(now, &keyspace.actors.lock());
+        keyspace.merge_siblings(key, decoded, now)?;
+    }
     let actors = keyspace.actors.lock();
-    decoded.unite_hyperloglogs(now, &actors);
     if decoded
         .shown_kind(now, &actors)
         .is_some_and(|kind| kind != Kind::String)

@@ -42,7 +42,7 @@ impl Select<'_> {
             return None;
         }
         if !matches!(record::peek(bytes), Ok(Peek::Collection(_) | Peek::Packed)) {
-            return self.of_record(keyspace, bytes, now);
+            return self.of_record(keyspace, (key, bytes), now);
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
         match self {
@@ -62,7 +62,7 @@ impl Select<'_> {
             return None;
         }
         if !Head::is(bytes) {
-            return self.of_record(keyspace, bytes, now);
+            return self.of_record(keyspace, (key, bytes), now);
         }
         let head = Head::decode(bytes).ok()?;
         match self {
@@ -78,14 +78,23 @@ impl Select<'_> {
         }
     }
 
-    fn of_record(self, keyspace: &Keyspace, bytes: &[u8], now: WallMs) -> Option<Kind> {
+    fn of_record(
+        self,
+        keyspace: &Keyspace,
+        (key, bytes): (&[u8], &[u8]),
+        now: WallMs,
+    ) -> Option<Kind> {
         match (self, record::peek(bytes).ok()?) {
             (Self::Live, Peek::Simple(Simple { expiry, value, .. })) => {
                 (value.is_some() && expiry.is_none_or(|at| now < at)).then_some(Kind::String)
             }
             (Self::Live, _) => {
                 let decoded = record::decode(bytes).ok()?;
-                decoded.shown_kind(now, &keyspace.actors.lock())
+                // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
+                let merged = keyspace
+                    .merge_function(key, &decoded, now)
+                    .map(|_| Kind::String);
+                merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.lock()))
             }
             (Self::Conflicts(_), Peek::Simple(_)) => None,
             (Self::Conflicts(_), _) if record::plain_dot(bytes).is_some() => None,

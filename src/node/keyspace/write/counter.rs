@@ -182,6 +182,15 @@ impl Locked<'_> {
                 .filter(is_others)
                 .all(|dot| settled.covers(dot));
         let (siblings, mut begins) = (record.sibling_count(), shown.is_none());
+        if let Some(draft) = &mut self.stage.draft
+            && self
+                .keyspace
+                .merge_function(key, &record, self.now)
+                .is_some()
+        {
+            // The seat gets the total. To add to the merged value it would run the function, which may fail there.
+            draft.replaced(self.database, key);
+        }
         // A deadline needs a value to be of; siblings become one, as by any write that reads first.
         if (begins || folds) && expiry.is_some() || siblings > 1 {
             let mint = self.mint_for(place, key, record.history());

@@ -33,6 +33,15 @@ impl Locked<'_> {
         }
         let mut record = self.record(key)?;
         let now = self.now;
+        if self.keyspace.merge_function(key, &record, now).is_some() {
+            // The expiry time belongs to the merged value, which replaces the siblings.
+            let Some(merged) = self.peek(key)?.map(|shown| shown.value.to_vec()) else {
+                return Ok(false);
+            };
+            return self
+                .overwrite(key, Some(&merged), expiry, None)
+                .map(|()| true);
+        }
         if record.sibling_count() > 1 || record.is_counted() {
             // With siblings only the winner gets the deadline; the others keep their own.
             let place = self.place(key);

@@ -131,7 +131,7 @@ impl<'c, 'a> Change<'c, 'a> {
             }
         }
         let before = self.locked.record(self.key)?;
-        let shown = before.shown_kind(self.locked.now, &keyspace.actors.lock());
+        let shown = keyspace.shown_kind(self.key, &before, self.locked.now)?;
         if shown.is_some() {
             return Err(Refusal::WrongType);
         }

@@ -1,0 +1,152 @@
+//! The policy `MERGE`: an application's function turns the siblings of a string into the value that commands see.
+//!
+//! A read stores nothing. A write that follows it under the same lock supersedes the versions that it merged.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Keyspace;
+use super::locked::{Locked, Refusal};
+use crate::record::{self, Cell, Counts, Kind, Peek, Record, Version};
+use crate::types::WallMs;
+use crate::version::lww_order;
+
+/// Runs merge functions. The scripting layer, which is above this one, provides it.
+pub(crate) trait MergeRunner: Debug + Send + Sync {
+    /// Merges the versions of a key, newest first. `None` is a delete, in the versions and in the result. The error is
+    /// the reason for the client.
+    fn run(
+        &self,
+        function: &str,
+        key: &[u8],
+        versions: &[Option<Bytes>],
+    ) -> Result<Option<Bytes>, String>;
+}
+
+/// Why the siblings of a key could not be merged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "CONFLICT {versions} concurrent versions of this key, and the merge function '{function}' {reason}; use \
+     GETVERSIONS and PUTCTX"
+)]
+pub struct MergeFailure {
+    versions: usize,
+    function: Arc<str>,
+    reason: String,
+}
+
+impl Keyspace {
+    /// Makes a keyspace of copies treat conflicts as `real` does.
+    pub(crate) fn adopt_policies(&self, real: &Self) {
+        self.policies.store(real.policies.load_full());
+        if let Some(runner) = real.merge_runner.get() {
+            self.merge_runner.get_or_init(|| Arc::clone(runner));
+        }
+    }
+
+    /// The function that decides what this record shows. `None`: it has no conflict, or its policy has no function.
+    pub(in crate::node) fn merge_function(
+        &self,
+        key: &[u8],
+        record: &Record,
+        now: WallMs,
+    ) -> Option<Arc<str>> {
+        if !record.has_conflict(now) {
+            return None;
+        }
+        self.policies.load().function_for(key).cloned()
+    }
+
+    /// Replaces the siblings of a record [as readers see it](Record::into_read) by their merged value, if its policy
+    /// has a function. The result must not be stored. The caller must not hold the table of actors.
+    pub(super) fn merge_siblings(
+        &self,
+        key: &[u8],
+        read: &mut Record,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
+        let Some(function) = self.merge_function(key, read, now) else {
+            return Ok(());
+        };
+        let mut versions: Vec<&Version> = read.unexpired_siblings(now).collect();
+        {
+            let actors = self.actors.lock();
+            versions.sort_by(|a, b| lww_order((b.stamp, b.dot), (a.stamp, a.dot), &actors));
+        }
+        let Some(&newest) = versions.first() else {
+            return Ok(());
+        };
+        let value = if versions.len() == 1 {
+            newest.value.clone()
+        } else {
+            self.run_merge(function, key, &versions)?
+        };
+        let merged = Version {
+            value,
+            expiry: read.last_expiry_of_siblings(now),
+            counts: Counts::default(),
+            ..*newest
+        };
+        let (history, mut cells) = std::mem::take(read).into_parts();
+        let is_string = |cell: &&mut Cell| cell.kind == Kind::String;
+        if let Some(cell) = cells.iter_mut().find(is_string) {
+            cell.versions = [merged].into();
+        }
+        *read = Record::from_parts(history, cells);
+        Ok(())
+    }
+
+    fn run_merge(
+        &self,
+        function: Arc<str>,
+        key: &[u8],
+        versions: &[&Version],
+    ) -> Result<Option<Bytes>, Refusal> {
+        let values: Vec<Option<Bytes>> = versions.iter().map(|it| it.value.clone()).collect();
+        let merged = match self.merge_runner.get() {
+            Some(runner) => runner.run(&function, key, &values),
+            None => Err("cannot run before the node has started".to_owned()),
+        };
+        merged.map_err(|reason| {
+            Refusal::Unmerged(Box::new(MergeFailure {
+                versions: values.len(),
+                function,
+                reason,
+            }))
+        })
+    }
+
+    /// The type that a record shows under its key's policy.
+    pub(super) fn shown_kind(
+        &self,
+        key: &[u8],
+        record: &Record,
+        now: WallMs,
+    ) -> Result<Option<Kind>, Refusal> {
+        if self.merge_function(key, record, now).is_none() {
+            return Ok(record.shown_kind(now, &self.actors.lock()));
+        }
+        let mut read = record.clone().into_read();
+        read.unite_hyperloglogs(now, &self.actors.lock());
+        self.merge_siblings(key, &mut read, now)?;
+        Ok(read.shown_kind(now, &self.actors.lock()))
+    }
+}
+
+impl Locked<'_> {
+    /// Whether a key is a string whose siblings a function merges. This does not run the function.
+    pub(in crate::node) fn needs_merge(&mut self, key: &[u8]) -> bool {
+        let (keyspace, now) = (self.keyspace, self.now);
+        if !keyspace.policies.load().has_functions() {
+            return false;
+        }
+        self.record_bytes(key, false).is_some_and(|bytes| {
+            matches!(record::peek(bytes), Ok(Peek::General))
+                && record::plain_dot(bytes).is_none()
+                && record::decode(bytes)
+                    .is_ok_and(|record| keyspace.merge_function(key, &record, now).is_some())
+        })
+    }
+}
