@@ -3,60 +3,92 @@ begins with.
 
     python3 examples/shopping_cart.py target/release/dynamo [PORT]
 
-Starts a cluster of five nodes, parts it, and lets one customer shop on both sides. The cart is kept in two
-ways: as a set, whose members merge by themselves, and as a value of the application's own, whose
-versions the application merges.
+Starts a cluster of four nodes and splits it. One customer shops on both sides: bread is added on one, while
+milk is removed and eggs are added on the other. The cart is kept in three ways, and the milk returns in none.
 """
 
-import json
 import subprocess
 import sys
-import time
+from pathlib import Path
 
+import cart
 import redis
 
 
 class SetCart:
-    """One member for each item. Adding wins over a removal that has not seen it."""
+    """One member for each item. A removal deletes the adds that it has seen, and no others."""
 
-    def __init__(self, client, key):
-        self.client, self.key = client, key
+    key = "set:cart"
 
-    def put(self, item):
-        self.client.sadd(self.key, item)
+    def __init__(self, client: redis.Redis) -> None:
+        self.client = client
 
-    def items(self):
-        return sorted(self.client.smembers(self.key))
+    def add(self, item: str) -> None:
+        cart.retrying(lambda: self.client.sadd(self.key, item))
+
+    def remove(self, item: str) -> None:
+        cart.retrying(lambda: self.client.srem(self.key, item))
+
+    def items(self) -> list[str]:
+        return sorted(cart.retrying(lambda: self.client.smembers(self.key)))
+
+
+class MergedCart:
+    """GET and SET, while the server merges siblings with cart.lua."""
+
+    key = "merged:cart"
+
+    def __init__(self, client: redis.Redis) -> None:
+        self.client = client
+
+    def add(self, item: str) -> None:
+        self.update(cart.add(item))
+
+    def remove(self, item: str) -> None:
+        self.update(cart.remove(item))
+
+    def update(self, change: cart.Change) -> None:
+        def attempt() -> None:
+            with self.client.pipeline() as pipeline:
+                # Without WATCH, the SET would also replace a sibling that arrives after the GET.
+                pipeline.watch(self.key)
+                changed = change(cart.merge([pipeline.get(self.key) or ""]))
+                pipeline.multi()
+                pipeline.set(self.key, cart.encode(changed))
+                pipeline.execute()
+
+        cart.retrying(attempt)
+
+    def items(self) -> list[str]:
+        return cart.items(cart.merge([cart.retrying(lambda: self.client.get(self.key)) or ""]))
 
 
 class VersionedCart:
-    """A JSON list. Versions that were written apart are all kept, until a write has seen them all."""
+    """GETVERSIONS and PUTCTX, while the application merges siblings."""
 
-    def __init__(self, client, key):
-        self.client, self.key = client, key
+    key = "versioned:cart"
 
-    def read(self):
-        context, versions = self.client.execute_command("GETVERSIONS", self.key)
-        return context, {item for version in versions for item in json.loads(version)}
+    def __init__(self, client: redis.Redis) -> None:
+        self.client = client
 
-    def put(self, item):
-        try:
-            context, items = self.read()
-        except redis.ResponseError:
-            # Nobody who has the cart can be reached. What was not seen stays, beside what is put.
-            context, items = "", set()
-        merged = json.dumps(sorted(items | {item}))
-        self.client.execute_command("PUTCTX", self.key, context, merged)
+    def add(self, item: str) -> None:
+        self.update(cart.add(item))
 
-    def items(self):
-        return sorted(self.read()[1])
+    def remove(self, item: str) -> None:
+        self.update(cart.remove(item))
+
+    def update(self, change: cart.Change | None) -> cart.Cart:
+        return cart.retrying(lambda: cart.read_merge_write(self.client, self.key, change))
+
+    def items(self) -> list[str]:
+        return cart.items(self.update(None))
 
 
 class Cluster:
     """`dynamo demo`, and its prompt."""
 
     def __init__(self, program, port):
-        command = [program, "demo", "--nodes", "5", "--memory", "--port", str(port)]
+        command = [program, "demo", "--nodes", "4", "--memory", "--port", str(port)]
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
         self.answer()
@@ -80,35 +112,29 @@ class Cluster:
         self.process.wait()
 
 
-def when_they_agree(carts, patience=30.0):
-    """What all nodes show once they have told each other."""
-    deadline = time.monotonic() + patience
-    while True:
-        try:
-            first, *others = [cart.items() for cart in carts]
-            if all(items == first for items in others):
-                return first
-        except redis.ResponseError:
-            pass  # Some have not found each other again yet.
-        if time.monotonic() > deadline:
-            raise SystemExit("the nodes do not agree")
-        time.sleep(0.1)
-
-
 def main(program, port):
     cluster = Cluster(program, port)
     try:
-        here, there = (redis.Redis(port=port + node, decode_responses=True) for node in (0, 2))
-        for kind in (SetCart, VersionedCart):
-            ours, theirs = (kind(client, f"cart:{kind.__name__}") for client in (here, there))
-            ours.put("milk")
-            when_they_agree([ours, theirs])
-            cluster.say("\\partition 1,2 | 3,4,5")
-            ours.put("bread")
-            theirs.put("eggs")
-            print("  bread on one side, eggs on the other")
-            cluster.say("\\heal")
-            print("  the cart:", *when_they_agree([ours, theirs]))
+        here, there, everywhere = (redis.Redis(port=port + node, decode_responses=True) for node in (0, 2, 3))
+        library = Path(__file__).with_name("cart.lua").read_text()
+        cart.retrying(lambda: here.function_load(library, replace=True))
+        # A side that has only one of a cart's three copies reads from that one.
+        for policy in "set: LWW", "merged: MERGE cart_merge", "versioned: SIBLINGS":
+            here.execute_command("POLICY", "SET", *policy.split(), "READS", "AVAILABLE")
+        # This client writes and reads all copies, so the output does not depend on how fast they are repaired.
+        everywhere.execute_command("QUORUM", "R", 3, "W", 3, "READS", "STRICT")
+        kinds = SetCart, MergedCart, VersionedCart
+        for kind in kinds:
+            kind(everywhere).add("milk")
+        cluster.say("\\partition 1,2 | 3,4")
+        for kind in kinds:
+            kind(there).remove("milk")
+            kind(there).add("eggs")
+            kind(here).add("bread")
+            print(f"  {kind.__name__}:", *kind(here).items(), "|", *kind(there).items())
+        cluster.say("\\heal")
+        for kind in kinds:
+            print(f"  {kind.__name__}:", *kind(everywhere).items())
     finally:
         cluster.close()
 

@@ -10,6 +10,8 @@
     reason = "a test of processes lives in real time; a panic is how it fails, people read it"
 )]
 
+#[path = "compat/carts.rs"]
+mod carts;
 mod common;
 #[path = "compat/manual.rs"]
 mod manual;
