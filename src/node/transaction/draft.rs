@@ -61,12 +61,9 @@ struct State {
 
 impl State {
     fn of(keys: &mut Locked<'_>, name: &[u8]) -> Self {
-        // Whatever siblings merge to, a command that changes them writes the whole key, so their function need not run.
-        let expiry = if keys.needs_merge(name) {
-            Some(None)
-        } else {
-            keys.expiry_of(name).ok().flatten()
-        };
+        // A command that changes merged siblings writes the whole key, so their function need not run.
+        let merged = keys.needs_merge(name).then_some(None);
+        let expiry = merged.or_else(|| keys.expiry_of(name).ok().flatten());
         Self {
             fingerprint: keys.fingerprint(name),
             exists: expiry.is_some(),
