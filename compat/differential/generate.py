@@ -410,7 +410,8 @@ class Generator(sorted_sets.SortedSets, lists.Lists, hyperloglogs.HyperLogLogs):
         if draw < 0.08:
             return sealed[:-1] + bytes([sealed[-1] ^ 1])
         if draw < 0.12:
-            return payload.dump(value, 99)
+            # A later version under the old checksum. With the right one, only Redis would refuse it.
+            return sealed[:-10] + b"\x63" + sealed[-9:]
         if draw < 0.16:
             return sealed[: self.random.randrange(len(sealed))]
         return sealed

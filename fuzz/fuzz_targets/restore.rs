@@ -2,9 +2,11 @@
 //! that it takes comes back from its own DUMP.
 //!
 //! The input is a payload without its footer, so that the fuzzer need not find a checksum; it is
-//! also tried as it is.
+//! also tried as it is, with Valkey's version, and as the records of an RDB file.
 
 #![no_main]
+
+use std::io::Read as _;
 
 use dynamo::rdb::{self, Restored, crc64, restore};
 use libfuzzer_sys::fuzz_target;
@@ -21,12 +23,21 @@ fn dump(value: &Restored) -> Vec<u8> {
     }
 }
 
-fuzz_target!(|body: &[u8]| {
-    let _ = restore(body);
+fn seal(body: &[u8], version: u16) -> Vec<u8> {
     let mut payload = body.to_vec();
-    payload.extend_from_slice(&10_u16.to_le_bytes());
+    payload.extend_from_slice(&version.to_le_bytes());
     let checksum = crc64::checksum(&payload);
     payload.extend_from_slice(&checksum.to_le_bytes());
+    payload
+}
+
+fuzz_target!(|body: &[u8]| {
+    let _ = restore(body);
+    let _ = restore(&seal(body, 80));
+    for header in [b"REDIS0014", b"VALKEY080"] {
+        let _ = rdb::check_file(header.as_slice().chain(body));
+    }
+    let payload = seal(body, 10);
     if let Ok(value) = restore(&payload) {
         let again = restore(&dump(&value)).expect("what was dumped here is read here");
         match (&value, &again) {

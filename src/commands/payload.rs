@@ -3,22 +3,25 @@
 
 use super::stream;
 use crate::node::{Change, Deadline, Locked, Refusal};
-use crate::rdb::{self, RestoreError, Restored};
+use crate::rdb::{self, PayloadError, Restored};
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
 
-/// The value in a payload. [`Restored`] is public, so it cannot get a variant for streams.
+/// A value that the keyspace can hold.
 pub(super) enum Value {
     Stream(rdb::stream::Stream),
     Other(Restored),
 }
 
 impl Value {
-    pub(super) fn read(payload: &[u8]) -> Result<Self, RestoreError> {
-        if rdb::stream::is_stream(payload) {
-            return rdb::stream::restore(payload).map(Self::Stream);
+    pub(super) fn read(payload: &[u8]) -> Result<Self, PayloadError> {
+        match rdb::Value::of_payload(payload)? {
+            rdb::Value::Plain(value) => Ok(Self::Other(value)),
+            rdb::Value::Stream(value) => Ok(Self::Stream(value)),
+            rdb::Value::ExpiringHash(..) => {
+                Err(PayloadError::Unsupported("hash field expiry".to_owned()))
+            }
         }
-        rdb::restore(payload).map(Self::Other)
     }
 
     /// As [`put`].
@@ -42,7 +45,9 @@ pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>,
     Ok(match keys.kind(key)? {
         None => None,
         Some(Kind::List) => keys.list(key)?.map(|list| rdb::dump_list(list.iter())),
-        Some(Kind::Hash) => keys.hash(key)?.map(|hash| rdb::dump_hash(hash.iter())),
+        Some(Kind::Hash) => keys.hash(key)?.map(|hash| {
+            rdb::dump_hash_with_deadlines(hash.iter().map(|(field, value)| (field, value, None)))
+        }),
         Some(Kind::Set) => keys.members(key)?.map(|set| rdb::dump_set(set.iter())),
         Some(Kind::SortedSet) => keys
             .sorted_set(key)?

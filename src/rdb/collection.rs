@@ -1,12 +1,25 @@
-//! Lists, sets, hashes and sorted sets in RDB: read in every form that versions up to 11 have, written in
-//! the one that Redis 7.0 would hold them in.
+//! Lists, sets, hashes and sorted sets in RDB: read in every form that Redis and Valkey have had, and written in the
+//! one that Redis 7.0 would hold them in.
+//!
+//! A hash whose fields have deadlines has these forms. A deadline of 0 means none, except in Valkey, where -1 does.
+//!
+//! ```text
+//! Redis 22:  | fields | deadline, field, value ... |
+//! Redis 23:  | listpack of field, value, deadline ... |
+//! Redis 24:  | earliest deadline 8 | fields | deadline - earliest + 1, field, value ... |
+//! Redis 25:  | earliest deadline 8 | listpack of field, value, deadline ... |
+//! Valkey 22: | fields | field, value, deadline 8 ... |
+//! ```
 
-use super::length::{read_plain, take, take_array};
-use super::listpack::{self, Listpack};
-use super::{Payload, Restored, Texts, intset, string, ziplist};
+mod form;
+
+pub(super) use self::form::Form;
+use super::listpack::Listpack;
+use super::{Payload, Restored, intset, length, string};
 use crate::datatypes::encoding::Encoding;
 use crate::datatypes::string::parse_integer;
-use crate::resp::number::{format_double_17g, parse_f64};
+use crate::resp::number::format_double_17g;
+use crate::types::WallMs;
 
 const LIST: u8 = 1;
 const SET: u8 = 2;
@@ -23,6 +36,14 @@ const HASH_LISTPACK: u8 = 16;
 const SORTED_SET_LISTPACK: u8 = 17;
 const LIST_QUICKLIST_2: u8 = 18;
 const SET_LISTPACK: u8 = 20;
+const VALKEY_EXPIRING_HASH: u8 = 22;
+const EARLY_EXPIRING_HASH: u8 = 22;
+const EARLY_EXPIRING_HASH_LISTPACK: u8 = 23;
+const EXPIRING_HASH: u8 = 24;
+const EXPIRING_HASH_LISTPACK: u8 = 25;
+
+/// The version of Redis 7.4, which brought [`EXPIRING_HASH`].
+const EXPIRING_HASH_VERSION: u16 = 12;
 
 /// What a node of a quicklist's second form is: an element by itself, or a listpack.
 const PLAIN: usize = 1;
@@ -30,121 +51,6 @@ const PACKED: usize = 2;
 
 /// Redis's nodes of a list are about this long.
 const NODE_BYTES: usize = 8 * 1024;
-
-/// Reads the elements that are packed into one string.
-type Unpack = fn(&[u8], &mut Texts) -> Option<()>;
-
-/// Takes a collection of this type off the front of `input`; `None` if it is no such thing, or damaged,
-/// or empty.
-pub(super) fn read(kind: u8, input: &mut &[u8]) -> Option<Restored> {
-    let value = match kind {
-        LIST => Restored::List(read_texts(input, 1)?),
-        LIST_ZIPLIST => Restored::List(unpack(input, ziplist::read)?),
-        LIST_QUICKLIST => Restored::List(read_nodes(input)?),
-        LIST_QUICKLIST_2 => Restored::List(read_marked_nodes(input)?),
-        SET => Restored::Set(read_texts(input, 1)?),
-        SET_INTSET => Restored::Set(unpack(input, intset::read)?),
-        SET_LISTPACK => Restored::Set(unpack(input, listpack::read)?),
-        HASH => Restored::Hash(read_texts(input, 2)?),
-        HASH_ZIPMAP => Restored::Hash(unpack(input, ziplist::read_zipmap)?),
-        HASH_ZIPLIST => Restored::Hash(unpack(input, ziplist::read)?),
-        HASH_LISTPACK => Restored::Hash(unpack(input, listpack::read)?),
-        SORTED_SET => read_scored(input, read_score_text)?,
-        SORTED_SET_2 => read_scored(input, |input| Some(f64::from_le_bytes(take_array(input)?)))?,
-        SORTED_SET_ZIPLIST => scored(&unpack(input, ziplist::read)?)?,
-        SORTED_SET_LISTPACK => scored(&unpack(input, listpack::read)?)?,
-        _ => return None,
-    };
-    is_sound(&value).then_some(value)
-}
-
-/// Is it what a collection can be?
-fn is_sound(value: &Restored) -> bool {
-    match value {
-        Restored::String(_) => true,
-        Restored::List(elements) => !elements.is_empty(),
-        Restored::Set(members) => !members.is_empty() && are_distinct(members.iter()),
-        Restored::Hash(both) => {
-            !both.is_empty() && both.len() % 2 == 0 && are_distinct(both.iter().step_by(2))
-        }
-        Restored::SortedSet(members, scores) => {
-            !members.is_empty()
-                && !scores.iter().any(|score| score.is_nan())
-                && are_distinct(members.iter())
-        }
-    }
-}
-
-fn are_distinct<'t>(names: impl Iterator<Item = &'t [u8]>) -> bool {
-    let mut names: Vec<&[u8]> = names.collect();
-    names.sort_unstable();
-    names.is_sorted_by(|one, next| one < next)
-}
-
-/// As many strings as stand before them, each `width` times.
-fn read_texts(input: &mut &[u8], width: usize) -> Option<Texts> {
-    let count = read_plain(input)?.checked_mul(width)?;
-    let mut texts = Texts::default();
-    for _ in 0..count {
-        texts.push(&string::read(input)?);
-    }
-    Some(texts)
-}
-
-fn unpack(input: &mut &[u8], unpack: Unpack) -> Option<Texts> {
-    let mut texts = Texts::default();
-    unpack(&string::read(input)?, &mut texts)?;
-    Some(texts)
-}
-
-fn read_nodes(input: &mut &[u8]) -> Option<Texts> {
-    let mut texts = Texts::default();
-    for _ in 0..read_plain(input)? {
-        ziplist::read(&string::read(input)?, &mut texts)?;
-    }
-    Some(texts)
-}
-
-fn read_marked_nodes(input: &mut &[u8]) -> Option<Texts> {
-    let mut texts = Texts::default();
-    for _ in 0..read_plain(input)? {
-        let form = read_plain(input)?;
-        let node = string::read(input)?;
-        match form {
-            PLAIN if !node.is_empty() => texts.push(&node),
-            PACKED => listpack::read(&node, &mut texts)?,
-            _ => return None,
-        }
-    }
-    Some(texts)
-}
-
-fn read_scored(input: &mut &[u8], score: impl Fn(&mut &[u8]) -> Option<f64>) -> Option<Restored> {
-    let (mut members, mut scores) = (Texts::default(), Vec::new());
-    for _ in 0..read_plain(input)? {
-        members.push(&string::read(input)?);
-        scores.push(score(input)?);
-    }
-    Some(Restored::SortedSet(members, scores))
-}
-
-/// A score as text, behind its length; the greatest lengths are numbers that no text is needed for.
-fn read_score_text(input: &mut &[u8]) -> Option<f64> {
-    match take_array(input)? {
-        [253] => Some(f64::NAN),
-        [254] => Some(f64::INFINITY),
-        [255] => Some(f64::NEG_INFINITY),
-        [length] => parse_f64(take(input, length.into())?),
-    }
-}
-
-/// Members with their scores behind them.
-fn scored(both: &Texts) -> Option<Restored> {
-    let scores = both.iter().skip(1).step_by(2).map(parse_f64);
-    let scores: Vec<f64> = scores.collect::<Option<_>>()?;
-    let members: Texts = both.iter().step_by(2).collect();
-    (members.len() == scores.len()).then_some(Restored::SortedSet(members, scores))
-}
 
 /// The payload of a list.
 pub fn dump_list<'v>(elements: impl Iterator<Item = &'v [u8]>) -> Vec<u8> {
@@ -199,6 +105,55 @@ pub fn dump_hash<'v>(
     for (field, value) in fields {
         payload.string(field);
         payload.string(value);
+    }
+    payload.seal()
+}
+
+/// The payload of a hash whose fields may have deadlines: that of [`dump_hash`] if none has, else Redis 7.4's.
+pub(crate) fn dump_hash_with_deadlines<'v>(
+    fields: impl ExactSizeIterator<Item = (&'v [u8], &'v [u8], Option<WallMs>)> + Clone,
+) -> Vec<u8> {
+    let Some(earliest) = fields.clone().filter_map(|(.., deadline)| deadline).min() else {
+        return dump_hash(fields.map(|(field, value, _)| (field, value)));
+    };
+    let mut payload = Payload::new(EXPIRING_HASH);
+    payload.bytes.extend(earliest.0.to_le_bytes());
+    payload.length(fields.len());
+    for (field, value, deadline) in fields {
+        let relative = deadline.map_or(0, |at| at.0 - earliest.0 + 1);
+        length::write(&mut payload.bytes, relative);
+        payload.string(field);
+        payload.string(value);
+    }
+    payload.seal_as(EXPIRING_HASH_VERSION)
+}
+
+/// The payload of a value in the forms that are quickest to write and to read: nothing is packed or compressed.
+pub(crate) fn dump_unpacked(value: &Restored) -> Vec<u8> {
+    fn push(payload: &mut Payload, text: &[u8]) {
+        payload.length(text.len());
+        payload.bytes.extend_from_slice(text);
+    }
+    let (kind, texts, scores) = match value {
+        Restored::String(text) => {
+            let mut payload = Payload::new(string::TYPE);
+            push(&mut payload, text);
+            return payload.seal();
+        }
+        Restored::List(texts) => (LIST, texts, &[][..]),
+        Restored::Set(texts) => (SET, texts, &[][..]),
+        Restored::Hash(texts) => (HASH, texts, &[][..]),
+        Restored::SortedSet(texts, scores) => (SORTED_SET_2, texts, scores.as_slice()),
+    };
+    let mut payload = Payload::new(kind);
+    payload.bytes.reserve(texts.size());
+    payload.length(texts.len() / if kind == HASH { 2 } else { 1 });
+    let mut scores = scores.iter();
+    for text in texts.iter() {
+        push(&mut payload, text);
+        if let Some(score) = scores.next() {
+            payload.bytes.extend(score.to_le_bytes());
+        }
     }
     payload.seal()
 }

@@ -1,12 +1,29 @@
 //! The CRC-64 of RDB files: the Jones polynomial, bits reflected, no initial or final inversion.
 
-use crc::{CRC_64_REDIS, Crc, Table};
+use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The checksum of `bytes`.
 pub fn checksum(bytes: &[u8]) -> u64 {
     CRC.checksum(bytes)
+}
+
+/// The checksum of bytes that come in parts.
+pub(super) struct Running(Digest<'static, u64, Table<16>>);
+
+impl Running {
+    pub(super) fn new() -> Self {
+        Self(CRC.digest())
+    }
+
+    pub(super) fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    pub(super) fn value(&self) -> u64 {
+        self.0.clone().finalize()
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@
 //! 11xxxxxx                  not a length: encoding number x follows
 //! ```
 
+use super::input::Input;
+
 /// What a length field says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Length {
@@ -37,7 +39,7 @@ pub fn write(out: &mut Vec<u8>, length: u64) {
 }
 
 /// Takes a length field off the front of `input`; `None` if it is cut short or of no known form.
-pub fn read(input: &mut &[u8]) -> Option<Length> {
+pub fn read<'a>(input: &mut impl Input<'a>) -> Option<Length> {
     let [first] = take_array(input)?;
     let low = first & 0x3f;
     Some(match first >> 6 {
@@ -55,19 +57,22 @@ pub fn read(input: &mut &[u8]) -> Option<Length> {
     })
 }
 
-/// [`read`], where only a plain length will do, and only one that fits in memory.
-pub fn read_plain(input: &mut &[u8]) -> Option<usize> {
+/// [`read`], where only a plain length will do.
+pub(super) fn read_number<'a>(input: &mut impl Input<'a>) -> Option<u64> {
     match read(input)? {
-        Length::Plain(length) => usize::try_from(length).ok(),
+        Length::Plain(number) => Some(number),
         Length::Encoded(_) => None,
     }
 }
 
+/// [`read`], where only a plain length will do, and only one that fits in memory.
+pub fn read_plain<'a>(input: &mut impl Input<'a>) -> Option<usize> {
+    usize::try_from(read_number(input)?).ok()
+}
+
 /// Takes `N` bytes off the front of `input`.
-pub(super) fn take_array<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
-    let (taken, rest) = input.split_first_chunk::<N>()?;
-    *input = rest;
-    Some(*taken)
+pub(super) fn take_array<'a, const N: usize>(input: &mut impl Input<'a>) -> Option<[u8; N]> {
+    input.array()
 }
 
 /// Takes `length` bytes off the front of `input`, without copying.

@@ -1,4 +1,4 @@
-//! Redis's serialization of one value: what DUMP answers and RESTORE takes.
+//! Redis's serialization of one value, which DUMP answers and RESTORE takes, and of all keys in a file (`file`).
 //!
 //! ```text
 //! | type, 1 byte | the value, as in an RDB file | RDB version, 2 | CRC-64 of all before, 8 |
@@ -9,6 +9,8 @@
 //! versions); [`length`] has the variable-length integers, [`lzf`] the compression, [`crc64`] the
 //! checksum.
 //!
+//! A payload of any version is accepted if its type is known. Redis and Valkey number their newer types differently.
+//!
 //! The checksum guards against accidents, not against malice, so what stands behind it is read as
 //! any other client input: a length is checked against the bytes that are there, and against
 //! [`crate::datatypes::string::MAX_LENGTH`], before anything is allocated. What is
@@ -16,6 +18,9 @@
 
 pub mod collection;
 pub mod crc64;
+pub(crate) mod file;
+mod foreign;
+mod input;
 pub mod intset;
 pub mod length;
 pub mod listpack;
@@ -23,16 +28,19 @@ pub mod lzf;
 pub(crate) mod stream;
 pub mod string;
 mod texts;
+mod value;
 pub mod ziplist;
 
+use std::error::Error;
+use std::io::Read;
+
 pub use collection::{dump_hash, dump_list, dump_set, dump_sorted_set};
+pub(crate) use collection::{dump_hash_with_deadlines, dump_unpacked};
 pub use texts::Texts;
+pub(crate) use value::{PayloadError, Value};
 
 /// The version written: that of Redis 7.0, which every later server reads.
 const VERSION_WRITTEN: u16 = 10;
-
-/// The greatest version read: that of Redis 7.2, the server whose commands are spoken here.
-const VERSION_READ: u16 = 11;
 
 /// Version and checksum at the end of a payload.
 const FOOTER: usize = 10;
@@ -55,7 +63,7 @@ pub enum Restored {
 /// Why a payload is refused. The text is the whole error reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The footer is missing, of a later version, or does not fit what it follows.
+    /// The footer is missing, or does not fit what it follows.
     #[error("ERR DUMP payload version or checksum are wrong")]
     Footer,
     /// The footer is right, but the value in front of it cannot be read.
@@ -71,18 +79,21 @@ pub fn dump_string(value: &[u8]) -> Vec<u8> {
     payload.seal()
 }
 
-/// Reads a payload. As in Redis, bytes between the value and the footer are not looked at.
+/// Reads the payload of a string, or of a collection that is no stream and has no field deadlines.
 pub fn restore(payload: &[u8]) -> Result<Restored, RestoreError> {
-    let body = check_footer(payload).ok_or(RestoreError::Footer)?;
-    let (kind, mut body) = body.split_first().ok_or(RestoreError::Format)?;
-    let value = match *kind {
-        string::TYPE => string::read(&mut body).map(|value| Restored::String(value.into_owned())),
-        kind => collection::read(kind, &mut body),
-    };
-    value.ok_or(RestoreError::Format)
+    match Value::of_payload(payload) {
+        Ok(Value::Plain(value)) => Ok(value),
+        Err(PayloadError::Damaged(error)) => Err(error),
+        Ok(_) | Err(PayloadError::Unsupported(_)) => Err(RestoreError::Format),
+    }
 }
 
-/// Precedes each library in a payload of FUNCTION DUMP.
+/// Reads a whole RDB file and keeps nothing. Returns its length, or what is wrong with it.
+pub fn check_file(source: impl Read) -> Result<u64, Box<dyn Error + Send + Sync>> {
+    file::read_file(source, |_| Ok(()))
+}
+
+/// Precedes each library in a file, and in a payload of FUNCTION DUMP.
 const LIBRARY: u8 = 245;
 
 /// The payload of FUNCTION DUMP.
@@ -100,10 +111,8 @@ pub(crate) fn dump_libraries<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u
 
 /// The code of each library in such a payload.
 pub(crate) fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, RestoreError> {
-    let (mut body, mut codes) = (
-        check_footer(payload).ok_or(RestoreError::Footer)?,
-        Vec::new(),
-    );
+    let (mut body, _) = split_footer(payload).ok_or(RestoreError::Footer)?;
+    let mut codes = Vec::new();
     while !body.is_empty() {
         body = body.strip_prefix(&[LIBRARY]).ok_or(RestoreError::Format)?;
         codes.push(
@@ -115,12 +124,12 @@ pub(crate) fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, RestoreE
     Ok(codes)
 }
 
-/// What the footer covers, if the footer is right.
-fn check_footer(payload: &[u8]) -> Option<&[u8]> {
+/// What the footer covers, and the version, if the checksum is right.
+fn split_footer(payload: &[u8]) -> Option<(&[u8], u16)> {
     let (covered, checksum) = payload.split_last_chunk::<8>()?;
     let (body, version) = covered.split_last_chunk::<2>()?;
-    let known = u16::from_le_bytes(*version) <= VERSION_READ;
-    (known && crc64::checksum(covered) == u64::from_le_bytes(*checksum)).then_some(body)
+    let is_right = crc64::checksum(covered) == u64::from_le_bytes(*checksum);
+    is_right.then_some((body, u16::from_le_bytes(*version)))
 }
 
 /// A payload that is being written.
@@ -146,8 +155,12 @@ impl Payload {
     }
 
     /// Version and checksum.
-    fn seal(mut self) -> Vec<u8> {
-        self.bytes.extend_from_slice(&VERSION_WRITTEN.to_le_bytes());
+    fn seal(self) -> Vec<u8> {
+        self.seal_as(VERSION_WRITTEN)
+    }
+
+    fn seal_as(mut self, version: u16) -> Vec<u8> {
+        self.bytes.extend_from_slice(&version.to_le_bytes());
         let checksum = crc64::checksum(&self.bytes);
         self.bytes.extend_from_slice(&checksum.to_le_bytes());
         self.bytes

@@ -1,4 +1,4 @@
-//! Streams in RDB: read in the three forms that versions up to 11 have, and written in that of Redis 7.0.
+//! Streams in RDB: read in five forms, and written in that of Redis 7.0.
 //!
 //! ```text
 //! stream:   | nodes | first ID 16, listpack ... | length | last ID | first ID, greatest deleted ID, added | groups |
@@ -8,20 +8,28 @@
 //! entry:    | flags | ms and sequence, less the node's | values, or a number of fields and pairs | words before this |
 //! ```
 //!
-//! The first form lacks the counters behind the last IDs. Unlike Redis, a stream here can have several entries with one
-//! ID. They are written into one node, because the nodes' IDs must differ.
+//! The first form lacks the counters behind the last IDs. The fourth ends with the state of idempotent producers, which
+//! is dropped. In the fifth, each group ends with the pending entries that XNACK has released. They go to a consumer
+//! with an empty name, from which any other can claim them.
+//!
+//! Unlike Redis, a stream here can have several entries with one ID. They are written into one node, because the
+//! nodes' IDs must differ.
 
 use std::collections::BTreeMap;
 
-use super::length::{self, Length, read_plain, take_array};
+use super::input::Input;
+use super::length::{self, read_number, read_plain, take_array};
 use super::listpack::{self, Listpack};
-use super::{Payload, RestoreError, Texts, check_footer, string};
+use super::value::{Dialect, Pieces};
+use super::{Payload, Texts, Value, string};
 use crate::datatypes::stream::{Id, NAME_BYTES_MAX};
 use crate::datatypes::string::parse_integer;
 
 const FORM_1: u8 = 15;
 const FORM_2: u8 = 19;
 const FORM_3: u8 = 21;
+const FORM_4: u8 = 26;
+const FORM_5: u8 = 27;
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -37,6 +45,9 @@ const COPIES_FACTOR: usize = 64;
 
 /// A compressed node counts with at most this many times its size in the payload.
 const COMPRESSION_MAX: usize = 4;
+
+/// What an entry adds to the size of a piece, beside its fields and values.
+const ENTRY_SIZE: usize = 64;
 
 /// Entries with one ID come from different nodes. Each needs a run of its own, and every XADD reads all runs.
 const SAME_ID_MAX: usize = 256;
@@ -69,80 +80,98 @@ pub(crate) struct Consumer {
     pub(crate) pending: Vec<Id>,
 }
 
-/// Does a payload claim to hold a stream?
-pub(crate) fn is_stream(payload: &[u8]) -> bool {
-    matches!(payload.first(), Some(&(FORM_1 | FORM_2 | FORM_3)))
+/// Is this the type of a stream?
+pub(super) fn is_stream(kind: u8, dialect: Dialect) -> bool {
+    matches!(
+        (kind, dialect),
+        (FORM_1 | FORM_2 | FORM_3, _) | (FORM_4 | FORM_5, Dialect::Redis)
+    )
 }
 
-/// Reads a payload for which [`is_stream`] holds.
-pub(crate) fn restore(payload: &[u8]) -> Result<Stream, RestoreError> {
-    let body = check_footer(payload).ok_or(RestoreError::Footer)?;
-    let (form, mut body) = body.split_first().ok_or(RestoreError::Format)?;
-    read(*form, &mut body).ok_or(RestoreError::Format)
+fn id<'a>(input: &mut impl Input<'a>) -> Option<Id> {
+    Some(Id::new(read_number(input)?, read_number(input)?))
 }
 
-fn number(input: &mut &[u8]) -> Option<u64> {
-    match length::read(input)? {
-        Length::Plain(number) => Some(number),
-        Length::Encoded(_) => None,
-    }
-}
-
-fn id(input: &mut &[u8]) -> Option<Id> {
-    Some(Id::new(number(input)?, number(input)?))
-}
-
-fn raw_id(input: &mut &[u8]) -> Option<Id> {
+fn raw_id<'a>(input: &mut impl Input<'a>) -> Option<Id> {
     Some(Id(u128::from_be_bytes(take_array(input)?)))
 }
 
-fn name(input: &mut &[u8]) -> Option<Vec<u8>> {
+fn name<'a>(input: &mut impl Input<'a>) -> Option<Vec<u8>> {
     let name = string::read(input)?;
     (name.len() <= NAME_BYTES_MAX).then(|| name.into_owned())
 }
 
 /// A negative time means never.
-fn time_ms(input: &mut &[u8]) -> Option<u64> {
+fn time_ms<'a>(input: &mut impl Input<'a>) -> Option<u64> {
     Some(i64::from_le_bytes(take_array(input)?).max(0) as u64)
 }
 
-fn read(form: u8, input: &mut &[u8]) -> Option<Stream> {
+/// Returns the last piece.
+pub(super) fn read<'a>(
+    form: u8,
+    input: &mut impl Input<'a>,
+    pieces: &mut Pieces<'_>,
+) -> Option<Stream> {
     let (mut stream, mut room) = (Stream::default(), COPIES_BYTES);
+    // The size of this piece; the number of entries in earlier pieces, and the least ID that can follow those.
+    let (mut size, mut emitted, mut least) = (0, 0, Id(1));
     for _ in 0..read_plain(input)? {
+        if size >= pieces.size {
+            least = last_in_order(least, &stream.entries)?;
+            (size, emitted, room) = (0, emitted + stream.entries.len(), COPIES_BYTES);
+            (stream.last, stream.added) = (least, stream.entries.len() as u64);
+            (pieces.emit)(Value::Stream(std::mem::take(&mut stream)))?;
+        }
         let first = Id(u128::from_be_bytes(
             (*string::read(input)?).try_into().ok()?,
         ));
-        let before = input.len();
+        let (start, known) = (input.position(), stream.entries.len());
         let (packed, mut words) = (string::read(input)?, Texts::default());
         listpack::read(&packed, &mut words)?;
-        room += COPIES_FACTOR * packed.len().min(COMPRESSION_MAX * (before - input.len()));
+        let stored = input.position().wrapping_sub(start) as usize;
+        room += COPIES_FACTOR * packed.len().min(COMPRESSION_MAX * stored);
         read_node(first, &mut words.iter(), &mut stream.entries, &mut room)?;
+        let added = stream.entries.get(known..)?.iter();
+        size += added.map(|(_, it)| ENTRY_SIZE + it.size()).sum::<usize>();
     }
-    let length = number(input)?;
+    let length = read_number(input)?;
     (stream.last, stream.added) = (id(input)?, length);
     if form != FORM_1 {
         let _first = id(input)?;
-        (stream.max_deleted, stream.added) = (id(input)?, number(input)?);
+        (stream.max_deleted, stream.added) = (id(input)?, read_number(input)?);
     }
     for _ in 0..read_plain(input)? {
-        let name = name(input)?;
-        if stream
-            .groups
-            .insert(name, read_group(form, input)?)
-            .is_some()
-        {
+        let (name, group) = (name(input)?, read_group(form, input)?);
+        if stream.groups.insert(name, group).is_some() {
             return None;
         }
     }
-    let ids = stream.entries.iter().map(|(id, _)| *id);
-    let is_sorted = [Id(1)]
-        .into_iter()
-        .chain(ids)
-        .chain([stream.last.max(Id(1))])
-        .is_sorted();
-    let mut same = stream.entries.chunk_by(|one, next| one.0 == next.0);
-    let is_sound = is_sorted && same.all(|entries| entries.len() <= SAME_ID_MAX);
-    (is_sound && length == stream.entries.len() as u64).then_some(stream)
+    if form >= FORM_4 {
+        skip_producers(input)?;
+    }
+    let is_sound = last_in_order(least, &stream.entries)? <= stream.last.max(Id(1));
+    (is_sound && length == (emitted + stream.entries.len()) as u64).then_some(stream)
+}
+
+/// The last ID, or `least` if there are no entries. `None`: they do not ascend from `least`, or repeat too often.
+fn last_in_order(least: Id, entries: &[(Id, Texts)]) -> Option<Id> {
+    let ids = [least].into_iter().chain(entries.iter().map(|(id, _)| *id));
+    let mut same = entries.chunk_by(|one, next| one.0 == next.0);
+    let is_sound = ids.is_sorted() && same.all(|entries| entries.len() <= SAME_ID_MAX);
+    is_sound.then(|| entries.last().map_or(least, |(id, _)| *id))
+}
+
+/// Two settings, the IDs that each producer has used, and two counters.
+fn skip_producers<'a>(input: &mut impl Input<'a>) -> Option<()> {
+    let _settings = (read_number(input)?, read_number(input)?);
+    for _ in 0..read_plain(input)? {
+        let _producer = string::read(input)?;
+        for _ in 0..read_plain(input)? {
+            let _ids = (string::read(input)?, id(input)?);
+        }
+    }
+    let _counters = (read_number(input)?, read_number(input)?);
+    Some(())
 }
 
 fn integer<'w>(words: &mut impl Iterator<Item = &'w [u8]>) -> Option<i64> {
@@ -188,16 +217,16 @@ fn read_node<'w>(
     words.next().is_none().then_some(())
 }
 
-fn read_group(form: u8, input: &mut &[u8]) -> Option<Group> {
+fn read_group<'a>(form: u8, input: &mut impl Input<'a>) -> Option<Group> {
     let mut group = Group {
         last_delivered: id(input)?,
         ..Group::default()
     };
     if form != FORM_1 {
-        group.entries_read = Some(number(input)?).filter(|read| i64::try_from(*read).is_ok());
+        group.entries_read = Some(read_number(input)?).filter(|read| i64::try_from(*read).is_ok());
     }
     for _ in 0..read_plain(input)? {
-        let (id, delivery) = (raw_id(input)?, (time_ms(input)?, number(input)?));
+        let (id, delivery) = (raw_id(input)?, (time_ms(input)?, read_number(input)?));
         if group.pending.insert(id, delivery).is_some() {
             return None;
         }
@@ -205,7 +234,7 @@ fn read_group(form: u8, input: &mut &[u8]) -> Option<Group> {
     let mut unowned = group.pending.clone();
     for _ in 0..read_plain(input)? {
         let (name, seen_ms) = (name(input)?, time_ms(input)?);
-        let active_ms = if form == FORM_3 {
+        let active_ms = if form >= FORM_3 {
             time_ms(input)?
         } else {
             seen_ms
@@ -220,6 +249,13 @@ fn read_group(form: u8, input: &mut &[u8]) -> Option<Group> {
         };
         if group.consumers.insert(name, consumer).is_some() {
             return None;
+        }
+    }
+    if form >= FORM_5 {
+        for _ in 0..read_plain(input)? {
+            let (id, _) = unowned.remove_entry(&raw_id(input)?)?;
+            let nameless = group.consumers.entry(Vec::new()).or_default();
+            nameless.pending.push(id);
         }
     }
     unowned.is_empty().then_some(group)

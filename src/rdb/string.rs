@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::input::Input;
 use super::length::{self, Length};
 use super::lzf;
 use crate::datatypes::string::MAX_LENGTH;
@@ -42,21 +43,21 @@ pub fn write(out: &mut Vec<u8>, value: &[u8], compressor: &mut lzf::Compressor) 
 }
 
 /// Takes a string off the front of `input`; `None` if it is cut short, malformed or too long.
-pub fn read<'input>(input: &mut &'input [u8]) -> Option<Cow<'input, [u8]>> {
+pub fn read<'input>(input: &mut impl Input<'input>) -> Option<Cow<'input, [u8]>> {
     let value = match length::read(input)? {
         Length::Plain(length) => {
             let length = usize::try_from(length)
                 .ok()
                 .filter(|length| *length <= MAX_LENGTH)?;
-            return Some(Cow::Borrowed(length::take(input, length)?));
+            return input.slice(length);
         }
         Length::Encoded(INT8) => to_text(i8::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(INT16) => to_text(i16::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(INT32) => to_text(i32::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(LZF) => {
-            let compressed = length::read_plain(input)?;
+            let compressed = length::read_plain(input).filter(|length| *length <= MAX_LENGTH)?;
             let plain = length::read_plain(input).filter(|length| *length <= MAX_LENGTH)?;
-            lzf::decompress(length::take(input, compressed)?, plain)?
+            lzf::decompress(&input.slice(compressed)?, plain)?
         }
         Length::Encoded(_) => return None,
     };

@@ -75,15 +75,14 @@ fn types_that_are_not_known_are_bad_data() {
 }
 
 #[test]
-fn versions_up_to_that_of_redis_7_2_are_read() {
+fn a_known_type_is_read_in_any_version() {
     let body = [string::TYPE, 1, b'x'];
-    for version in [6, 10, 11] {
+    for version in [6, 10, 11, 12, 14, 80, u16::MAX] {
         assert_eq!(
             restore(&seal(&body, version)),
             Ok(Restored::String(b"x".to_vec()))
         );
     }
-    assert_eq!(restore(&seal(&body, 12)), Err(RestoreError::Footer));
 }
 
 #[test]
@@ -152,9 +151,10 @@ proptest! {
     #[test]
     fn no_body_makes_restore_panic(mut body in proptest::collection::vec(any::<u8>(), 0..40)) {
         if let Some(kind) = body.first_mut() {
-            *kind %= 22;
+            *kind %= 30;
         }
         let _ = restore(&seal(&body, 10));
+        let _ = restore(&seal(&body, 80));
         let _ = restore(&body);
     }
 }

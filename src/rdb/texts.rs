@@ -26,6 +26,12 @@ impl Texts {
         self.ends.len()
     }
 
+    /// A measure of the memory and the work that they cost: their bytes, and a fixed amount for each.
+    pub(crate) fn size(&self) -> usize {
+        const PER_TEXT: usize = 32;
+        self.bytes.len() + PER_TEXT * self.len()
+    }
+
     /// Is there none?
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()

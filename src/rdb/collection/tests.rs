@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::datatypes::encoding::packed_bytes;
 use crate::rdb::tests::{seal, unhex};
-use crate::rdb::{RestoreError, restore};
+use crate::rdb::{RestoreError, Texts, restore};
 
 fn texts(texts: &[&str]) -> Texts {
     texts.iter().map(|text| text.as_bytes()).collect()

@@ -1,0 +1,113 @@
+//! A value of any type, and what the type byte in front of it means.
+
+use super::input::Input;
+use super::{RestoreError, Restored, Texts, collection, foreign, split_footer, stream, string};
+use crate::types::WallMs;
+
+/// Valkey numbers its own formats from here on. Redis's stay below.
+const FIRST_VALKEY_VERSION: u16 = 80;
+
+/// The last version, and the last type, on which Redis and Valkey agree.
+const LAST_SHARED_VERSION: u16 = 11;
+pub(super) const LAST_SHARED_TYPE: u8 = 21;
+
+/// Whose numbers the types above [`LAST_SHARED_TYPE`] and the opcodes have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Redis,
+    Valkey,
+}
+
+/// A value, or a piece of a large one. [`Restored`] is public, so it cannot get more variants.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    Plain(Restored),
+    /// Each field with its value behind it, and the deadline of each field. At least one field has a deadline.
+    ExpiringHash(Texts, Vec<Option<WallMs>>),
+    /// Only the last piece of a stream has its counters and groups.
+    Stream(stream::Stream),
+}
+
+/// Why a payload is refused. The text is the whole error reply.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PayloadError {
+    #[error(transparent)]
+    Damaged(#[from] RestoreError),
+    #[error("ERR Bad data format: dynamo does not support {0}")]
+    Unsupported(String),
+}
+
+/// Takes the pieces of a large collection, except the last.
+pub(super) struct Pieces<'a> {
+    /// A piece ends once it has this [size](Texts::size).
+    pub(super) size: usize,
+    /// `None` stops the decoder.
+    pub(super) emit: &'a mut dyn FnMut(Value) -> Option<()>,
+}
+
+/// What follows a type byte.
+pub(super) enum Decoded {
+    /// The value, or its last piece. A collection may be empty.
+    Value(Value),
+    /// A value that dynamo has no type for was passed over. The text names the type.
+    Skipped(String),
+    /// The length of such a value is not known, so nothing was read.
+    Unknown(String),
+}
+
+/// Takes a value off the front of `input`. `None`: it is damaged, or `pieces` has stopped the decoder.
+pub(super) fn read<'a>(
+    (kind, dialect): (u8, Dialect),
+    input: &mut impl Input<'a>,
+    pieces: &mut Pieces<'_>,
+) -> Option<Decoded> {
+    let value = if kind == string::TYPE {
+        Value::Plain(Restored::String(string::read(input)?.into_owned()))
+    } else if let Some(form) = collection::Form::of(kind, dialect) {
+        form.read(input, pieces)?
+    } else if stream::is_stream(kind, dialect) {
+        Value::Stream(stream::read(kind, input, pieces)?)
+    } else {
+        return foreign::skip_value(kind, dialect, input);
+    };
+    Some(Decoded::Value(value))
+}
+
+impl Value {
+    /// Reads a DUMP payload of any version. As in Redis, bytes between the value and the footer are ignored.
+    pub(crate) fn of_payload(payload: &[u8]) -> Result<Self, PayloadError> {
+        let (body, version) = split_footer(payload).ok_or(RestoreError::Footer)?;
+        let (&kind, mut body) = body.split_first().ok_or(RestoreError::Format)?;
+        let dialect = if version >= FIRST_VALKEY_VERSION {
+            Dialect::Valkey
+        } else {
+            Dialect::Redis
+        };
+        let mut whole = Pieces {
+            size: usize::MAX,
+            emit: &mut |_| None,
+        };
+        match read((kind, dialect), &mut body, &mut whole) {
+            Some(Decoded::Value(value)) if !value.is_empty() => Ok(value),
+            Some(Decoded::Skipped(what)) => Err(PayloadError::Unsupported(what)),
+            // In an earlier version, an unknown type can only be damage.
+            Some(Decoded::Unknown(what)) if version > LAST_SHARED_VERSION => {
+                Err(PayloadError::Unsupported(what))
+            }
+            _ => Err(RestoreError::Format.into()),
+        }
+    }
+
+    /// Is it a collection without elements? No key holds one, but old files contain some.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::Plain(
+                Restored::List(texts)
+                | Restored::Set(texts)
+                | Restored::Hash(texts)
+                | Restored::SortedSet(texts, _),
+            ) => texts.is_empty(),
+            Self::Plain(Restored::String(_)) | Self::ExpiringHash(..) | Self::Stream(_) => false,
+        }
+    }
+}
