@@ -117,6 +117,8 @@ pub enum Wait {
     Operate(crate::node::control::admin_queue::Request),
     /// RING BACKUP: a page is read where it may block.
     Backup(crate::node::backup::Ask),
+    /// SYNC: the connection sends an RDB file, and ends.
+    Snapshot,
     /// SHUTDOWN: the node stops.
     Shutdown {
         /// NOSAVE: without a drain.

@@ -30,6 +30,8 @@ pub(crate) enum Capability {
     Users = 3,
     /// Records of streams, and their copies in transactions.
     Streams = 8,
+    /// DUMPKEY, with which a node reads the keys of a snapshot.
+    Export = 9,
     /// Function libraries.
     Functions = 10,
     /// Forwarded writes that name their client, for NOLOOP.
@@ -48,6 +50,7 @@ impl Capability {
         Self::AvailableReads,
         Self::Users,
         Self::Streams,
+        Self::Export,
         Self::Functions,
         Self::Tracking,
         Self::FieldExpiry,
@@ -62,6 +65,7 @@ impl Capability {
             Self::AvailableReads => "available-reads",
             Self::Users => "users",
             Self::Streams => "streams",
+            Self::Export => "export",
             Self::Functions => "functions",
             Self::Tracking => "tracking",
             Self::FieldExpiry => "field-expiry",
@@ -178,6 +182,7 @@ mod tests {
         assert_eq!(Capabilities::decode(&[4]).to_string(), "available-reads");
         assert_eq!(Capabilities::decode(&[8]).to_string(), "users");
         assert_eq!(Capabilities::decode(&[0x80, 2]).to_string(), "streams");
+        assert_eq!(Capabilities::decode(&[0x80, 4]).to_string(), "export");
         assert_eq!(Capabilities::decode(&[0x80, 8]).to_string(), "functions");
         assert_eq!(Capabilities::decode(&[0x80, 16]).to_string(), "tracking");
         assert_eq!(

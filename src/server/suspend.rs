@@ -93,6 +93,8 @@ pub(crate) async fn wait(
             Ok(page) => write_page(reply, &page),
             Err(error) => reply.error(&error),
         },
+        // A client's connection sends it, and does not come here.
+        Wait::Snapshot => reply.error("ERR SYNC cannot be forwarded"),
         Wait::Shutdown { no_save } => node.shut_down(no_save),
     }
 }

@@ -95,6 +95,16 @@ pub struct Quorum {
     pub(crate) reads: Option<Reads>,
 }
 
+/// What REPLCONF has said about the snapshot that SYNC is to send.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SnapshotOptions {
+    /// The client does not need the length in advance.
+    pub(crate) takes_end_mark: bool,
+    pub(crate) wants_no_stream: bool,
+    /// It wants only the function libraries.
+    pub(crate) wants_no_keys: bool,
+}
+
 /// One connection's own state.
 #[derive(Debug)]
 pub struct Session {
@@ -130,6 +140,8 @@ pub struct Session {
     pub(crate) is_tracking: bool,
     /// The node and ID of the client whose command runs, if it has chosen NOLOOP.
     pub(crate) writer: Option<(NodeId, u64)>,
+    /// REPLCONF.
+    pub(crate) snapshot: SnapshotOptions,
     /// QUORUM for the connection.
     pub quorum: Quorum,
     /// QUORUM ONCE for the next command.
@@ -184,6 +196,7 @@ impl Session {
             monitor: false,
             is_tracking: false,
             writer: None,
+            snapshot: SnapshotOptions::default(),
             quorum: Quorum::default(),
             quorum_once: None,
             least_w: u8::MAX,

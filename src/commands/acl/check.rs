@@ -143,6 +143,12 @@ fn check_sort(user: &User, command: &Command, argv: Argv<'_>) -> Result<(), Comm
     }
 }
 
+/// May the session's user read every key?
+pub(in crate::commands) fn reads_all_keys(node: &Node, session: &mut Session) -> bool {
+    let reads_all = |selector: &Selector| selector.keys.allows_all(Access::READ);
+    restricted(node, session).is_none_or(|user| user.all_selectors().any(reads_all))
+}
+
 /// `redis.acl_check_cmd`.
 pub(in crate::commands) fn allows(
     context: &mut Context<'_>,

@@ -1,6 +1,7 @@
 //! What Redis does not have: versions, contexts, conflict policies, quorums.
 
 mod excerpts;
+mod export;
 mod policy;
 mod quorum;
 mod table;

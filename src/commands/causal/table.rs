@@ -1,7 +1,7 @@
 //! Versions, contexts, policies, quorums: the table.
 
-use super::{excerpts, policy, quorum, versions};
 use crate::commands::generic::walks;
+use super::{excerpts, export, policy, quorum, versions};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const READ: CommandSpec = CommandSpec {
@@ -246,6 +246,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             },
         ],
         ..LOCAL
+    },
+    CommandSpec {
+        name: "dumpkey",
+        arity: 2,
+        keys: ONE_READ,
+        summary: "Internal: serializes a key with its expiry time, for SYNC.",
+        complexity: "O(N), N bytes of the value",
+        args: &[Arg::key("key")],
+        run: export::dumpkey,
+        ..READ
     },
     CommandSpec {
         name: "dumppart",

@@ -9,7 +9,7 @@ const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 /// Why a command is absent, by the beginning of its name.
 const ABSENT: &[(&str, &str)] = &[
     (
-        "failover psync replconf replicaof slaveof sync restore-asking",
+        "failover psync replicaof slaveof restore-asking",
         "Replication is by quorum; see [Deployment](deployment.md).",
     ),
     ("module|", "There are no modules."),

@@ -10,6 +10,7 @@ mod node;
 mod refusal;
 mod slow;
 mod swapdb;
+mod snapshot;
 mod table_about;
 mod table_admin;
 

@@ -1,6 +1,6 @@
 //! The server: what is done to it and seen of it; the table.
 
-use super::{latency, memory, node, slow};
+use super::{latency, memory, node, slow, snapshot};
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 /// The table.
@@ -37,6 +37,43 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Admin, Flag::Noscript, Flag::NoAsyncLoading],
         summary: "Same as BGSAVE. The commit log is truncated as its data is flushed to the LSM tree.",
         run: node::bgrewriteaof,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "sync",
+        group: Group::Server,
+        arity: 1,
+        flags: &[
+            Flag::Admin,
+            Flag::Noscript,
+            Flag::NoAsyncLoading,
+            Flag::NoMulti,
+        ],
+        summary: "Sends an RDB file of the whole cluster, for `redis-cli --rdb`.",
+        complexity: "O(N), N keys in all databases",
+        divergence: Some(
+            "No changes follow, so it refuses replicas. The user must be allowed to read all keys.",
+        ),
+        run: snapshot::sync,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "replconf",
+        group: Group::Server,
+        since: "3.0.0",
+        arity: -1,
+        flags: &[
+            Flag::Admin,
+            Flag::Noscript,
+            Flag::Loading,
+            Flag::Stale,
+            Flag::AllowBusy,
+        ],
+        summary: "Sets the options of SYNC.",
+        divergence: Some(
+            "Only `capa eof`, `rdb-only` and `rdb-filter-only functions` have an effect.",
+        ),
+        run: snapshot::replconf,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {

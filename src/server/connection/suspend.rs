@@ -39,6 +39,7 @@ impl Connection {
                 // Its duration depends on the number of its parts, so it says nothing about the load.
                 self.asked = None;
             }
+            Ended::Wait(Wait::Snapshot) => Box::pin(self.send_snapshot()).await,
             Ended::Wait(wait) => {
                 handle.unblock.store(0, Ordering::Relaxed);
                 handle.blocked.store(true, Ordering::Relaxed);

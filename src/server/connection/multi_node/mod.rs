@@ -5,6 +5,7 @@
 //! - `migrate_keys`: MIGRATE, also on a single node.
 //! - `watch`: WATCH.
 //! - `scan`, `listing`: SCAN, CONFLICTS, KEYS and DBSIZE.
+//! - `snapshot`: SYNC.
 //! - `broadcast`: commands for every node.
 //! - `legacy`, `sort`: what runs instead of a transaction in the middle of an upgrade.
 //! - `rpc`, `replies`: the sub-requests of all these.
@@ -17,6 +18,7 @@ mod per_key;
 pub(super) mod replies;
 mod rpc;
 mod scan;
+mod snapshot;
 mod sort;
 mod transaction;
 mod watch;

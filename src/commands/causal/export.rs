@@ -1,0 +1,38 @@
+//! DUMPKEY: all that a snapshot needs of a key, in one read.
+
+use crate::commands::args::Args;
+use crate::commands::{Context, Flow, Outcome, payload};
+use crate::node::{Locked, Refusal};
+use crate::rdb;
+use crate::record::Kind;
+use crate::resp::Argv;
+
+pub(super) fn dumpkey(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let (key, keys) = (Args::new(argv, 1).bytes()?, &mut context.keys);
+    let is_string = keys.kind(key)? == Some(Kind::String);
+    let payload = if is_string {
+        // Unlike DUMP, this shows the winner under every policy.
+        keys.peek(key)?.map(|shown| rdb::dump_string(shown.value))
+    } else {
+        payload::dump(keys, key)?
+    };
+    let Some(payload) = payload else {
+        context.reply.null();
+        return Ok(Flow::Done);
+    };
+    let deadline = keys.expiry_of(key)?.flatten();
+    let (types, _) = keys.conflicts(key);
+    let has_siblings = !types.is_empty() || is_string && has_sibling_strings(keys, key)?;
+    context.reply.array(3);
+    context.reply.bulk(&payload);
+    context.reply.integer(deadline.map_or(-1, |at| at.0 as i64));
+    context.reply.integer(has_siblings.into());
+    Ok(Flow::Done)
+}
+
+/// Concurrent increments and `HyperLogLog`s are merged into one value, so they do not count.
+fn has_sibling_strings(keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
+    let mut record = keys.record(key)?.into_read();
+    record.unite_hyperloglogs(keys.now, &keys.keyspace().actors.lock());
+    Ok(record.live_siblings(keys.now).count() > 1)
+}
