@@ -5,7 +5,10 @@ mod backup;
 mod command;
 mod copies;
 mod doctor;
+mod export;
 mod functions;
+mod import;
+mod progress;
 mod restore;
 mod url;
 mod users;
@@ -246,6 +249,11 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
             let outcome = restore::restore(&mut client, dir, anew.is_some())?;
             report(&outcome.answer(), outcome.is_incomplete())
         }
+        Verb::Import(it) => {
+            let done = import::import(access, address, it)?;
+            report(&done.summary, done.has_skipped)
+        }
+        Verb::Export(it) => report(&export::export(access, address, it)?, false),
         Verb::Other(words) => node.pass_through(words),
     }
 }

@@ -3,7 +3,7 @@
 
 mod tls;
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
@@ -154,14 +154,24 @@ fn paired(items: Vec<Answer>) -> Answer {
 
 /// A command as bytes.
 pub(super) fn request<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        let word = word.as_ref();
-        request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        request.extend_from_slice(word);
-        request.extend_from_slice(b"\r\n");
-    }
+    let mut request = Vec::new();
+    append_request(&mut request, words);
     request
+}
+
+/// Appends a command.
+pub(super) fn append_request<W: AsRef<[u8]>>(out: &mut Vec<u8>, words: &[W]) {
+    fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
+        out.push(kind);
+        out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+        out.extend_from_slice(b"\r\n");
+    }
+    header(out, b'*', words.len());
+    for word in words.iter().map(AsRef::as_ref) {
+        header(out, b'$', word.len());
+        out.extend_from_slice(word);
+        out.extend_from_slice(b"\r\n");
+    }
 }
 
 /// Tries each address in turn. The error is that of the last one.
@@ -217,6 +227,11 @@ impl Client {
         self.stream.set_write_timeout(Some(patience))
     }
 
+    /// Sets the timeout of reads alone.
+    pub(super) fn set_read_timeout(&self, timeout: Duration) -> std::io::Result<()> {
+        self.stream.set_read_timeout(Some(timeout))
+    }
+
     /// The same; an error of the node is an error.
     pub(super) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Answer> {
         match self.call(words)? {
@@ -243,7 +258,7 @@ impl Client {
         sent.context("the connection to the node was lost")
     }
 
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+    fn read_socket(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         let Some(tls) = &mut self.tls else {
             return self.stream.read(into);
         };
@@ -264,7 +279,8 @@ impl Client {
             if self.arrived.len() > ANSWER_BYTES_MAX {
                 bail!("the reply is longer than {ANSWER_BYTES_MAX} bytes");
             }
-            let count = match self.read(&mut chunk) {
+            let count = match self.read_socket(&mut chunk) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 // What the system says of a time that is up, depending on the system.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
@@ -280,6 +296,18 @@ impl Client {
             let new = chunk.get(..count).unwrap_or_default();
             self.arrived.extend_from_slice(new);
         }
+    }
+}
+
+/// For what is no reply, such as a snapshot.
+impl Read for Client {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        if self.arrived.is_empty() {
+            return self.read_socket(into);
+        }
+        let count = self.arrived.as_slice().read(into)?;
+        self.arrived.drain(..count);
+        Ok(count)
     }
 }
 

@@ -113,6 +113,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    hint_at_dump(&config.node.data_dir);
     let clients = &mut config.client.max_clients;
     if let Err(room) = descriptors::make_room(*clients) {
         tracing::warn!(
@@ -179,6 +180,17 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         }
         stop(&node, &mut signals).await
     })
+}
+
+/// Redis would load this file, so a user may expect that here too.
+fn hint_at_dump(data_dir: &str) {
+    let path = std::path::Path::new(data_dir).join("dump.rdb");
+    if path.is_file() {
+        let path = path.display();
+        tracing::warn!(
+            "{path} is not loaded at start; run `dynamo admin import {path}` once, then remove it"
+        );
+    }
 }
 
 /// Opens a port beside that of clients. Whether it may be open is for `config::rules`.

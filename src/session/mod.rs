@@ -27,8 +27,8 @@ pub(crate) use tracker::{Tracker, TrackingMode};
 pub use turn::Turn;
 
 use crate::resp::{OwnedArgv, Protocol};
-use crate::types::{Database, NodeId};
 pub(crate) use crate::types::Reads;
+use crate::types::{Database, NodeId};
 
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub(crate) const NAME_BYTES_SHOWN: usize = 1_024;

@@ -7,11 +7,15 @@
 //! always true:
 //! its last entry says that it is whole.
 
+mod copied;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
+pub(super) use self::copied::Copied;
+use super::progress::{Progress, size};
 use super::{Access, functions, present, users};
 use crate::cli::client::{Answer, Client};
 use crate::env::directory::create_durably;
@@ -31,19 +35,6 @@ pub(super) const ENDS: &[u8] = b"end";
 /// read.
 pub(super) const INCOMPLETE: &[u8] = b"incomplete";
 
-/// What has been copied.
-#[derive(Debug, Default)]
-pub(super) struct Copied {
-    pub(super) records: u64,
-    pub(super) partitions: u64,
-    /// Partitions of which too few owners could be read: acknowledged writes may be missing.
-    pub(super) incomplete: Vec<u64>,
-    /// Nodes whose hints could not be read: the same.
-    pub(super) unread_hints: BTreeSet<String>,
-    /// Why nodes could not be read.
-    pub(super) problems: Vec<String>,
-}
-
 struct Node {
     /// As the node that was asked first tells of it.
     told: Answer,
@@ -61,6 +52,8 @@ struct Backup<'a> {
     /// What hints have of partitions that are to be read.
     hinted: BTreeMap<PartitionId, Claims>,
     copied: Copied,
+    progress: Progress,
+    partition_count: usize,
 }
 
 fn word(answer: &Answer, field: &str) -> String {
@@ -113,6 +106,8 @@ pub(super) fn backup(
         access,
         hinted: BTreeMap::new(),
         copied: Copied::default(),
+        progress: Progress::start(),
+        partition_count: map.len(),
     };
     let of = if only_here {
         word(&status, "node")
@@ -305,7 +300,14 @@ impl Backup<'_> {
             let now = Clock::System.wall();
             self.log.append_group(now, count, entries)?;
             self.log.seal_if_full()?;
-            self.copied.records += u64::from(count);
+            let (copied, all) = (&mut self.copied, self.partition_count);
+            copied.records += u64::from(count);
+            copied.bytes += entries.len() as u64;
+            self.progress.show(|| {
+                let (partition, records, size) =
+                    (copied.partitions, copied.records, size(copied.bytes));
+                format!("backing up: partition {partition} of {all}, {records} records, {size}")
+            });
         }
         Ok(())
     }
@@ -321,6 +323,7 @@ impl Backup<'_> {
         }
         self.say(&words)?;
         self.log.seal()?;
+        self.copied.elapsed_ms = self.progress.elapsed_ms();
         Ok(self.copied)
     }
 }
@@ -358,38 +361,6 @@ fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Answer> {
         node.client = None;
     }
     page
-}
-
-impl Copied {
-    /// May something that was acknowledged be missing?
-    pub(super) fn is_incomplete(&self) -> bool {
-        !self.incomplete.is_empty() || !self.unread_hints.is_empty()
-    }
-
-    /// For people and programs.
-    pub(super) fn answer(&self, directory: &Path) -> Answer {
-        let number = |number: u64| Answer::Number(number as i64);
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
-        let fields: BTreeMap<&str, Answer> = BTreeMap::from([
-            ("directory", text(&directory.display().to_string())),
-            (
-                "incomplete",
-                Answer::List(self.incomplete.iter().map(|id| number(*id)).collect()),
-            ),
-            ("partitions", number(self.partitions)),
-            (
-                "problems",
-                Answer::List(self.problems.iter().map(|it| text(it)).collect()),
-            ),
-            ("records", number(self.records)),
-            (
-                "unread_hints",
-                Answer::List(self.unread_hints.iter().map(|it| text(it)).collect()),
-            ),
-        ]);
-        let fields = fields.into_iter();
-        Answer::Map(fields.map(|(name, value)| (text(name), value)).collect())
-    }
 }
 
 #[cfg(test)]

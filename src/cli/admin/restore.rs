@@ -9,6 +9,7 @@ use anyhow::{bail, ensure};
 
 use super::backup::{BEGINS, ENDS, INCOMPLETE};
 use super::copies::{self, Copies};
+use super::progress::{Progress, size};
 use super::{functions, users};
 use crate::cli::client::{Answer, Client, request};
 use crate::resp::MAX_REQUEST_BYTES;
@@ -55,6 +56,9 @@ pub(super) struct Outcome {
     pub(super) known: u64,
     pub(super) forgotten: u64,
     pub(super) users: u64,
+    /// Of the keys and records that were sent.
+    bytes: u64,
+    elapsed_ms: u64,
     /// Partitions, and nodes' hints, of which the backup may lack something.
     pub(super) incomplete: u64,
     /// Keys that are more than any node takes at once, and were passed over.
@@ -182,6 +186,7 @@ pub(super) fn restore(
     directory: &Path,
     anew: bool,
 ) -> anyhow::Result<Outcome> {
+    let progress = Progress::start();
     let found = verify(directory)?;
     ensure_taken(client, &found.longest)?;
     let disk = RealDisk::open_directory(directory)?;
@@ -199,6 +204,8 @@ pub(super) fn restore(
         database: None,
         waiting: Vec::new(),
         bytes: 0,
+        progress,
+        records: found.records,
         outcome: Outcome {
             incomplete: (found.incomplete.len() + found.unread_hints.len()) as u64,
             ..Outcome::default()
@@ -223,6 +230,7 @@ pub(super) fn restore(
         if !sender.anew.as_mut().is_some_and(Copies::again) {
             // Last, because a user's rules may end this connection's own permissions.
             sender.outcome.users = users::restore(sender.client, found.of.first(), &found.users)?;
+            sender.outcome.elapsed_ms = sender.progress.elapsed_ms();
             return Ok(sender.outcome);
         }
     }
@@ -237,6 +245,9 @@ struct Sender<'c> {
     /// Requests on their way.
     waiting: Vec<Vec<u8>>,
     bytes: usize,
+    progress: Progress,
+    /// Of the whole backup.
+    records: u64,
     outcome: Outcome,
 }
 
@@ -266,6 +277,15 @@ impl Sender<'_> {
             self.client.ask(&["SELECT", &database.to_string()])?;
             self.database = Some(database);
         }
+        let (outcome, all) = (&mut self.outcome, self.records);
+        outcome.bytes += (key.len() + rest.iter().map(|it| it.len()).sum::<usize>()) as u64;
+        self.progress.show(|| {
+            let done = outcome.taken + outcome.known + outcome.forgotten;
+            format!(
+                "restoring: {done} of {all} records, {}",
+                size(outcome.bytes)
+            )
+        });
         let request = request(&words);
         self.bytes += request.len();
         self.waiting.push(request);
@@ -353,6 +373,8 @@ impl Outcome {
             ("forgotten", self.forgotten),
             ("incomplete", self.incomplete),
             ("users", self.users),
+            ("bytes", self.bytes),
+            ("elapsed_ms", self.elapsed_ms),
         ];
         let fields = fields.into_iter();
         let counts = fields.map(|(name, count)| (name, Answer::Number(count as i64)));

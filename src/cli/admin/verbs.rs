@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use super::export::ExportArgs;
+use super::import::ImportArgs;
+
 /// Formats the examples in a verb's help.
 macro_rules! examples {
     ($($line:literal),+) => {
@@ -133,6 +136,8 @@ pub(super) enum Verb {
         #[arg(value_name = "anew", value_parser = ["anew"], ignore_case = true, hide_possible_values = true)]
         anew: Option<String>,
     },
+    Import(ImportArgs),
+    Export(ExportArgs),
     /// Any other Redis command.
     #[command(external_subcommand)]
     Other(Vec<String>),

@@ -1,7 +1,7 @@
 //! Versions, contexts, policies, quorums: the table.
 
-use crate::commands::generic::walks;
 use super::{excerpts, export, policy, quorum, versions};
+use crate::commands::generic::walks;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
 const READ: CommandSpec = CommandSpec {

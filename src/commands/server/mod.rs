@@ -9,8 +9,8 @@ mod memory;
 mod node;
 mod refusal;
 mod slow;
-mod swapdb;
 mod snapshot;
+mod swapdb;
 mod table_about;
 mod table_admin;
 

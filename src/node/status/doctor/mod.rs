@@ -11,7 +11,7 @@ mod catalog;
 mod cluster;
 mod facts;
 mod machine;
-mod words;
+pub(crate) mod words;
 
 pub(crate) use catalog::SECOND_CLUSTER;
 pub use catalog::{AILMENTS, Ailment};

@@ -1,7 +1,7 @@
 //! Formats sizes, durations and lists for people.
 
 /// A size in bytes: `640 kB`, `1.2 GB`.
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     scaled(
         bytes as f64,
         1_000.0,

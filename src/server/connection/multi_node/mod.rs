@@ -12,8 +12,8 @@
 
 mod broadcast;
 pub(super) mod legacy;
-mod migrate_keys;
 mod listing;
+mod migrate_keys;
 mod per_key;
 pub(super) mod replies;
 mod rpc;

@@ -1,0 +1,56 @@
+//! The result of a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use crate::cli::client::Answer;
+
+/// What has been copied.
+#[derive(Debug, Default)]
+pub(in crate::cli::admin) struct Copied {
+    pub(super) records: u64,
+    pub(super) partitions: u64,
+    /// Of the records.
+    pub(super) bytes: u64,
+    pub(super) elapsed_ms: u64,
+    /// Partitions of which too few owners could be read: acknowledged writes may be missing.
+    pub(super) incomplete: Vec<u64>,
+    /// Nodes whose hints could not be read: the same.
+    pub(super) unread_hints: BTreeSet<String>,
+    /// Why nodes could not be read.
+    pub(super) problems: Vec<String>,
+}
+
+impl Copied {
+    /// May something that was acknowledged be missing?
+    pub(in crate::cli::admin) fn is_incomplete(&self) -> bool {
+        !self.incomplete.is_empty() || !self.unread_hints.is_empty()
+    }
+
+    /// For people and programs.
+    pub(in crate::cli::admin) fn answer(&self, directory: &Path) -> Answer {
+        let number = |number: u64| Answer::Number(number as i64);
+        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
+        let fields: BTreeMap<&str, Answer> = BTreeMap::from([
+            ("bytes", number(self.bytes)),
+            ("directory", text(&directory.display().to_string())),
+            ("elapsed_ms", number(self.elapsed_ms)),
+            (
+                "incomplete",
+                Answer::List(self.incomplete.iter().map(|id| number(*id)).collect()),
+            ),
+            ("partitions", number(self.partitions)),
+            (
+                "problems",
+                Answer::List(self.problems.iter().map(|it| text(it)).collect()),
+            ),
+            ("records", number(self.records)),
+            (
+                "unread_hints",
+                Answer::List(self.unread_hints.iter().map(|it| text(it)).collect()),
+            ),
+        ]);
+        let fields = fields.into_iter();
+        Answer::Map(fields.map(|(name, value)| (text(name), value)).collect())
+    }
+}

@@ -1,0 +1,111 @@
+//! `dynamo admin export FILE`: saves the snapshot that a node sends in reply to SYNC, as `redis-cli --rdb` does, and
+//! checks it on the way.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+
+use super::Access;
+use super::import::replica::Replica;
+use super::progress::{Observed, Progress, note, size, summary};
+use crate::cli::client::Answer;
+use crate::rdb::Value;
+use crate::rdb::file::{ERROR_FIELD, Item, SIBLINGS_FIELD, read_file};
+use crate::types::Printable;
+
+/// Write all databases and function libraries of the cluster to an RDB file that Redis 7.0 or later loads.
+///
+/// The cluster keeps serving, and each key is saved as it is at some moment of the export. Of a key with siblings, the
+/// value that wins is saved.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "Examples:
+  dynamo admin export dump.rdb
+  dynamo admin export --force /backups/latest.rdb -h n1")]
+pub(in crate::cli) struct ExportArgs {
+    /// The file to create. It appears once it is complete.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Exports the cluster of the node at `address`, and returns a summary.
+pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyhow::Result<Answer> {
+    let (path, shown) = (&args.file, args.file.display());
+    ensure!(
+        args.force || !path.exists(),
+        "{shown} exists; add --force to replace it"
+    );
+    // Renaming over a device or a pipe would replace it.
+    ensure!(
+        path.is_file() || !path.exists(),
+        "{shown} is not a regular file"
+    );
+    let replica = Replica::request_snapshot(access.connect_first(address)?)?;
+    let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
+    let mut options = File::options();
+    let file = options.write(true).create_new(true).mode(0o600);
+    let file = file.open(&partial);
+    let file = file.with_context(|| format!("cannot create {shown}"))?;
+    let saved = save(replica, &file).and_then(|summary| {
+        publish(&file, &partial, path).with_context(|| format!("cannot write {shown}"))?;
+        Ok(summary)
+    });
+    if saved.is_err() {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&partial);
+    }
+    saved.context("the export has failed")
+}
+
+fn save(mut replica: Replica, file: &File) -> anyhow::Result<Answer> {
+    let (mut progress, mut out, bytes) = (Progress::start(), BufWriter::new(file), Cell::new(0));
+    let (mut keys, mut libraries, mut siblings, mut has_field_deadlines) = (0, 0, 0, false);
+    let copy = |part: &[u8]| {
+        bytes.set(bytes.get() + part.len() as u64);
+        out.write_all(part)
+    };
+    let count = |item: Item<'_>| -> anyhow::Result<()> {
+        match item {
+            Item::Piece(piece) => {
+                keys += u64::from(piece.is_last);
+                has_field_deadlines |= matches!(piece.value, Value::ExpiringHash(..));
+            }
+            Item::Library(_) => libraries += 1,
+            Item::Aux(name, count) if name == SIBLINGS_FIELD.as_bytes() => {
+                siblings = str::from_utf8(count)?.parse()?;
+            }
+            Item::Aux(name, reason) if name == ERROR_FIELD.as_bytes() => {
+                bail!("{}", Printable::new(reason))
+            }
+            Item::Aux(..) | Item::Skipped(_) | Item::SkippedKey { .. } => {}
+        }
+        progress.show(|| format!("exporting: {keys} keys, {}", size(bytes.get())));
+        Ok(())
+    };
+    replica.read_snapshot(|source, _| read_file(Observed(source, copy), count))?;
+    out.flush()?;
+    if has_field_deadlines {
+        note("some hash fields have TTLs, so only Redis 7.4 or later loads this file");
+    }
+    Ok(summary(&[
+        ("keys", keys),
+        ("keys_with_siblings", siblings),
+        ("libraries", libraries),
+        ("bytes", bytes.get()),
+        ("elapsed_ms", progress.elapsed_ms()),
+    ]))
+}
+
+/// Gives the complete file its name, durably.
+fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    fs::rename(partial, path)?;
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}

@@ -1,0 +1,182 @@
+//! `dynamo admin import`: loads an RDB file or a running Redis into a cluster. `docs/internals/import.md` has the
+//! design.
+//!
+//! - `translate`: turns keys and replicated commands into commands for the cluster.
+//! - `load`: sends a snapshot. Each batch can be sent twice.
+//! - `follow`: applies the changes after a snapshot, each exactly once (`journal`), with postponed `deadlines`.
+//! - `source`, `replica`: the Redis side. `cluster`, `batch`: the other.
+
+mod batch;
+mod cluster;
+mod deadlines;
+mod follow;
+mod journal;
+mod load;
+pub(super) mod replica;
+mod source;
+mod translate;
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+
+use self::cluster::{Cluster, Link};
+use self::source::Source;
+use self::translate::Translator;
+use super::Access;
+use super::progress::{Observed, Progress, note, size, summary};
+use crate::cli::client::Answer;
+use crate::rdb::check_file;
+use crate::rdb::file::END_MARK_BYTES;
+
+/// Load an RDB file, or copy a running Redis or Valkey, into the cluster.
+///
+/// All databases, TTLs and function libraries are copied. A key replaces a key of the same name. Whatever is skipped is
+/// named on standard error, and makes the exit code 2. After an interruption, run the command again.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "Examples:
+  dynamo admin import dump.rdb
+  dynamo admin import redis://:PASSWORD@old-host:6379
+  dynamo admin import --follow --source-cacert ca.crt rediss://old-host:6380")]
+pub(in crate::cli) struct ImportArgs {
+    /// An RDB file, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
+    #[arg(value_name = "FILE|URL", required_unless_present = "finish")]
+    source: Option<String>,
+    /// Keep applying the server's changes. Stop its writers and press Ctrl-C to finish. Needs an empty cluster.
+    #[arg(long)]
+    follow: bool,
+    /// Delete all keys and function libraries of the cluster first.
+    #[arg(long)]
+    flush: bool,
+    /// Finish a `--follow` that was killed, without its server: restore the TTLs and remove its bookkeeping keys.
+    #[arg(long, conflicts_with_all = ["source", "follow", "flush"])]
+    finish: bool,
+    /// The CA certificates to trust for a `rediss://` source. By default, those of the system.
+    #[arg(long, value_name = "FILE")]
+    source_cacert: Option<PathBuf>,
+    /// The client certificate for the source.
+    #[arg(long, value_name = "FILE")]
+    source_cert: Option<PathBuf>,
+    /// The private key of that certificate, unless its file holds it.
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
+    /// The name that the source's certificate must have. By default, the host of the URL.
+    #[arg(long, value_name = "NAME")]
+    source_sni: Option<String>,
+    /// Do not verify the source's certificate.
+    #[arg(long)]
+    source_insecure: bool,
+}
+
+/// What an import has done.
+#[derive(Debug, Default)]
+struct Report {
+    keys: u64,
+    /// Keys that were left out because their deadline had passed.
+    expired: u64,
+    libraries: u64,
+    /// Commands that were applied after the snapshot.
+    changes: u64,
+    skipped: u64,
+    /// Of the snapshot.
+    bytes: u64,
+}
+
+impl Report {
+    /// Names something that the source has and the cluster now lacks.
+    fn skip(&mut self, what: &str, why: &str) {
+        self.skipped += 1;
+        note(&format!("skipped {what}: {why}"));
+    }
+}
+
+/// The outcome of an import.
+pub(super) struct Imported {
+    pub(super) summary: Answer,
+    pub(super) has_skipped: bool,
+}
+
+/// Imports into the cluster of the node at `address`.
+pub(super) fn import(
+    access: &Access,
+    address: &str,
+    args: &ImportArgs,
+) -> anyhow::Result<Imported> {
+    let timer = Progress::start();
+    let cluster = Cluster::discover(access, address)?;
+    let mut translator = Translator::new(cluster.abilities.clone(), args.follow);
+    match args.source.as_deref() {
+        None => follow::finish_killed(&cluster)?,
+        Some(url) if url.contains("://") => {
+            let source = Source::new(url, args, &cluster)?;
+            if args.follow {
+                follow::follow(source, &cluster, &mut translator, args.flush)?;
+            } else {
+                source.snapshot()?.read_snapshot(|snapshot, length| {
+                    if args.flush {
+                        Link::new(&cluster, 0).flush()?;
+                    }
+                    load::load(snapshot, length, &cluster, &mut translator)
+                })?;
+            }
+        }
+        Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
+        Some(path) => {
+            let (file, length) = open(Path::new(path))?;
+            if args.flush {
+                Link::new(&cluster, 0).flush()?;
+            }
+            load::load(&mut BufReader::new(file), length, &cluster, &mut translator)?;
+        }
+    }
+    let report = &translator.report;
+    let summary = summary(&[
+        ("keys", report.keys),
+        ("expired", report.expired),
+        ("libraries", report.libraries),
+        ("changes", report.changes),
+        ("skipped", report.skipped),
+        ("bytes", report.bytes),
+        ("elapsed_ms", timer.elapsed_ms()),
+    ]);
+    Ok(Imported {
+        summary,
+        has_skipped: report.skipped > 0,
+    })
+}
+
+/// Opens a file, and checks all of it before anything is imported. A pipe can be read only once, and has no length.
+fn open(path: &Path) -> anyhow::Result<(File, Option<u64>)> {
+    let shown = path.display();
+    let hint = || format!("cannot open {shown} (for a server, write redis://HOST:PORT)");
+    let mut file = File::open(path).with_context(hint)?;
+    let metadata = file.metadata()?;
+    ensure!(
+        !metadata.is_dir(),
+        "{shown} is a directory, not an RDB file"
+    );
+    if !metadata.is_file() {
+        return Ok((file, None));
+    }
+    let (mut progress, mut done, length) = (Progress::start(), 0, metadata.len());
+    let observed = Observed(&file, |part: &[u8]| {
+        done += part.len() as u64;
+        progress.show(|| format!("checking: {} of {}", size(done), size(length)));
+        Ok(())
+    });
+    let failed = || format!("nothing was imported from {shown}");
+    let end = check_file(BufReader::new(observed)).map_err(anyhow::Error::from_boxed);
+    let end = end.with_context(failed)?;
+    // `redis-cli --rdb -` leaves the mark behind the file.
+    let extra = length.saturating_sub(end);
+    ensure!(
+        extra == 0 || extra == END_MARK_BYTES as u64,
+        "{}: {extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and \
+         import that server",
+        failed()
+    );
+    file.rewind()?;
+    Ok((file, Some(length)))
+}

@@ -1,0 +1,135 @@
+//! Commands that are sent together, and what their replies mean for an import.
+
+use anyhow::bail;
+
+use super::Report;
+use crate::cli::client::{Answer, append_request, parse};
+use crate::types::Printable;
+
+/// A batch is full with so many commands or bytes.
+const COMMANDS_MAX: usize = 1_000;
+const BYTES_MAX: usize = 512 << 10;
+
+/// Of a key in a message.
+const KEY_BYTES_SHOWN: usize = 200;
+
+/// What the second attempt at a piece of a large stream gets, if the first has taken effect.
+const REPEATED: [&str; 2] = [
+    "ERR The ID specified in XADD is equal or smaller",
+    "BUSYGROUP",
+];
+
+/// Encoded commands. A batch selects its own databases, so it can be sent on any connection.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    bytes: Vec<u8>,
+    /// Where each command starts.
+    starts: Vec<usize>,
+    database: Option<u64>,
+}
+
+/// A key as messages show it.
+pub(super) fn quoted(key: &[u8]) -> String {
+    format!("\"{}\"", Printable::new(key).at_most(KEY_BYTES_SHOWN))
+}
+
+/// A command as messages show it: without the values.
+pub(super) fn describe<W: AsRef<[u8]>>(words: &[W]) -> String {
+    let word = |at: usize| words.get(at).map_or(&[][..], AsRef::as_ref);
+    let name = Printable::new(&word(0).to_ascii_uppercase()).to_string();
+    match name.as_str() {
+        "XGROUP" | "BITOP" => format!("{name} {}", quoted(word(2))),
+        // The first line of a library has its name.
+        "FUNCTION" if word(words.len() - 1).starts_with(b"#!") => {
+            let mut lines = word(words.len() - 1).split(|byte| *byte == b'\n');
+            format!("the library {}", quoted(lines.next().unwrap_or_default()))
+        }
+        _ if words.len() > 1 => format!("{name} {}", quoted(word(1))),
+        _ => name,
+    }
+}
+
+impl Batch {
+    /// A batch of one command.
+    pub(super) fn of(database: u64, words: &[&[u8]]) -> Self {
+        let mut batch = Self::default();
+        batch.select(database).push(words);
+        batch
+    }
+
+    /// Chooses the database of the following commands.
+    pub(super) fn select(&mut self, database: u64) -> &mut Self {
+        if self.database.replace(database) != Some(database) {
+            self.push(&[b"SELECT", database.to_string().as_bytes()]);
+        }
+        self
+    }
+
+    pub(super) fn push(&mut self, words: &[&[u8]]) {
+        self.starts.push(self.bytes.len());
+        append_request(&mut self.bytes, words);
+    }
+
+    pub(super) fn append(&mut self, other: &Self) {
+        let shift = self.bytes.len();
+        self.starts.extend(other.starts.iter().map(|at| at + shift));
+        self.bytes.extend_from_slice(&other.bytes);
+        self.database = other.database.or(self.database);
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.starts.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.len() >= COMMANDS_MAX || self.bytes.len() >= BYTES_MAX
+    }
+
+    /// The words of a command.
+    pub(super) fn command(&self, index: usize) -> Vec<Vec<u8>> {
+        let bytes = self.starts.get(index).and_then(|at| self.bytes.get(*at..));
+        let Ok(Some((Answer::List(words), _))) = parse(bytes.unwrap_or_default()) else {
+            return Vec::new();
+        };
+        let words = words.into_iter().filter_map(|word| match word {
+            Answer::Text(word) => Some(word),
+            _ => None,
+        });
+        words.collect()
+    }
+
+    /// Fails if the cluster has refused a command.
+    pub(super) fn ensure_accepted(&self, replies: &[Answer]) -> anyhow::Result<()> {
+        for (index, reply) in replies.iter().enumerate() {
+            if let Answer::Error(text) = reply {
+                let command = describe(&self.command(index));
+                bail!("the cluster has refused {command}: {text}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the commands that have failed inside a transaction. The others of that transaction have taken effect.
+    pub(super) fn report_failures(&self, replies: &[Answer], is_retry: bool, report: &mut Report) {
+        for (end, reply) in replies.iter().enumerate() {
+            let Answer::List(results) = reply else {
+                continue;
+            };
+            for (index, result) in (end.saturating_sub(results.len())..).zip(results) {
+                if let Answer::Error(text) = result
+                    && !(is_retry && REPEATED.iter().any(|start| text.starts_with(start)))
+                {
+                    report.skip(&describe(&self.command(index)), text);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! The cluster that an import writes to, and connections to it that outlast failures.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+
+use super::Report;
+use super::batch::{Batch, describe};
+use super::translate::Abilities;
+use crate::cli::admin::progress::note;
+use crate::cli::admin::{Access, present};
+use crate::cli::client::{Answer, Client};
+use crate::env::{Clock, rng};
+use crate::types::slot_of;
+
+/// Errors that pass. After `NOQUORUM`, as after a broken connection, a write may or may not have taken effect.
+const TRANSIENT: [&str; 6] = [
+    "TRYAGAIN",
+    "CLUSTERDOWN",
+    "NOQUORUM",
+    "BUSY ",
+    "LOADING",
+    "THROTTLED",
+];
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// An import gives up when the cluster has failed for so long.
+const OUTAGE_MAX: Duration = Duration::from_mins(2);
+
+/// After so many failures in a row, a link tries the next node.
+const FAILURES_PER_NODE: usize = 10;
+
+/// A batch takes longer than the usual request. The client waits longer than the node does.
+const REQUEST_TIMEOUT_MS: &str = "20000";
+const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// What is known of the cluster at the start. A stale seat only costs a hop.
+pub(super) struct Cluster<'a> {
+    access: &'a Access,
+    /// Of node 0, which the command line names.
+    address: &'a str,
+    /// The entries of RING STATUS for nodes 1 and up.
+    others: Vec<Answer>,
+    /// The node that is the seat of each partition.
+    seats: Vec<usize>,
+    /// The client name of this import's connections.
+    name: String,
+    pub(super) id: Option<Answer>,
+    pub(super) abilities: Abilities,
+}
+
+impl<'a> Cluster<'a> {
+    /// A user who may not use RING sends everything to one node.
+    pub(super) fn discover(access: &'a Access, address: &'a str) -> anyhow::Result<Self> {
+        let mut client = access.connect_first(address)?;
+        let Answer::List(commands) = client.ask(&["COMMAND", "LIST"])? else {
+            bail!("this server does not support COMMAND LIST");
+        };
+        let commands: BTreeSet<_> = commands.iter().map(|it| it.plain().into_bytes()).collect();
+        // By default the address is that of a local Redis, which `--flush` would empty.
+        ensure!(
+            commands.contains(b"ring".as_slice()),
+            "{address} is not a dynamo node; use --addr to name the cluster to import into"
+        );
+        let settings = client.call(&["CONFIG", "GET", "databases"])?;
+        let databases = settings.field("databases");
+        let databases = databases.and_then(|count| count.plain().parse().ok());
+        let status = client.call(&["RING", "STATUS"])?;
+        let nodes = present(&status).unwrap_or_default();
+        let seat = |row: &Answer| {
+            let is_seat = |node: &&Answer| node.field("name") == row.field("seat");
+            nodes.iter().position(is_seat).unwrap_or(0)
+        };
+        let seats = match client.call(&["RING", "MAP"])? {
+            Answer::List(rows) if !rows.is_empty() => rows.iter().map(seat).collect(),
+            _ => vec![0],
+        };
+        Ok(Self {
+            access,
+            address,
+            others: nodes.into_iter().skip(1).cloned().collect(),
+            seats,
+            name: format!("import-{:016x}", rng::random_u64()),
+            id: status.field("cluster").cloned(),
+            abilities: Abilities {
+                commands,
+                databases: databases.unwrap_or(16),
+            },
+        })
+    }
+
+    pub(super) fn node_count(&self) -> usize {
+        1 + self.others.len()
+    }
+
+    pub(super) fn seat_of(&self, key: &[u8]) -> usize {
+        let partition = slot_of(key).partition(self.seats.len() as u16);
+        let seat = self.seats.get(usize::from(partition.0));
+        seat.copied().unwrap_or(0)
+    }
+
+    /// Connects to this node, or else to any other. Returns the node as well.
+    fn connect(&self, wanted: usize) -> anyhow::Result<(usize, Client)> {
+        let connect = |node| self.connect_to(node).map(|client| (node, client));
+        let mut connected = connect(wanted);
+        for node in (0..self.node_count()).filter(|node| *node != wanted) {
+            connected = connected.or_else(|error| connect(node).map_err(|_| error));
+        }
+        connected
+    }
+
+    /// Ends an earlier connection to the same node, so that what it has sent cannot run after what is sent next.
+    fn close_earlier(&self, client: &mut Client, id: &str) -> anyhow::Result<()> {
+        let began = Clock::System.now();
+        // After a restart of the node, the ID can be another client's.
+        while client
+            .call(&["CLIENT", "LIST", "ID", id])?
+            .plain()
+            .contains(&self.name)
+        {
+            ensure!(
+                began.elapsed() < REPLY_TIMEOUT,
+                "an earlier connection does not end"
+            );
+            client.call(&["CLIENT", "KILL", "ID", id])?;
+            sleep(PAUSE);
+        }
+        Ok(())
+    }
+
+    fn connect_to(&self, node: usize) -> anyhow::Result<Client> {
+        let access = self.access;
+        let mut client = match node.checked_sub(1).and_then(|at| self.others.get(at)) {
+            Some(node) => access.connect_to(node, &access.address_of(node))?,
+            None => access.connect(self.address)?,
+        };
+        // If the user may not use QUORUM, the default applies.
+        client.call(&["QUORUM", "TIMEOUT", REQUEST_TIMEOUT_MS])?;
+        client.set_patience(REPLY_TIMEOUT)?;
+        Ok(client)
+    }
+}
+
+/// A connection that is opened again after a failure.
+pub(super) struct Link<'a> {
+    cluster: &'a Cluster<'a>,
+    /// The preferred node.
+    node: usize,
+    client: Option<Client>,
+    /// The node and the client ID of the latest connection.
+    latest: Option<(usize, String)>,
+    /// Since when, and how often, attempts have failed without a success.
+    outage: Option<(Instant, usize)>,
+}
+
+impl<'a> Link<'a> {
+    pub(super) fn new(cluster: &'a Cluster<'a>, node: usize) -> Self {
+        Self {
+            cluster,
+            node,
+            client: None,
+            latest: None,
+            outage: None,
+        }
+    }
+
+    fn connect(&mut self) -> anyhow::Result<Client> {
+        let (cluster, failures) = (self.cluster, self.outage.map_or(0, |(_, count)| count));
+        let wanted = (self.node + failures / FAILURES_PER_NODE) % cluster.node_count();
+        let (node, mut client) = cluster.connect(wanted)?;
+        if let Some((_, id)) = self.latest.as_ref().filter(|(at, _)| *at == node) {
+            cluster.close_earlier(&mut client, id)?;
+        }
+        client.call(&["CLIENT", "SETNAME", &cluster.name])?;
+        self.latest = Some((node, client.call(&["CLIENT", "ID"])?.plain()));
+        Ok(client)
+    }
+
+    /// Every error of this and of [`Self::receive`] may pass. Give it to [`Self::back_off`].
+    pub(super) fn send(&mut self, batch: &Batch) -> anyhow::Result<()> {
+        let client = self.client.take().map_or_else(|| self.connect(), Ok)?;
+        self.client.insert(client).send(batch.bytes())
+    }
+
+    /// The replies to the batch that was sent. The errors among them are permanent.
+    pub(super) fn receive(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+        let client = self.client.as_mut().context("not connected")?;
+        // All replies are awaited, so that no command of this attempt runs after the next attempt.
+        let replies = (0..batch.len()).map(|_| client.receive());
+        let replies = replies.collect::<anyhow::Result<Vec<_>>>()?;
+        let first_error = replies.iter().find_map(|reply| match reply {
+            Answer::Error(text) => Some(text),
+            _ => None,
+        });
+        match first_error {
+            Some(text) if TRANSIENT.iter().any(|start| text.starts_with(start)) => {
+                Err(anyhow!("{text}"))
+            }
+            _ => Ok(replies),
+        }
+    }
+
+    pub(super) fn attempt(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+        self.send(batch)?;
+        self.receive(batch)
+    }
+
+    /// Closes the connection and pauses. Fails once the outage has lasted too long.
+    pub(super) fn back_off(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+        self.client = None;
+        let (since, count) = self.outage.get_or_insert_with(|| {
+            note(&format!(
+                "retrying, because the cluster has failed: {error:#}"
+            ));
+            (Clock::System.now(), 0)
+        });
+        *count += 1;
+        if since.elapsed() > OUTAGE_MAX {
+            return Err(error.context("the cluster is unavailable; run the import again"));
+        }
+        sleep(PAUSE);
+        Ok(())
+    }
+
+    pub(super) fn end_outage(&mut self) {
+        self.outage = None;
+    }
+
+    fn repeat(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+        loop {
+            match self.attempt(batch) {
+                Ok(replies) => {
+                    self.end_outage();
+                    return Ok(replies);
+                }
+                Err(error) => self.back_off(error)?,
+            }
+        }
+    }
+
+    /// Runs a batch that may take effect twice, until all of it has succeeded.
+    pub(super) fn run(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+        let replies = self.repeat(batch)?;
+        batch.ensure_accepted(&replies)?;
+        Ok(replies)
+    }
+
+    /// [`Self::run`] for one command.
+    pub(super) fn ask(&mut self, database: u64, words: &[&[u8]]) -> anyhow::Result<Answer> {
+        let mut replies = self.run(&Batch::of(database, words))?;
+        replies.pop().context("no reply")
+    }
+
+    /// Runs a FUNCTION or SCRIPT command. Returns whether it has succeeded; if not, it is reported.
+    pub(super) fn change_code(
+        &mut self,
+        words: &[&[u8]],
+        report: &mut Report,
+    ) -> anyhow::Result<bool> {
+        match self.repeat(&Batch::of(0, words))?.pop() {
+            // An earlier attempt at FUNCTION DELETE has taken effect.
+            Some(Answer::Error(text)) if text != "ERR Library not found" => {
+                report.skip(&describe(words), &text);
+                Ok(false)
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Deletes all keys and libraries.
+    pub(super) fn flush(&mut self) -> anyhow::Result<()> {
+        self.ask(0, &[b"FLUSHALL"])?;
+        self.ask(0, &[b"FUNCTION", b"FLUSH"]).map(drop)
+    }
+}

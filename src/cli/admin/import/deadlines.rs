@@ -1,0 +1,145 @@
+//! Postpones deadlines while a server is followed, and restores them at the end.
+//!
+//! The source can extend a TTL at the last moment, and that change arrives later. So the cluster must not expire
+//! anything by its own clock, just as a replica of Redis does not. The source sends a DEL when a key expires.
+//!
+//! A postponed deadline is recognized by its value alone. So restoring can be repeated, and it leaves alone a TTL that
+//! a client has set meanwhile.
+
+use anyhow::bail;
+
+use super::batch::Batch;
+use super::cluster::Link;
+use crate::cli::admin::progress::Progress;
+use crate::cli::client::Answer;
+use crate::types::WallMs;
+
+/// Deadlines below this, which is in the year 2109, are postponed. No import reaches the later ones.
+const HORIZON_MS: u64 = 1 << 42;
+
+/// About 1,670 years. The results stay below 2^46, the greatest deadline of a hash field.
+const DELAY_MS: u64 = 3 << 44;
+
+/// These take the delay and the horizon. The first has no loop, so that it runs in place at the seat.
+const KEY_SCRIPT: &str = "\
+local at = redis.call('PEXPIRETIME', KEYS[1]) - ARGV[1]
+if at >= 0 and at < tonumber(ARGV[2]) then redis.call('PEXPIREAT', KEYS[1], at) end";
+
+const FIELDS_SCRIPT: &str = "\
+if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return end
+for i = 3, #ARGV do
+    local at = redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[i])[1] - ARGV[1]
+    if at >= 0 and at < tonumber(ARGV[2]) then redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, ARGV[i]) end
+end";
+
+/// Which kinds of deadlines an import has postponed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Postponed {
+    pub(super) keys: bool,
+    pub(super) fields: bool,
+}
+
+pub(super) fn postpone(at: WallMs) -> WallMs {
+    WallMs(if at.0 < HORIZON_MS {
+        at.0 + DELAY_MS
+    } else {
+        at.0
+    })
+}
+
+/// Scans the cluster, and gives every postponed deadline its real value.
+pub(super) fn restore(
+    link: &mut Link<'_>,
+    databases: u64,
+    postponed: Postponed,
+) -> anyhow::Result<()> {
+    let (mut progress, mut scanned) = (Progress::start(), 0);
+    for database in (0..databases).filter(|_| postponed != Postponed::default()) {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let reply = link.ask(database, &[b"SCAN", &cursor, b"COUNT", b"1000"])?;
+            let keys;
+            (cursor, keys) = page(reply)?;
+            if postponed.fields {
+                restore_fields(link, database, &keys)?;
+            }
+            if postponed.keys {
+                restore_keys(link, database, &keys)?;
+            }
+            scanned += keys.len();
+            progress.show(|| format!("restoring TTLs: {scanned} keys"));
+            if cursor == b"0" {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The cursor and the elements of a reply to SCAN or HSCAN.
+fn page(reply: Answer) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+    if let Answer::List(both) = reply
+        && let Ok([Answer::Text(cursor), Answer::List(elements)]) = <[Answer; 2]>::try_from(both)
+    {
+        let texts = elements.into_iter().filter_map(|element| match element {
+            Answer::Text(text) => Some(text),
+            _ => None,
+        });
+        return Ok((cursor, texts.collect()));
+    }
+    bail!("unexpected reply to a scan")
+}
+
+/// The keys for which a command has a reply that passes a test.
+fn matching<'k>(
+    link: &mut Link<'_>,
+    (database, keys): (u64, &'k [Vec<u8>]),
+    command: &[u8],
+    test: impl Fn(&Answer) -> bool,
+) -> anyhow::Result<Vec<&'k [u8]>> {
+    let mut batch = Batch::default();
+    batch.select(database);
+    keys.iter().for_each(|key| batch.push(&[command, key]));
+    let replies = link.run(&batch)?;
+    let found = keys.iter().zip(replies.iter().skip(1));
+    let found = found.filter(|(_, reply)| test(reply));
+    Ok(found.map(|(key, _)| key.as_slice()).collect())
+}
+
+fn push_script(script: &str, key: &[u8], fields: &[&[u8]], batch: &mut Batch) {
+    let (delay, horizon) = (DELAY_MS.to_string(), HORIZON_MS.to_string());
+    let call: [&[u8]; 4] = [b"EVAL", script.as_bytes(), b"1", key];
+    batch.push(&[&call[..], &[delay.as_bytes(), horizon.as_bytes()], fields].concat());
+}
+
+fn restore_keys(link: &mut Link<'_>, database: u64, keys: &[Vec<u8>]) -> anyhow::Result<()> {
+    let is_late = |reply: &Answer| matches!(reply, Answer::Number(at) if *at >= DELAY_MS as i64);
+    let mut batch = Batch::default();
+    batch.select(database);
+    for key in matching(link, (database, keys), b"PEXPIRETIME", is_late)? {
+        push_script(KEY_SCRIPT, key, &[], &mut batch);
+    }
+    link.run(&batch).map(drop)
+}
+
+fn restore_fields(link: &mut Link<'_>, database: u64, keys: &[Vec<u8>]) -> anyhow::Result<()> {
+    let hashes = matching(link, (database, keys), b"TYPE", |it| it.plain() == "hash")?;
+    let mut open: Vec<_> = hashes.into_iter().map(|key| (key, b"0".to_vec())).collect();
+    while !open.is_empty() {
+        let (mut scans, mut scripts) = (Batch::default(), Batch::default());
+        for (key, cursor) in &open {
+            let scan: [&[u8]; 5] = [b"HSCAN", key, cursor, b"COUNT", b"100"];
+            scans.select(database).push(&scan);
+        }
+        let replies = link.run(&scans)?.into_iter().skip(1);
+        for ((key, cursor), reply) in open.iter_mut().zip(replies) {
+            let pairs;
+            (*cursor, pairs) = page(reply)?;
+            let fields: Vec<&[u8]> = pairs.iter().step_by(2).map(Vec::as_slice).collect();
+            push_script(FIELDS_SCRIPT, key, &fields, scripts.select(database));
+        }
+        link.run(&scripts)?;
+        open.retain(|(_, cursor)| cursor != b"0");
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! Turns the keys of a snapshot into commands for the cluster. `changes` does the same for the commands after it.
+//!
+//! The commands of a piece can run twice. A key's first piece replaces the key, and the others add to it.
+
+mod changes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+pub(super) use self::changes::Step;
+use super::Report;
+use super::batch::{Batch, quoted};
+use super::deadlines::{self, Postponed};
+use crate::env::Clock;
+use crate::rdb::file::Piece;
+use crate::rdb::stream::{self, Stream};
+use crate::rdb::{Restored, Texts, Value, dump_unpacked};
+use crate::resp::number::format_double;
+use crate::types::WallMs;
+
+/// What the cluster can take.
+#[derive(Clone, Debug)]
+pub(super) struct Abilities {
+    /// In lower case.
+    pub(super) commands: BTreeSet<Vec<u8>>,
+    pub(super) databases: u64,
+}
+
+/// Whose deadline something is.
+#[derive(Clone, Copy)]
+enum Owner {
+    Key,
+    Field,
+}
+
+/// See the module's head.
+pub(super) struct Translator {
+    abilities: Abilities,
+    /// Changes will follow, so deadlines are postponed.
+    is_following: bool,
+    /// Otherwise a key that had expired by this time is left out.
+    began: WallMs,
+    /// The elements in the earlier pieces of the current list.
+    list_length: usize,
+    pub(super) postponed: Postponed,
+    pub(super) report: Report,
+}
+
+impl Translator {
+    pub(super) fn new(abilities: Abilities, is_following: bool) -> Self {
+        Self {
+            abilities,
+            is_following,
+            began: Clock::System.wall(),
+            list_length: 0,
+            postponed: Postponed::default(),
+            report: Report::default(),
+        }
+    }
+
+    /// The argument for a deadline of the source.
+    fn deadline(&mut self, owner: Owner, at: WallMs) -> Vec<u8> {
+        if !self.is_following {
+            return at.0.to_string().into_bytes();
+        }
+        match owner {
+            Owner::Key => self.postponed.keys = true,
+            Owner::Field => self.postponed.fields = true,
+        }
+        deadlines::postpone(at).0.to_string().into_bytes()
+    }
+
+    fn lacks_database(&self, database: u64) -> Option<String> {
+        let count = self.abilities.databases;
+        (database >= count)
+            .then(|| format!("it is in database {database}, and the cluster has {count} databases"))
+    }
+
+    /// Adds the commands for a piece of a snapshot.
+    pub(super) fn piece(&mut self, piece: Piece<'_>, batch: &mut Batch) {
+        if let Some(why) = self.lacks_database(piece.database) {
+            if piece.is_first {
+                self.report
+                    .skip(&format!("the key {}", quoted(piece.key)), &why);
+            }
+        } else if !self.is_following && piece.deadline.is_some_and(|at| at <= self.began) {
+            self.report.expired += u64::from(piece.is_last);
+        } else if !(piece.is_first && piece.value.is_empty()) {
+            self.report.keys += u64::from(piece.is_last);
+            self.write(piece, batch);
+        }
+    }
+
+    fn write(&mut self, piece: Piece<'_>, batch: &mut Batch) {
+        let (key, batch) = (piece.key, batch.select(piece.database));
+        // A key must not expire between two of its pieces.
+        let deadline = piece.deadline.filter(|_| piece.is_last);
+        let deadline = deadline.map(|at| self.deadline(Owner::Key, at));
+        let (value, field_deadlines) = match piece.value {
+            Value::ExpiringHash(fields, deadlines) => {
+                let commands = self.expire_fields(key, &fields, &deadlines);
+                (Value::Plain(Restored::Hash(fields)), commands)
+            }
+            other => (other, Batch::default()),
+        };
+        if piece.is_first {
+            self.list_length = 0;
+            replace(key, &value, deadline.as_deref(), batch);
+        } else {
+            self.extend(key, &value, piece.is_last, batch);
+            if let Some(deadline) = deadline {
+                batch.push(&[b"PEXPIREAT", key, &deadline]);
+            }
+        }
+        batch.append(&field_deadlines);
+        if let Value::Plain(Restored::List(elements)) = &value {
+            self.list_length += elements.len();
+        }
+    }
+
+    fn expire_fields(&mut self, key: &[u8], fields: &Texts, deadlines: &[Option<WallMs>]) -> Batch {
+        let mut batch = Batch::default();
+        if !self.abilities.commands.contains(b"hpexpireat".as_slice()) {
+            let what = format!("the field TTLs of the key {}", quoted(key));
+            self.report.skip(&what, "the cluster has no HPEXPIREAT");
+            return batch;
+        }
+        for ((field, _), deadline) in fields.pairs().zip(deadlines) {
+            if let Some(at) = deadline {
+                let at = self.deadline(Owner::Field, *at);
+                batch.push(&[b"HPEXPIREAT", key, &at, b"FIELDS", b"1", field]);
+            }
+        }
+        batch
+    }
+
+    fn extend(&self, key: &[u8], value: &Value, is_last: bool, batch: &mut Batch) {
+        match value {
+            _ if value.is_empty() => {}
+            Value::Plain(Restored::List(elements)) => {
+                // This undoes an earlier attempt.
+                let last = self.list_length.saturating_sub(1).to_string();
+                batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
+                push_all(&[b"RPUSH", key], elements, batch);
+            }
+            Value::Plain(Restored::Set(members)) => push_all(&[b"SADD", key], members, batch),
+            Value::Plain(Restored::Hash(fields)) | Value::ExpiringHash(fields, _) => {
+                push_all(&[b"HSET", key], fields, batch);
+            }
+            Value::Plain(Restored::SortedSet(members, scores)) => {
+                let scores: Vec<_> = scores.iter().copied().map(format_double).collect();
+                let pairs = scores.iter().zip(members.iter());
+                let words = pairs.flat_map(|(score, member)| [score.as_bytes(), member]);
+                push_all(&[b"ZADD", key], &words.collect(), batch);
+            }
+            Value::Plain(Restored::String(text)) => batch.push(&[b"SET", key, text]),
+            Value::Stream(stream) => {
+                // IDs must ascend, so an entry that failed alone could not be added later.
+                batch.push(&[b"MULTI"]);
+                for (id, words) in &stream.entries {
+                    push_all(&[b"XADD", key, &id.text()], words, batch);
+                }
+                if is_last {
+                    complete_stream(key, stream, batch);
+                }
+                batch.push(&[b"EXEC"]);
+            }
+        }
+    }
+}
+
+fn replace(key: &[u8], value: &Value, deadline: Option<&[u8]>, batch: &mut Batch) {
+    let payload = match (value, deadline) {
+        (Value::Plain(Restored::String(text)), None) => return batch.push(&[b"SET", key, text]),
+        (Value::Plain(Restored::String(text)), Some(at)) => {
+            return batch.push(&[b"SET", key, text, b"PXAT", at]);
+        }
+        (Value::Plain(value), _) => dump_unpacked(value),
+        (Value::ExpiringHash(fields, _), _) => dump_unpacked(&Restored::Hash(fields.clone())),
+        (Value::Stream(value), _) => stream::dump(value),
+    };
+    let at = deadline.unwrap_or(b"0");
+    batch.push(&[b"RESTORE", key, at, &payload, b"REPLACE", b"ABSTTL"]);
+}
+
+fn push_all(head: &[&[u8]], rest: &Texts, batch: &mut Batch) {
+    let words: Vec<&[u8]> = head.iter().copied().chain(rest.iter()).collect();
+    batch.push(&words);
+}
+
+/// Sets the counters and creates the groups. As in Redis's AOF, this drops the pending entries that have been deleted.
+fn complete_stream(key: &[u8], stream: &Stream, batch: &mut Batch) {
+    let (last, deleted) = (stream.last.text(), stream.max_deleted.text());
+    let added = stream.added.to_string();
+    let counters: [&[u8]; 4] = [b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &deleted];
+    batch.push(&[&[b"XSETID", key, &last], &counters[..]].concat());
+    for (name, group) in &stream.groups {
+        let read = group
+            .entries_read
+            .map_or(-1, |read| read as i64)
+            .to_string();
+        let start = group.last_delivered.text();
+        let create: [&[u8]; 5] = [b"XGROUP", b"CREATE", key, name, &start];
+        batch.push(&[&create[..], &[b"ENTRIESREAD", read.as_bytes()]].concat());
+        for (consumer, state) in &group.consumers {
+            batch.push(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
+            for id in &state.pending {
+                let (ms, count) = group.pending.get(id).copied().unwrap_or_default();
+                let (id, ms, count) = (id.text(), ms.to_string(), count.to_string());
+                let claim: [&[u8]; 8] = [
+                    b"XCLAIM", key, name, consumer, b"0", &id, b"FORCE", b"JUSTID",
+                ];
+                let delivery: [&[u8]; 4] =
+                    [b"TIME", ms.as_bytes(), b"RETRYCOUNT", count.as_bytes()];
+                batch.push(&[&claim[..], &delivery].concat());
+            }
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Turns the commands that a server sends its replicas into commands for the cluster.
+//!
+//! Most pass unchanged. Deadlines become absolute and are postponed. A command is replicated only if it took effect, so
+//! its conditions are dropped.
+
+use super::{Owner, Translator};
+use crate::cli::admin::import::batch::{Batch, describe};
+use crate::env::Clock;
+use crate::rdb::Value;
+use crate::rdb::file::Piece;
+use crate::resp::number::parse_i64;
+use crate::types::WallMs;
+
+/// What the follower has to do about a command.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::cli::admin::import) enum Step<'a> {
+    Nothing,
+    Select(u64),
+    Multi,
+    Exec,
+    /// The batch has a write more.
+    Wrote,
+    /// The batch has a write more, which the server's expiry or eviction may have caused.
+    Deleted,
+    /// No transaction covers these two, so they run alone. They can run twice.
+    Flush(Vec<&'a [u8]>),
+    Code(Vec<&'a [u8]>),
+    /// Only a new snapshot can show what it did.
+    CopyAgain,
+}
+
+/// How a time is given: its unit in milliseconds, and whether it counts from now.
+#[derive(Clone, Copy)]
+struct Unit(i64, bool);
+
+impl Unit {
+    /// Of an option, or of a command in lower case.
+    fn of(word: &[u8]) -> Option<Self> {
+        Some(match word {
+            b"ex" | b"setex" | b"expire" | b"hexpire" => Self(1_000, true),
+            b"px" | b"psetex" | b"pexpire" | b"hpexpire" => Self(1, true),
+            b"exat" | b"expireat" | b"hexpireat" => Self(1_000, false),
+            b"pxat" | b"pexpireat" | b"hpexpireat" => Self(1, false),
+            _ => return None,
+        })
+    }
+
+    fn deadline(self, time: &[u8]) -> Option<WallMs> {
+        let Self(ms, is_relative) = self;
+        let base = if is_relative {
+            Clock::System.wall().0
+        } else {
+            0
+        };
+        let at = parse_i64(time)?
+            .saturating_mul(ms)
+            .saturating_add_unsigned(base);
+        Some(WallMs(at.max(0) as u64))
+    }
+}
+
+impl Translator {
+    /// Adds a replicated command to the batch, if it is a write.
+    pub(in crate::cli::admin::import) fn change<'a>(
+        &mut self,
+        words: &[&'a [u8]],
+        database: u64,
+        batch: &mut Batch,
+    ) -> Step<'a> {
+        let Some((name, rest)) = words.split_first() else {
+            return Step::Nothing;
+        };
+        let name = name.to_ascii_lowercase();
+        let number = |word: &[u8]| u64::try_from(parse_i64(word)?).ok();
+        match (name.as_slice(), rest) {
+            // Messages are no data, and PFCOUNT only updates a cache.
+            (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {
+                return Step::Nothing;
+            }
+            (b"select", [word]) => return Step::Select(number(word).unwrap_or(u64::MAX)),
+            (b"multi", _) => return Step::Multi,
+            (b"exec", _) => return Step::Exec,
+            (b"swapdb", _) => return Step::CopyAgain,
+            (b"flushall", _) => return Step::Flush(vec![b"FLUSHALL"]),
+            (b"function" | b"script", _) => return Step::Code(repeatable(words)),
+            _ => {}
+        }
+        let added = match self.lacks_database(database) {
+            Some(why) => Err(why),
+            None if name == b"flushdb" => return Step::Flush(vec![b"FLUSHDB"]),
+            None if name.starts_with(b"restore") => self.restore(rest, database, batch),
+            None if !self.abilities.commands.contains(&name) => {
+                Err("the cluster does not have this command".to_owned())
+            }
+            None => self
+                .rewrite(&name, words, batch.select(database))
+                .ok_or_else(|| "its arguments are invalid".to_owned()),
+        };
+        match added {
+            Ok(()) => self.report.changes += 1,
+            Err(why) => self.report.skip(&describe(words), &why),
+        }
+        match name.as_slice() {
+            b"del" | b"unlink" | b"hdel" => Step::Deleted,
+            _ => Step::Wrote,
+        }
+    }
+
+    fn rewrite(&mut self, name: &[u8], words: &[&[u8]], batch: &mut Batch) -> Option<()> {
+        match (name, words) {
+            (b"set", _) => self.with_options(Owner::Key, words.split_at_checked(3)?, batch)?,
+            (b"msetex", [_, count, ..]) => {
+                let pairs = usize::try_from(parse_i64(count)?).ok()?;
+                let head = pairs.checked_add(1)?.checked_mul(2)?;
+                self.with_options(Owner::Key, words.split_at_checked(head)?, batch)?;
+            }
+            (b"hsetex", _) => self.with_options(Owner::Field, words.split_at_checked(2)?, batch)?,
+            (b"setex" | b"psetex", [_, key, time, value]) => {
+                let at = self.deadline(Owner::Key, Unit::of(name)?.deadline(time)?);
+                batch.push(&[b"SET", key, value, b"PXAT", &at]);
+            }
+            (b"expire" | b"pexpire" | b"expireat" | b"pexpireat", [_, key, time, ..]) => {
+                let at = self.deadline(Owner::Key, Unit::of(name)?.deadline(time)?);
+                batch.push(&[b"PEXPIREAT", key, &at]);
+            }
+            // Its condition stays, because it may have held for only some of the fields.
+            (
+                b"hexpire" | b"hpexpire" | b"hexpireat" | b"hpexpireat",
+                [_, key, time, rest @ ..],
+            ) => {
+                let at = self.deadline(Owner::Field, Unit::of(name)?.deadline(time)?);
+                batch.push(&[&[b"HPEXPIREAT", *key, &at], rest].concat());
+            }
+            (b"xadd" | b"xtrim", _) => batch.push(&without_stream_hints(words)?),
+            _ => batch.push(words),
+        }
+        Some(())
+    }
+
+    /// For SET and the commands that share its options.
+    fn with_options(
+        &mut self,
+        owner: Owner,
+        (head, mut rest): (&[&[u8]], &[&[u8]]),
+        batch: &mut Batch,
+    ) -> Option<()> {
+        let (mut words, mut deadline) = (head.to_vec(), None);
+        while let Some((option, behind)) = rest.split_first() {
+            let lower = option.to_ascii_lowercase();
+            rest = match (lower.as_slice(), Unit::of(&lower)) {
+                (b"fields", _) => break,
+                (b"nx" | b"xx" | b"get", _) => behind,
+                (b"ifeq" | b"ifne" | b"ifdeq" | b"ifdne", _) => behind.get(1..)?,
+                (_, Some(unit)) => {
+                    deadline = Some(self.deadline(owner, unit.deadline(behind.first()?)?));
+                    behind.get(1..)?
+                }
+                (_, None) => {
+                    words.push(option);
+                    behind
+                }
+            };
+        }
+        if let Some(at) = &deadline {
+            words.extend([b"PXAT".as_slice(), at]);
+        }
+        words.extend(rest);
+        batch.push(&words);
+        Some(())
+    }
+
+    /// The payload is decoded, because it can hold deadlines.
+    fn restore(&mut self, words: &[&[u8]], database: u64, batch: &mut Batch) -> Result<(), String> {
+        let [key, time, payload, options @ ..] = words else {
+            return Err("its arguments are invalid".to_owned());
+        };
+        let is_absolute = options.iter().any(|it| it.eq_ignore_ascii_case(b"ABSTTL"));
+        let piece = Piece {
+            database,
+            key,
+            deadline: Unit(1, !is_absolute)
+                .deadline(time)
+                .filter(|_| *time != b"0"),
+            value: Value::of_payload(payload).map_err(|error| error.to_string())?,
+            is_first: true,
+            is_last: true,
+        };
+        self.write(piece, batch);
+        Ok(())
+    }
+}
+
+/// A FUNCTION or SCRIPT command in a form that can run twice.
+fn repeatable<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let is = |at: usize, name: &[u8]| {
+        words
+            .get(at)
+            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    };
+    match *words {
+        [name, load, code] if is(0, b"FUNCTION") && is(1, b"LOAD") => {
+            vec![name, load, b"REPLACE", code]
+        }
+        [name, restore, payload, ..] if is(1, b"RESTORE") && !is(3, b"FLUSH") => {
+            vec![name, restore, payload, b"REPLACE"]
+        }
+        _ => words.to_vec(),
+    }
+}
+
+/// XADD or XTRIM without the options that a replica ignores. The server has made an approximate trim exact, and LIMIT
+/// is an error beside that.
+fn without_stream_hints<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    let (head, mut rest) = words.split_at_checked(2)?;
+    let mut kept = head.to_vec();
+    while let Some(option) = rest.first() {
+        let (length, is_kept) = match option.to_ascii_lowercase().as_slice() {
+            b"nomkstream" | b"delref" | b"acked" => (1, true),
+            b"maxlen" | b"minid" => (2 + usize::from(matches!(*rest.get(1)?, b"=" | b"~")), true),
+            b"keepref" => (1, false),
+            b"limit" | b"idmpauto" => (2, false),
+            b"idmp" => (3, false),
+            _ => (rest.len(), true),
+        };
+        let (option, behind) = rest.split_at_checked(length)?;
+        if is_kept {
+            kept.extend(option);
+        }
+        rest = behind;
+    }
+    Some(kept)
+}
