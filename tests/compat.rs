@@ -210,6 +210,20 @@ fn deployment_files_work() {
     run_suites("deploy/run.py", "");
 }
 
+/// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
+#[test]
+fn data_moves_in_and_out_unchanged() {
+    set_up();
+    let printed = run(Command::new("python3")
+        .arg(compat().join("differential/migration.py"))
+        .arg("--programs")
+        .arg(root().join("target/compat/bin"))
+        .arg("--binary")
+        .arg(common::server::binary()));
+    let is_skipped = |line: &&str| line.starts_with("skipped ");
+    printed.lines().filter(is_skipped).for_each(skip);
+}
+
 /// `flags` has the further arguments of each of the two runs.
 fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
     set_up();
