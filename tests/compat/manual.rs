@@ -178,7 +178,11 @@ fn run_in_shell(script: &str) -> Result<String, String> {
     // The final `wait` checks that the page stops the nodes that it starts.
     let script = format!("{CARGO}{script}wait\n");
     let script = with_free_ports(&script, &mut BTreeMap::from([(6379, port)]));
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let (tools, path) = (
+        root().join("target/compat/bin"),
+        std::env::var("PATH").unwrap(),
+    );
+    let path = format!("{}:{}:{path}", programs.display(), tools.display());
     let log = directory.path().join("output");
     let output = File::create(&log).unwrap();
     let mut bash = Command::new("bash")
@@ -221,6 +225,10 @@ fn shell_blocks_work_when_pasted() {
         ("README.md", &["members 3", "hello"][..]),
         ("docs/getting-started.md", &["hello again", "exit code 2"]),
         ("docs/backup.md", &["taken 3", "3"]),
+        (
+            "docs/migration.md",
+            &["skipped 0", "keys_with_siblings 0", "the same data"],
+        ),
     ] {
         let output = &outputs[page];
         for line in lines {
