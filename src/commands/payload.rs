@@ -1,15 +1,16 @@
-//! Whole values in Redis's serialized form: what DUMP shows and RESTORE puts, and what a command on keys
-//! of several nodes carries from one to another.
+//! Whole values in Redis's serialized form, for DUMP and RESTORE, and for commands on the keys of several nodes.
 
 use super::stream;
 use crate::node::{Change, Deadline, Locked, Refusal};
-use crate::rdb::{self, PayloadError, Restored};
+use crate::rdb::{self, PayloadError, Restored, Texts};
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
 
 /// A value that the keyspace can hold.
 pub(super) enum Value {
     Stream(rdb::stream::Stream),
+    /// Fields and values, and the deadline of each field.
+    ExpiringHash(Texts, Vec<Option<WallMs>>),
     Other(Restored),
 }
 
@@ -18,8 +19,8 @@ impl Value {
         match rdb::Value::of_payload(payload)? {
             rdb::Value::Plain(value) => Ok(Self::Other(value)),
             rdb::Value::Stream(value) => Ok(Self::Stream(value)),
-            rdb::Value::ExpiringHash(..) => {
-                Err(PayloadError::Unsupported("hash field expiry".to_owned()))
+            rdb::Value::ExpiringHash(fields, deadlines) => {
+                Ok(Self::ExpiringHash(fields, deadlines))
             }
         }
     }
@@ -35,6 +36,11 @@ impl Value {
             Self::Stream(value) => replace(keys, (key, Kind::Stream), expiry, |change| {
                 stream::payload::restore(change, value);
             }),
+            Self::ExpiringHash(fields, deadlines) => {
+                let fields = fields.pairs().zip(deadlines);
+                let fields = fields.map(|((field, value), at)| (field, value, *at));
+                keys.put_hash(key, fields, expiry)
+            }
             Self::Other(value) => put(keys, key, value, expiry),
         }
     }
@@ -45,9 +51,9 @@ pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>,
     Ok(match keys.kind(key)? {
         None => None,
         Some(Kind::List) => keys.list(key)?.map(|list| rdb::dump_list(list.iter())),
-        Some(Kind::Hash) => keys.hash(key)?.map(|hash| {
-            rdb::dump_hash_with_deadlines(hash.iter().map(|(field, value)| (field, value, None)))
-        }),
+        Some(Kind::Hash) => keys
+            .hash(key)?
+            .map(|hash| rdb::dump_hash_with_deadlines(hash.with_deadlines())),
         Some(Kind::Set) => keys.members(key)?.map(|set| rdb::dump_set(set.iter())),
         Some(Kind::SortedSet) => keys
             .sorted_set(key)?

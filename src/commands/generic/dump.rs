@@ -2,6 +2,7 @@
 
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome, check_stream_capability, payload};
+use crate::membership::Capability;
 use crate::resp::Argv;
 use crate::types::WallMs;
 
@@ -47,8 +48,12 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
     let value = payload::Value::read(serialized).map_err(|error| error.to_string())?;
-    if matches!(value, payload::Value::Stream(_)) {
-        check_stream_capability(context.node)?;
+    match value {
+        payload::Value::Stream(_) => check_stream_capability(context.node)?,
+        payload::Value::ExpiringHash(..) => {
+            context.node.view.load().require(Capability::FieldExpiry)?
+        }
+        payload::Value::Other(_) => {}
     }
     let deadline = if ttl == 0 {
         None
