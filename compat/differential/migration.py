@@ -330,7 +330,7 @@ def finish(process, log, code=0):
 def each_server(bench, name):
     """Its file, its MIGRATE and its replication stream arrive whole, and it loads the export."""
     server, source = bench.redis(name)
-    has_field_ttls = source.knows("hpexpireat") and bench.client.knows("hpexpireat")
+    has_field_ttls = source.knows("hpexpireat")
     fill(source, has_field_ttls)
     source("SAVE")
     expected = contents(server.port)
@@ -487,6 +487,34 @@ def a_full_copy_removes_deleted_keys(bench):
     assert_same(contents(server.port), contents(bench.ports[2]))
 
 
+def an_empty_restart_of_the_source_deletes_nothing(bench):
+    server, source = bench.redis("redis-server", "--databases", "32")
+    source.run("set kept 1; select 20; set skipped 1")
+    proxy = Proxy(server.port)
+    process, log = bench.follow(f"redis://127.0.0.1:{proxy.port}", "--flush")
+    assert "an import is open" in bench.admin("export", bench.directory / "early.rdb", code=1)[1]
+    proxy.upstream = bench.redis()[0].port
+    proxy.cut()
+    assert process.wait(TIMEOUT_S) == 1 and "may have restarted" in log(), log()
+    assert bench.admin("import", "--finish", code=2)[0]["skipped"] == 1
+    assert bench.client("KEYS", "*") == [b"kept"]
+
+
+def a_pipe_is_read_to_its_end(bench):
+    server, source = bench.redis()
+    source.run("set key 1; save")
+    good = (Path(server.directory) / "dump.rdb").read_bytes()
+    for flags, data, code, message in (
+        ([], good, 0, b'"keys"'),
+        ([], good + b"*1\r\n$4\r\nPING\r\n", 1, b"14 bytes follow"),
+        (["--flush"], b"", 1, b"needs a regular file"),
+    ):
+        command = bench.command(bench.ports[0], "import", *flags, "/dev/stdin")
+        done = subprocess.run(command, input=data, capture_output=True, timeout=TIMEOUT_S)
+        assert done.returncode == code and message in done.stdout, done
+        assert bench.client("GET", "key") == b"1"
+
+
 def export_takes_winners_and_needs_permission(bench):
     client, file = bench.client, bench.directory / "winners.rdb"
     client.run("flushall; policy set cart siblings; set plain 1; incr counter")
@@ -524,6 +552,8 @@ def main():
             following_survives_faults,
             a_late_extension_keeps_its_key,
             a_full_copy_removes_deleted_keys,
+            an_empty_restart_of_the_source_deletes_nothing,
+            a_pipe_is_read_to_its_end,
             foreign_types_are_named,
             export_takes_winners_and_needs_permission,
         )

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 
 use super::Access;
+use super::import::journal::POSITION;
 use super::import::replica::Replica;
 use super::progress::{Observed, Progress, note, size, summary};
 use crate::cli::client::Answer;
@@ -72,6 +73,11 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<Answer> {
     };
     let count = |item: Item<'_>| -> anyhow::Result<()> {
         match item {
+            Item::Piece(piece) if (piece.database, piece.key) == (0, POSITION) => {
+                bail!(
+                    "an import is open, so TTLs are not final; end it, or run `dynamo admin import --finish`"
+                )
+            }
             Item::Piece(piece) => {
                 keys += u64::from(piece.is_last);
                 has_field_deadlines |= matches!(piece.value, Value::ExpiringHash(..));

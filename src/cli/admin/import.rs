@@ -10,14 +10,14 @@ mod batch;
 mod cluster;
 mod deadlines;
 mod follow;
-mod journal;
+pub(super) mod journal;
 mod load;
 pub(super) mod replica;
 mod source;
 mod translate;
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
+use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -108,7 +108,7 @@ pub(super) fn import(
     let cluster = Cluster::discover(access, address)?;
     let mut translator = Translator::new(cluster.abilities.clone(), args.follow);
     match args.source.as_deref() {
-        None => follow::finish_killed(&cluster)?,
+        None => follow::finish_killed(&cluster, &mut translator.report)?,
         Some(url) if url.contains("://") => {
             let source = Source::new(url, args, &cluster)?;
             if args.follow {
@@ -126,9 +126,16 @@ pub(super) fn import(
         Some(path) => {
             let (file, length) = open(Path::new(path))?;
             if args.flush {
+                ensure!(
+                    length.is_some(),
+                    "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
+                );
                 Link::new(&cluster, 0).flush()?;
             }
-            load::load(&mut BufReader::new(file), length, &cluster, &mut translator)?;
+            let mut file = BufReader::new(file);
+            load::load(&mut file, length, &cluster, &mut translator)?;
+            let extra = io::copy(&mut file, &mut io::sink())?;
+            check_end(translator.report.bytes, extra).context("only the snapshot was imported")?;
         }
     }
     let report = &translator.report;
@@ -169,14 +176,18 @@ fn open(path: &Path) -> anyhow::Result<(File, Option<u64>)> {
     let failed = || format!("nothing was imported from {shown}");
     let end = check_file(BufReader::new(observed)).map_err(anyhow::Error::from_boxed);
     let end = end.with_context(failed)?;
-    // `redis-cli --rdb -` leaves the mark behind the file.
-    let extra = length.saturating_sub(end);
-    ensure!(
-        extra == 0 || extra == END_MARK_BYTES as u64,
-        "{}: {extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and \
-         import that server",
-        failed()
-    );
+    check_end(end, length.saturating_sub(end)).with_context(failed)?;
     file.rewind()?;
     Ok((file, Some(length)))
+}
+
+/// Fails if data follows a snapshot that ends at the offset `end`.
+fn check_end(end: u64, extra: u64) -> anyhow::Result<()> {
+    // `redis-cli --rdb -` leaves the mark behind the file.
+    ensure!(
+        extra == 0 || extra == END_MARK_BYTES as u64,
+        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and import \
+         that server"
+    );
+    Ok(())
 }

@@ -77,6 +77,7 @@ pub(super) fn follow<'a>(
     }
     let contents = if let Some(last) = &journal.last {
         translator.postponed = last.postponed;
+        translator.report.skipped = last.skipped;
         Contents::Inherited
     } else if may_flush {
         Contents::Disposable
@@ -100,7 +101,10 @@ pub(super) fn follow<'a>(
     };
     follower.run()?;
     follower.journal.verify()?;
-    note("caught up: the cluster has every write of the source");
+    note(match follower.translator.report.skipped {
+        0 => "caught up: the cluster has every write of the source",
+        _ => "caught up, but the cluster lacks what was skipped",
+    });
     finish(
         &mut follower.journal,
         cluster,
@@ -109,13 +113,14 @@ pub(super) fn follow<'a>(
 }
 
 /// `--finish`.
-pub(super) fn finish_killed(cluster: &Cluster<'_>) -> anyhow::Result<()> {
+pub(super) fn finish_killed(cluster: &Cluster<'_>, report: &mut Report) -> anyhow::Result<()> {
     let mut journal = Journal::new(Link::new(cluster, 0));
     journal.take_over()?;
     let entry = journal.read()?.entry;
     let entry = entry.context(
         "nothing to finish: no import is open, or it was killed before its copy was complete",
     )?;
+    report.skipped = entry.skipped;
     finish(&mut journal, cluster, entry.postponed)
 }
 
@@ -205,7 +210,7 @@ impl Follower<'_> {
                     ..applied
                 }
             }
-            Start::Snapshot(id, offset) => match self.copy(&mut replica) {
+            Start::Snapshot(id, offset) => match self.copy(&mut replica, &id) {
                 Ok(database) => Position {
                     id,
                     offset,
@@ -221,12 +226,15 @@ impl Follower<'_> {
         self.tail(&mut replica, position)
     }
 
-    /// Replaces the contents of the cluster with the snapshot.
-    fn copy(&mut self, replica: &mut Replica) -> anyhow::Result<u64> {
+    /// Replaces the contents of the cluster with the snapshot of the replication stream `id`.
+    fn copy(&mut self, replica: &mut Replica, id: &str) -> anyhow::Result<u64> {
+        // A source that has restarted may be empty, and the cluster may hold the only copy.
+        let last = self.journal.last.as_ref();
+        let has_restarted = last.is_some_and(|last| last.position.id != id);
         ensure!(
-            self.contents != Contents::Inherited,
-            "the source cannot continue where the last import stopped; add --flush to delete all keys of the cluster \
-             and copy again, or use --finish to keep them"
+            self.contents != Contents::Inherited && !has_restarted,
+            "the source cannot continue where the import stopped, and may have restarted; run the import with --flush \
+             to delete all keys of the cluster and copy again, or with --finish to keep them"
         );
         replica.read_snapshot(|snapshot, length| {
             if self.contents == Contents::Disposable {
@@ -359,7 +367,7 @@ struct Tail {
     position: Position,
     changes: Batch,
     is_in_transaction: bool,
-    /// Deletes do not count, because an idle server keeps expiring keys.
+    /// Deletes that expiry may have caused do not count, because an idle server keeps expiring keys.
     last_write: Instant,
     /// The offset at which the import finishes, unless a write comes first.
     goal: Option<u64>,

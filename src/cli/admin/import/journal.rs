@@ -17,7 +17,7 @@ use super::deadlines::Postponed;
 use crate::cli::client::Answer;
 
 /// Both are in database 0. Their slots are in different halves, so they are in different partitions.
-const POSITION: &[u8] = b"dynamo:import:position";
+pub(in crate::cli::admin) const POSITION: &[u8] = b"dynamo:import:position";
 const COUNTER: &[u8] = b"dynamo:import:count";
 
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +43,8 @@ pub(super) struct Position {
 pub(super) struct Entry {
     pub(super) position: Position,
     pub(super) postponed: Postponed,
+    /// The keys and commands that have been skipped so far.
+    pub(super) skipped: u64,
     /// What [`COUNTER`] should be.
     batches: u64,
 }
@@ -55,7 +57,8 @@ impl Entry {
             database,
         } = &self.position;
         let Postponed { keys, fields } = self.postponed;
-        format!("{id} {offset} {database} {keys} {fields} {}", self.batches)
+        let (skipped, batches) = (self.skipped, self.batches);
+        format!("{id} {offset} {database} {keys} {fields} {skipped} {batches}")
     }
 
     fn decode(text: &str) -> Option<Self> {
@@ -71,6 +74,7 @@ impl Entry {
                 keys: next()?.parse().ok()?,
                 fields: next()?.parse().ok()?,
             },
+            skipped: next()?.parse().ok()?,
             batches: next()?.parse().ok()?,
         })
     }
@@ -98,7 +102,7 @@ impl Stored {
     }
 }
 
-/// See the module's head.
+/// Commits batches, and knows what the last commit has stored.
 pub(super) struct Journal<'a> {
     pub(super) link: Link<'a>,
     /// What the cluster must hold. `None`: anything, because the next commit starts over.
@@ -132,7 +136,11 @@ impl<'a> Journal<'a> {
                 return Ok(());
             };
             let same = (&last.position, last.postponed);
-            match self.commit(&Batch::default(), same, &mut Report::default()) {
+            let mut report = Report {
+                skipped: last.skipped,
+                ..Report::default()
+            };
+            match self.commit(&Batch::default(), same, &mut report) {
                 Err(error) if error.is::<Disturbed>() => {}
                 done => return done,
             }
@@ -149,6 +157,7 @@ impl<'a> Journal<'a> {
         let next = Entry {
             position: position.clone(),
             postponed,
+            skipped: report.skipped,
             batches: self.last.as_ref().map_or(0, |last| last.batches + 1),
         };
         let mut transaction = Batch::default();
@@ -235,11 +244,11 @@ mod tests {
     #[test]
     fn a_position_is_intact_only_if_the_counter_agrees() {
         let stored = |counter: &str| {
-            let texts = ["abc 120 3 true false 7", counter];
+            let texts = ["abc 120 3 true false 2 7", counter];
             Stored::of(&texts.map(|text| Answer::Text(text.into())))
         };
         let entry = stored("7").intact().map(Entry::encode);
-        assert_eq!(entry.as_deref(), Some("abc 120 3 true false 7"));
+        assert_eq!(entry.as_deref(), Some("abc 120 3 true false 2 7"));
         assert!(stored("8").intact().is_none() && stored("8").entry.is_some());
     }
 }

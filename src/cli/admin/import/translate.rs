@@ -34,7 +34,7 @@ enum Owner {
     Field,
 }
 
-/// See the module's head.
+/// Makes the commands for one import, and counts what it has translated.
 pub(super) struct Translator {
     abilities: Abilities,
     /// Changes will follow, so deadlines are postponed.

@@ -20,7 +20,7 @@ pub(in crate::cli::admin::import) enum Step<'a> {
     Exec,
     /// The batch has a write more.
     Wrote,
-    /// The batch has a write more, which the server's expiry or eviction may have caused.
+    /// The batch has a write more, which the server's expiry may have caused.
     Deleted,
     /// No transaction covers these two, so they run alone. They can run twice.
     Flush(Vec<&'a [u8]>),
@@ -101,7 +101,8 @@ impl Translator {
             Err(why) => self.report.skip(&describe(words), &why),
         }
         match name.as_slice() {
-            b"del" | b"unlink" | b"hdel" => Step::Deleted,
+            b"del" | b"unlink" if self.postponed.keys => Step::Deleted,
+            b"hdel" if self.postponed.fields => Step::Deleted,
             _ => Step::Wrote,
         }
     }
