@@ -91,7 +91,8 @@ impl Arranged {
                 is_escaped = true;
                 break;
             }
-            let names_host = rest.len() > 1 && rest.front().and_then(find_verb).is_none();
+            let is_verb = |at: usize| rest.get(at).and_then(find_verb).is_some();
+            let names_host = rest.len() > 1 && (!is_verb(0) || is_verb(1));
             self.take_option(&[admin], word, names_host, &mut rest, &mut options);
         }
         if let Some(verb) = rest.front().and_then(find_verb) {

@@ -171,6 +171,13 @@ impl Translation<'_> {
                 ignored.join(", ")
             ));
         }
+        if !is_on_disk && !self.named.contains(&"storage.engine") {
+            warnings.push(
+                "this file evicts keys and does not persist them, so it selects storage.engine memory: a restart loses \
+                 this node's data"
+                    .to_owned(),
+            );
+        }
         let admits_remote_clients =
             !client.protected_mode || !client.password.is_empty() || !client.acl_file.is_empty();
         if admits_remote_clients && !self.named.contains(&"client.bind") {

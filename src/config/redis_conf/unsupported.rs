@@ -21,7 +21,7 @@ const UNSUPPORTED: &[(&[&str], Option<&str>, &str)] = &[
         "the module's commands and types would be missing; remove the line if no client needs them",
     ),
     (
-        &["replicaof", "slaveof"],
+        &["replicaof", "slaveof", "primaryof"],
         Some("no one"),
         "the node would be writable and would not have the primary's data; remove the line, and copy a Redis with \
          `dynamo admin import` or join a cluster with --seed",
