@@ -81,13 +81,16 @@ pub fn reap_due(
             }
             let left = budget.saturating_sub(reaped + overdue.len() - before);
             let is_held = |token| prepared.contains(&LockId { database, token });
-            let hashes = space.check_fields((now, left), is_held).into_iter();
-            overdue.extend(hashes.map(|key| Overdue {
-                partition: id,
-                database,
-                key,
-                since: now,
-            }));
+            for key in space.check_fields((now, left), is_held) {
+                // This copy hides the fields from now on, whenever the seat removes them.
+                stage.notices.removed(database, &key);
+                overdue.push(Overdue {
+                    partition: id,
+                    database,
+                    key,
+                    since: now,
+                });
+            }
         }
         if reaped + overdue.len() - before >= budget {
             break;
