@@ -69,7 +69,7 @@ def migrations(sources: list[Connection], target_port: int) -> list[Any]:
     return results
 
 
-def stalled(source: Connection, other: Connection) -> list[tuple[str, Any, Any]]:
+def stalled(source: Connection, other: Connection, *change: str) -> list[tuple[str, Any, Any]]:
     """What a source does while its target does not answer. Each item: what, the expected value, and ours."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(TIMEOUT_S)
@@ -83,9 +83,11 @@ def stalled(source: Connection, other: Connection) -> list[tuple[str, Any, Any]]
                 while request not in received:
                     received += target.recv(4096) or sys.exit("the source has closed its connection")
                 if request == b"RESTORE":
-                    other.call("SET", "busy", "new")
+                    other.call(*change)
                 target.sendall(b"+OK\r\n")
             changed = source.read()
+        if change[0] == "DEL":
+            other.call("SET", "busy", "new")
         silent = source.call("MIGRATE", "127.0.0.1", port, "busy", 0, 50)
     return [
         ("a changed key", b"-TRYAGAIN", changed[:9]),
@@ -119,7 +121,8 @@ def main() -> bool:
             connect(target.port).call("CONFIG", "SET", "requirepass", "secret")
             wanted, got = migrations([connect(oracle_port)], target.port), migrations(ours, target.port)
             checks += [("MIGRATE", *pair) for pair in zip(wanted, got, strict=True)]
-        checks += stalled(ours[0], connect(ports[-1]))
+        for change in ("SET", "busy", "new"), ("DEL", "busy"):
+            checks += stalled(ours[0], connect(ports[-1]), *change)
         if len(ports) == 1:
             checks += [("SWAPDB", *pair) for pair in zip(swaps(oracle_port), swaps(ports[0]), strict=True)]
         else:

@@ -4,6 +4,7 @@
 //! read first, and all writes go into one commit group. So a failure or a crash changes everything or nothing.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::args::integer;
 use crate::commands::{
@@ -105,6 +106,7 @@ fn read_all(
     databases: [Database; 2],
 ) -> Result<Vec<Swap>, CommandError> {
     let (mut swaps, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let failed_reads = node.keyspace.sums.unreadable.load(Relaxed);
     for database in databases {
         let mut cursor = Some(0);
         while let Some(from) = cursor {
@@ -131,6 +133,12 @@ fn read_all(
                 swaps.push((name, values));
             }
         }
+    }
+    // A scan skips what it cannot read, and those keys would stay behind.
+    if node.keyspace.sums.unreadable.load(Relaxed) != failed_reads {
+        return Err(CommandError::text(
+            "ERR some keys cannot be read from disk, so nothing was swapped",
+        ));
     }
     Ok(swaps)
 }

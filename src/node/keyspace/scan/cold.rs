@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Select, Stretch, behind};
 use crate::node::keyspace::locked::Locked;
@@ -51,6 +52,7 @@ pub(super) fn cold_keys(
     });
     if let Err(error) = visited {
         tracing::error!(%error, "a scan failed to read the LSM tree");
+        keyspace.sums.unreadable.fetch_add(1, Relaxed);
     }
     Stretch {
         keys,

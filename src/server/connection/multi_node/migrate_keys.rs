@@ -15,7 +15,7 @@ use crate::env::net::Stream;
 use crate::resp::OwnedArgv;
 use crate::server::connection::Connection;
 use crate::session::Watched;
-use crate::types::Database;
+use crate::types::{Database, WallMs};
 
 /// Keys whose payloads are in memory together.
 const KEYS_AT_ONCE: usize = 64;
@@ -29,7 +29,7 @@ const LINE_BYTES: u64 = 64 << 10;
 const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
 const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
 const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
-const CHANGED: &str = "TRYAGAIN a key changed during MIGRATE and was not deleted; the target has its older value, so retry with REPLACE";
+const CHANGED: &str = "TRYAGAIN a key changed during MIGRATE; the target has its older value, so retry with REPLACE or delete it there";
 
 /// The connection to the other server. Errors are the client's reply.
 struct Target {
@@ -134,9 +134,11 @@ impl Connection {
         let named: Vec<(Database, &[u8])> = keys.iter().map(|key| (database, *key)).collect();
         let (mut requests, mut sent) = (Vec::new(), Vec::new());
         for watched in self.watched(&named).await? {
-            if let Some(restore) = self.restore_request(&watched.key, call.replaces).await? {
+            if let Some((restore, expiry)) =
+                self.restore_request(&watched.key, call.replaces).await?
+            {
                 requests.extend(restore);
-                sent.push(watched);
+                sent.push((watched, expiry));
             }
         }
         if sent.is_empty() {
@@ -147,9 +149,9 @@ impl Connection {
             closed => closed.insert(Target::open(call).await?),
         };
         target.send(&requests).await?;
-        for watched in sent {
+        for (watched, expiry) in sent {
             let moved = match target.receive().await? {
-                Ok(()) if !call.copies => self.delete_unchanged(watched).await,
+                Ok(()) if !call.copies => self.delete_unchanged(watched, expiry).await,
                 restored => restored,
             };
             progress.refusal = progress.refusal.take().or(moved.err());
@@ -157,12 +159,13 @@ impl Connection {
         Ok(())
     }
 
-    /// The RESTORE that creates a key on the target. `None`: the key does not exist.
+    /// The RESTORE that creates a key on the target, and when the key expires. `None`: the key does not exist.
     async fn restore_request(
         &mut self,
         key: &[u8],
         replaces: bool,
-    ) -> Result<Option<Vec<u8>>, Told> {
+    ) -> Result<Option<(Vec<u8>, Option<WallMs>)>, Told> {
+        let began = self.worker.node.clock.wall();
         let replies = self.exec_of(&[&[b"PTTL", key], &[b"DUMP", key]]).await?;
         let (ttl, payload) = match replies.as_slice() {
             [_, Told::Bulk(None)] => return Ok(None),
@@ -171,18 +174,26 @@ impl Connection {
             [Told::Integer(ttl), Told::Bulk(Some(payload))] => ((*ttl).max(1), payload),
             _ => return Err(lost()),
         };
+        let expiry = (ttl > 0).then(|| WallMs(began.0.saturating_add_signed(ttl)));
         let ttl = ttl.to_string();
         let mut words: Vec<&[u8]> = vec![b"RESTORE", key, ttl.as_bytes(), payload];
         words.extend(replaces.then_some(&b"REPLACE"[..]));
-        Ok(Some(request(&words)))
+        Ok(Some((request(&words), expiry)))
     }
 
-    async fn delete_unchanged(&mut self, watched: Watched) -> Result<(), Told> {
+    async fn delete_unchanged(
+        &mut self,
+        watched: Watched,
+        expiry: Option<WallMs>,
+    ) -> Result<(), Told> {
         let key = watched.key.clone();
         self.session.watched = vec![watched];
         let is_deleted = !self.exec_of(&[&[b"DEL", &key]]).await?.is_empty();
-        // A key that has expired, or that another client has deleted, needs no delete.
-        if is_deleted || self.exec_of(&[&[b"EXISTS", &key]]).await? == [Told::Integer(0)] {
+        // A key that has expired needs no delete. One that another client has deleted or emptied has changed.
+        let has_expired = expiry.is_some_and(|at| at <= self.worker.node.clock.wall());
+        if is_deleted
+            || has_expired && self.exec_of(&[&[b"EXISTS", &key]]).await? == [Told::Integer(0)]
+        {
             return Ok(());
         }
         Err(error(CHANGED))
