@@ -9,6 +9,7 @@ end of a followed import, which restores the TTLs.
 
 import argparse
 import contextlib
+import importlib
 import json
 import signal
 import subprocess
@@ -18,11 +19,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-sys.path.append(str(ROOT / "compat"))
+# First, because this folder has a `cluster` too.
+sys.path.insert(0, str(ROOT / "compat"))
 
-from cluster import Cluster  # type: ignore[import-not-found]  # noqa: E402
 from differential.resp import Connection, parse  # type: ignore[import-not-found]  # noqa: E402
 from node import Node  # type: ignore[import-not-found]  # noqa: E402
+
+# With a plain import, mypy would check against the one in this folder.
+Cluster = importlib.import_module("cluster").Cluster
 
 STEP = 10_000
 CHANGES = 200_000
@@ -56,6 +60,12 @@ def call(port: int, *words: object) -> bytes:
     return bytes(reply.text or b"")
 
 
+def exists(port: int, key: str) -> bool:
+    """A read can time out while the cluster is busy."""
+    with contextlib.closing(Connection(port, timeout=600)) as connection:
+        return bool(connection.call("EXISTS", key) == b":1\r\n")
+
+
 @contextlib.contextmanager
 def timed(what: str, count: int, unit: str) -> Iterator[None]:
     began = time.monotonic()
@@ -79,13 +89,13 @@ def follow(command: list[str], source: int, target: int, keys: int) -> None:
     call(source, "CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0")
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
-            while not call(target, "GET", "dynamo:import:position") and process.poll() is None:
+            while not exists(target, "dynamo:import:position") and process.poll() is None:
                 time.sleep(0.2)
             burst = [ROOT / "target/compat/bin/redis-benchmark", "-p", source, "-n", CHANGES // 2, "-P", 100]
             with timed("follow", CHANGES, "changes"):
                 subprocess.run([*map(str, burst), "-r", "100000", "-t", "set,incr"], check=True, capture_output=True)
                 call(source, "SET", "last", "1")
-                while not call(target, "GET", "last") and process.poll() is None:
+                while not exists(target, "last") and process.poll() is None:
                     time.sleep(0.02)
             with timed("finish", keys, "keys"):
                 process.send_signal(signal.SIGINT)
