@@ -94,6 +94,8 @@ impl Exchanger {
                     all,
                 } => {
                     self.tell_markers(with);
+                    node.repairs
+                        .partitions_compared(&[partition], node.clock.wall());
                     if all {
                         self.knowing.rising.borrow_mut().repairs(with, partition);
                     }
@@ -118,6 +120,7 @@ impl Exchanger {
                         leaves: leaves as u64,
                         unready: unready as u64,
                     };
+                    node.repairs.partitions_compared(&equal, compared.at);
                     node.repairs.compared(with, compared);
                 }
             }

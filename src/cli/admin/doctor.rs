@@ -5,26 +5,8 @@ use std::fmt::Write as _;
 
 use super::{Access, present};
 use crate::cli::client::{Answer, Client};
-
-/// What the nodes of a cluster have found.
-#[derive(Debug, Default)]
-pub(in crate::cli) struct Diagnosis {
-    asked: Vec<String>,
-    /// Nodes that could not be asked, and why.
-    not_asked: Vec<(String, String)>,
-    findings: Vec<Told>,
-}
-
-/// A finding, as one node or several tell it.
-#[derive(Debug)]
-struct Told {
-    severity: String,
-    finding: String,
-    about: String,
-    what: String,
-    advice: String,
-    by: Vec<String>,
-}
+pub(in crate::cli) use crate::commands::ring::report::Diagnosis;
+use crate::commands::ring::report::{Finding, Reported, Unanswered};
 
 fn word(answer: &Answer, field: &str) -> String {
     answer.field(field).map(Answer::plain).unwrap_or_default()
@@ -45,42 +27,25 @@ impl Diagnosis {
             };
             match found {
                 Ok(found) => diagnosis.take(name, &found),
-                Err(error) => diagnosis.not_asked.push((name, format!("{error:#}"))),
+                Err(error) => {
+                    let why = format!("{error:#}");
+                    diagnosis.not_asked.push(Unanswered { name, why });
+                }
             }
         }
-        diagnosis.asked.sort();
-        diagnosis.findings.sort_by_key(|told| rank(&told.severity));
-        diagnosis
-            .findings
-            .iter_mut()
-            .for_each(|told| told.by.sort());
         Ok(diagnosis)
     }
 
     fn take(&mut self, by: String, found: &Answer) {
         let Answer::List(found) = found else { return };
-        for one in found {
-            let (finding, about) = (word(one, "finding"), word(one, "about"));
-            let same = |told: &&mut Told| told.finding == finding && told.about == about;
-            if let Some(told) = self.findings.iter_mut().find(same) {
-                told.by.push(by.clone());
-                continue;
-            }
-            self.findings.push(Told {
-                severity: word(one, "severity"),
-                finding,
-                about,
-                what: word(one, "what"),
-                advice: word(one, "do"),
-                by: vec![by.clone()],
-            });
-        }
-        self.asked.push(by);
-    }
-
-    /// Is there something to be done?
-    pub(super) fn is_degraded(&self) -> bool {
-        !self.not_asked.is_empty() || self.findings.iter().any(|told| told.severity != "note")
+        let findings = found.iter().map(|one| Finding {
+            severity: word(one, "severity"),
+            finding: word(one, "finding"),
+            about: word(one, "about"),
+            what: word(one, "what"),
+            r#do: word(one, "do"),
+        });
+        self.add(by, findings.collect());
     }
 
     /// For people.
@@ -88,19 +53,18 @@ impl Diagnosis {
         let mut out = String::new();
         // Writing to a string does not fail.
         for told in &self.findings {
-            let Told {
+            let Finding {
                 severity,
                 finding,
                 about,
                 what,
-                advice,
-                by,
-            } = told;
-            let by = by.join(", ");
+                r#do: advice,
+            } = &told.finding;
+            let by = told.told_by.join(", ");
             let _ = writeln!(out, "{severity}: {finding} ({about}; reported by {by})");
             let _ = writeln!(out, "  {what}\n  To do: {advice}\n");
         }
-        for (name, why) in &self.not_asked {
+        for Unanswered { name, why } in &self.not_asked {
             let _ = writeln!(out, "not checked: {name}: {why}");
         }
         let _ = match self.findings.len() {
@@ -125,19 +89,19 @@ impl Diagnosis {
             let fields = fields.into_iter();
             Answer::Map(fields.map(|(name, value)| (text(name), value)).collect())
         };
-        let told = |told: &Told| {
+        let told = |Reported { finding, told_by }: &Reported| {
             map(vec![
-                ("severity", text(&told.severity)),
-                ("finding", text(&told.finding)),
-                ("about", text(&told.about)),
-                ("what", text(&told.what)),
-                ("do", text(&told.advice)),
-                ("told_by", texts(&told.by)),
+                ("severity", text(&finding.severity)),
+                ("finding", text(&finding.finding)),
+                ("about", text(&finding.about)),
+                ("what", text(&finding.what)),
+                ("do", text(&finding.r#do)),
+                ("told_by", texts(told_by)),
             ])
         };
         let not_asked = self.not_asked.iter();
         let not_asked =
-            not_asked.map(|(name, why)| map(vec![("name", text(name)), ("why", text(why))]));
+            not_asked.map(|it| map(vec![("name", text(&it.name)), ("why", text(&it.why))]));
         map(vec![
             ("asked", texts(&self.asked)),
             ("not_asked", Answer::List(not_asked.collect())),
@@ -147,12 +111,6 @@ impl Diagnosis {
             ),
         ])
     }
-}
-
-fn rank(severity: &str) -> usize {
-    let known = ["critical", "warning", "note"];
-    let place = known.iter().position(|known| *known == severity);
-    place.unwrap_or(0)
 }
 
 #[cfg(test)]

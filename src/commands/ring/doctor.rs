@@ -1,21 +1,19 @@
 //! RING DOCTOR: what is not well, and what to do about it.
 
-use super::text;
+use super::report::{Field as _, Finding};
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::status::doctor::{Facts, findings};
 use crate::resp::Argv;
 
 pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let found = findings(&Facts::of(context.node));
-    let reply = &mut context.reply;
-    reply.array(found.len());
-    for finding in found {
-        reply.map(5);
-        text(reply, "severity", finding.ailment.severity.name());
-        text(reply, "finding", finding.ailment.name);
-        text(reply, "about", &finding.about);
-        text(reply, "what", &finding.what);
-        text(reply, "do", &finding.advice());
-    }
+    let rows = found.into_iter().map(|finding| Finding {
+        severity: finding.ailment.severity.name().to_owned(),
+        finding: finding.ailment.name.to_owned(),
+        r#do: finding.advice(),
+        about: finding.about,
+        what: finding.what,
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }

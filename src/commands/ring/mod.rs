@@ -1,16 +1,19 @@
 //! RING: what an operator asks about the cluster, and of it. What is shown is this node's own view of this
-//! moment: none of these asks another node.
+//! moment: only TRANSFERS and OTHERS ask other nodes.
 
 mod backup;
 mod cut;
 mod doctor;
 mod explain;
+mod others;
 mod plan;
 mod repair;
+pub(crate) mod report;
 mod status;
 mod table;
 
 pub use backup::write_page;
+pub(crate) use others::check_report;
 pub use plan::write_plan;
 pub(super) use table::COMMANDS;
 
@@ -19,7 +22,7 @@ use crate::resp::Reply;
 use crate::types::{NodeId, WallMs};
 
 /// A node's name; its id where it has none yet.
-fn name(known: &Known) -> String {
+pub(crate) fn name(known: &Known) -> String {
     if known.name.is_empty() {
         known.id.to_string()
     } else {
@@ -49,20 +52,9 @@ fn name_of(view: &View, id: NodeId) -> String {
     known.map_or_else(|| id.to_string(), |known| told(view, known))
 }
 
-fn text(reply: &mut Reply<'_>, field: &str, value: &str) {
-    reply.bulk(field.as_bytes());
-    reply.bulk(value.as_bytes());
-}
-
 fn number(reply: &mut Reply<'_>, field: &str, value: u64) {
     reply.bulk(field.as_bytes());
     reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
-}
-
-fn texts(reply: &mut Reply<'_>, field: &str, values: &[String]) {
-    reply.bulk(field.as_bytes());
-    reply.array(values.len());
-    values.iter().for_each(|value| reply.bulk(value.as_bytes()));
 }
 
 fn age_ms(now: WallMs, since: WallMs) -> u64 {

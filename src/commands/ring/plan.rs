@@ -1,7 +1,7 @@
 //! RING STAGE PLAN COMMIT CLEAR DRAIN UNDRAIN LOST TRANSFERS: how members change. The control task does it,
 //! so these commands wait for its answer.
 
-use super::{number, text, texts};
+use super::report::{self, Field as _, Move, Planned, Transfer};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::node::control::admin_queue::{Plan, Request, Wanted};
@@ -147,59 +147,46 @@ fn ranges(partitions: &[u16]) -> String {
 
 /// What a request has come to.
 pub fn write_plan(reply: &mut Reply<'_>, plan: &Plan) {
-    reply.map(7);
-    text(reply, "hash", &plan.hash);
-    text(
-        reply,
-        "layout",
-        &format!("{} to {}", plan.layouts.0, plan.layouts.1),
-    );
-    texts(reply, "staged", &plan.staged);
-    reply.bulk(b"moves");
-    let moved = plan.transfers.iter().map(|row| row.partitions.len());
-    reply.integer(moved.sum::<usize>() as i64);
-    reply.bulk(b"nodes");
-    reply.array(plan.members.len());
-    for member in &plan.members {
-        reply.map(5);
-        text(reply, "name", &member.name);
-        text(reply, "zone", &member.zone);
-        let weight = f64::from(member.weight) / 1_000.0;
-        text(reply, "weight", &weight.to_string());
-        number(reply, "owned", member.before);
-        number(reply, "then", member.after);
-    }
-    reply.bulk(b"transfers");
-    reply.array(plan.transfers.len());
-    for row in &plan.transfers {
-        reply.map(4);
-        text(reply, "to", &row.to);
-        text(reply, "in_place_of", &row.from);
-        number(reply, "partitions", row.partitions.len() as u64);
-        text(reply, "which", &ranges(&row.partitions));
-    }
-    texts(reply, "warnings", &plan.warnings);
+    let moved = plan.transfers.iter().map(|row| row.partitions.len() as u64);
+    let nodes = plan.members.iter().map(|member| Planned {
+        name: member.name.clone(),
+        zone: member.zone.clone(),
+        weight: (f64::from(member.weight) / 1_000.0).to_string(),
+        owned: member.before,
+        then: member.after,
+    });
+    let transfers = plan.transfers.iter().map(|row| Move {
+        to: row.to.clone(),
+        in_place_of: row.from.clone(),
+        partitions: row.partitions.len() as u64,
+        which: ranges(&row.partitions),
+    });
+    let report = report::Plan {
+        hash: plan.hash.clone(),
+        layout: format!("{} to {}", plan.layouts.0, plan.layouts.1),
+        staged: plan.staged.clone(),
+        moves: moved.sum(),
+        nodes: nodes.collect(),
+        transfers: transfers.collect(),
+        warnings: plan.warnings.clone(),
+    };
+    report.write(reply);
 }
 
 pub(super) fn transfers(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let view = context.node.view.load_full();
-    let all = context.node.transfers.running(context.node.mono_ms());
-    let reply = &mut context.reply;
-    reply.array(all.len());
-    for one in all {
-        reply.map(7);
-        text(reply, "node", &super::name_of(&view, context.node.id));
-        number(reply, "partition", u64::from(one.partition.0));
-        text(reply, "with", &super::name_of(&view, one.with));
-        number(reply, "percent", u64::from(one.percent));
-        number(reply, "bytes", one.bytes);
-        number(reply, "bytes_per_second", one.bytes_per_second);
-        reply.bulk(b"left_ms");
-        match one.left_ms {
-            Some(left) => reply.integer(left as i64),
-            None => reply.null(),
-        }
-    }
+    let node = context.node;
+    let view = node.view.load_full();
+    let all = node.transfers.running(node.mono_ms());
+    let rows = all.into_iter().map(|one| Transfer {
+        node: super::name_of(&view, node.id),
+        partition: one.partition.0.into(),
+        with: super::name_of(&view, one.with),
+        percent: one.percent.into(),
+        bytes: one.bytes,
+        bytes_per_second: one.bytes_per_second,
+        left_ms: one.left_ms,
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }
 

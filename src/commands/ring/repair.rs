@@ -1,8 +1,9 @@
-//! RING AAE REPAIR: what comparing hash trees has found, and exchanges on demand.
+//! RING AAE COMPARED REPAIR: what comparing hash trees has found, and exchanges on demand.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{age_ms, name_at, name_of, number, text};
+use super::report::{AntiEntropy, Compared, Comparison, Field as _};
+use super::{age_ms, name_at, name_of};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::repair::anti_entropy::status::Demand;
@@ -30,29 +31,39 @@ pub(super) fn aae(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     };
     let owned = view.routes.iter().filter(|route| route.mine).count();
     let now = context.keys.now;
-    let reply = &mut context.reply;
-    reply.map(11);
-    text(reply, "state", state);
-    number(reply, "partitions", owned as u64);
-    number(reply, "lacking", lacking as u64);
-    number(reply, "hashed", repairs.hashed.load(Relaxed));
-    number(reply, "comparisons", repairs.comparisons.load(Relaxed));
-    number(reply, "differences", repairs.differences.load(Relaxed));
-    number(reply, "repairing", repairs.running.load(Relaxed));
-    number(reply, "records_sent", repairs.records.load(Relaxed));
-    number(reply, "record_bytes", repairs.record_bytes.load(Relaxed));
-    let compared_bytes = repairs.compared_bytes.load(Relaxed);
-    number(reply, "compared_bytes", compared_bytes);
-    reply.bulk(b"peers");
-    let last = repairs.last();
-    reply.array(last.len());
-    for (peer, compared) in last {
-        reply.map(4);
-        text(reply, "name", &name_of(&view, peer));
-        number(reply, "compared_age_ms", age_ms(now, compared.at));
-        number(reply, "differences", compared.leaves);
-        number(reply, "unready", compared.unready);
-    }
+    let last = repairs.last().into_iter();
+    let peers = last.map(|(peer, compared)| Comparison {
+        name: name_of(&view, peer),
+        compared_age_ms: age_ms(now, compared.at),
+        differences: compared.leaves,
+        unready: compared.unready,
+    });
+    let report = AntiEntropy {
+        state: state.to_owned(),
+        partitions: owned as u64,
+        lacking: lacking as u64,
+        hashed: repairs.hashed.load(Relaxed),
+        comparisons: repairs.comparisons.load(Relaxed),
+        differences: repairs.differences.load(Relaxed),
+        repairing: repairs.running.load(Relaxed),
+        records_sent: repairs.records.load(Relaxed),
+        record_bytes: repairs.record_bytes.load(Relaxed),
+        compared_bytes: repairs.compared_bytes.load(Relaxed),
+        peers: peers.collect(),
+    };
+    report.write(&mut context.reply);
+    Ok(Flow::Done)
+}
+
+pub(super) fn compared(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let (view, now) = (context.node.view.load_full(), context.keys.now);
+    let times = context.node.repairs.partition_times();
+    let ids = (0..view.routes.len() as u16).map(PartitionId);
+    let rows = ids.filter(|id| view.route(*id).mine).map(|id| Compared {
+        partition: id.0.into(),
+        age_ms: times.get(&id).map(|at| age_ms(now, *at)),
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }
 

@@ -1,13 +1,13 @@
-//! RING STATUS MAP HINTS: the whole cluster at a glance.
+//! RING STATUS MAP HINTS LINKS: the whole cluster at a glance.
 
-use std::collections::BTreeMap;
-
-use super::{age_ms, name, name_at, name_of, number, text, texts};
+use super::report::{Field as _, Health, Hints, IfAny, Link, Member, Partition, Quorum, Status};
+use super::{age_ms, name, name_at, name_of};
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::control::rebalance::{Held, Report, Step};
 use crate::node::repair::hints::Kept;
-use crate::node::replication::routing_table::{Known, NodeIndex, View};
-use crate::resp::{Argv, Reply};
+use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
+use crate::node::status::cluster_stats::is_below_quorum;
+use crate::resp::Argv;
 use crate::types::{NodeId, SLOTS};
 
 /// Partitions owned and seated, by node.
@@ -28,13 +28,11 @@ fn shares(view: &View) -> Vec<(u64, u64)> {
 }
 
 /// A quorum as it holds, and as it was asked for where the members are too few.
-fn quorum(reply: &mut Reply<'_>, field: &str, holds: u8, asked: u8) {
-    reply.bulk(field.as_bytes());
+fn quorum(holds: u8, asked: u8) -> Quorum {
     if holds < asked {
-        let said = format!("{holds} (clipped from {asked} by the members)");
-        reply.bulk(said.as_bytes());
+        Quorum::Clipped(format!("{holds} (clipped from {asked} by the members)"))
     } else {
-        reply.integer(i64::from(holds));
+        Quorum::Configured(holds.into())
     }
 }
 
@@ -56,47 +54,39 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         .count();
     let shares = shares(&view);
     let lacking = node.wholeness.lacking(&view).len();
-    let reply = &mut context.reply;
-    reply.map(19);
-    text(reply, "node", &name_at(&view, NodeIndex::ME));
-    text(reply, "cluster", &node.cluster.to_string());
-    let ready = node.readiness();
-    text(
-        reply,
-        "ready",
-        ready.as_ref().err().map_or("yes", |why| why),
-    );
-    text(reply, "writes", &node.takes_writes());
-    number(reply, "layout", view.layout);
-    let change = match node.transfers.held() {
-        Some(held) => waits(&view, &held),
-        None => change(&view, node.transfers.report()),
-    };
-    text(reply, "change", &change);
-    number(reply, "partitions", view.routes.len() as u64);
-    number(reply, "members", members as u64);
-    number(reply, "reachable", reachable.count() as u64);
-    quorum(reply, "n", view.n, cluster.n);
-    quorum(reply, "r", view.r, cluster.r);
-    quorum(reply, "w", view.w, cluster.w);
-    number(reply, "partitions_without_seat", unserved as u64);
-    number(reply, "partitions_lacking_data", lacking as u64);
-    number(reply, "hints", sum(|kept| kept.hints));
-    number(reply, "missed_keys", sum(|kept| kept.missed_keys));
-    number(
-        reply,
-        "missed_partitions",
-        sum(|kept| kept.missed_partitions),
-    );
-    reply.bulk(b"nodes");
-    reply.array(view.nodes.len());
     let has_tls = view.nodes.iter().any(|known| !known.tls_address.is_empty());
-    for (index, known) in view.nodes.iter().enumerate() {
+    let nodes = view.nodes.iter().enumerate().map(|(index, known)| {
         let share = shares.get(index).copied().unwrap_or_default();
         let kept = kept.get(&known.id).copied().unwrap_or_default();
-        one(reply, (index, known), (lacking > 0, has_tls), share, kept);
-    }
-    text(reply, "capabilities", &view.capabilities.to_string());
+        member((index, known), (lacking > 0, has_tls), share, kept)
+    });
+    let ready = node.readiness();
+    let status = Status {
+        node: name_at(&view, NodeIndex::ME),
+        cluster: node.cluster.to_string(),
+        ready: ready.err().unwrap_or_else(|| "yes".to_owned()),
+        writes: node.takes_writes(),
+        layout: view.layout,
+        change: match node.transfers.held() {
+            Some(held) => waits(&view, &held),
+            None => change(&view, node.transfers.report()),
+        },
+        partitions: view.routes.len() as u64,
+        members: members as u64,
+        reachable: reachable.count() as u64,
+        n: quorum(view.n, cluster.n),
+        r: quorum(view.r, cluster.r),
+        w: quorum(view.w, cluster.w),
+        partitions_without_seat: unserved as u64,
+        partitions_lacking_data: lacking as u64,
+        hints: sum(|kept| kept.hints),
+        missed_keys: sum(|kept| kept.missed_keys),
+        missed_partitions: sum(|kept| kept.missed_partitions),
+        nodes: nodes.collect(),
+        capabilities: view.capabilities.to_string(),
+        staged: node.facts.staged(),
+    };
+    status.write(&mut context.reply);
     Ok(Flow::Done)
 }
 
@@ -128,37 +118,31 @@ fn change(view: &View, report: Option<Report>) -> String {
     format!("to layout {to}: waiting for {whom} {waits}")
 }
 
-fn one(
-    reply: &mut Reply<'_>,
+fn member(
     (index, known): (usize, &Known),
     (repairing, has_tls): (bool, bool),
     (owned, seated): (u64, u64),
     kept: Kept,
-) {
-    reply.map(10 + usize::from(has_tls));
-    text(reply, "name", &name(known));
-    text(reply, "id", &known.id.to_string());
-    text(reply, "zone", &known.zone);
-    text(reply, "address", &known.client_address);
-    if has_tls {
-        text(reply, "tls_address", &known.tls_address);
-    }
-    text(reply, "peer_address", &known.peer_address);
+) -> Member {
     let drained = match known {
         _ if known.gone => "",
         _ if known.drained => ", drained",
         _ if known.warms => ", warming up",
         _ => "",
     };
-    text(
-        reply,
-        "status",
-        &format!("{}{drained}", state(index, known, repairing)),
-    );
-    number(reply, "owned", owned);
-    number(reply, "seated", seated);
-    number(reply, "hints", kept.hints);
-    number(reply, "missed", kept.missed_keys + kept.missed_partitions);
+    Member {
+        name: name(known),
+        id: known.id.to_string(),
+        zone: known.zone.clone(),
+        address: known.client_address.clone(),
+        tls_address: IfAny(has_tls.then(|| known.tls_address.clone())),
+        peer_address: known.peer_address.clone(),
+        status: format!("{}{drained}", state(index, known, repairing)),
+        owned,
+        seated,
+        hints: kept.hints,
+        missed: kept.missed_keys + kept.missed_partitions,
+    }
 }
 
 fn state(index: usize, known: &Known, repairing: bool) -> &'static str {
@@ -176,47 +160,60 @@ fn state(index: usize, known: &Known, repairing: bool) -> &'static str {
     }
 }
 
+fn health(view: &View, route: &Route) -> Health {
+    match view.owners_up(route) {
+        0 => Health::Unavailable,
+        _ if is_below_quorum(view, route) => Health::BelowQuorum,
+        up if up < route.owners.len() => Health::Degraded,
+        _ => Health::Healthy,
+    }
+}
+
 pub(super) fn map(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let view = context.node.view.load_full();
-    let reply = &mut context.reply;
     let width = usize::from(SLOTS) / view.routes.len().max(1);
-    reply.array(view.routes.len());
-    for (partition, route) in view.routes.iter().enumerate() {
-        let names: Vec<String> = route
-            .owners
-            .iter()
-            .map(|owner| name_at(&view, *owner))
-            .collect();
-        reply.map(4);
-        number(reply, "partition", partition as u64);
+    let rows = view.routes.iter().enumerate().map(|(partition, route)| {
         let first = partition * width;
-        text(reply, "slots", &format!("{first}-{}", first + width - 1));
-        texts(reply, "owners", &names);
-        reply.bulk(b"seat");
-        match route.seat {
-            Some(seat) => reply.bulk(name_at(&view, seat).as_bytes()),
-            None => reply.null(),
+        let owners = route.owners.iter().map(|owner| name_at(&view, *owner));
+        Partition {
+            partition: partition as u64,
+            slots: format!("{first}-{}", first + width - 1),
+            owners: owners.collect(),
+            seat: route.seat.map(|seat| name_at(&view, seat)),
+            health: health(&view, route),
         }
-    }
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }
 
 pub(super) fn hints(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let node = context.node;
     let view = node.view.load_full();
-    let kept: BTreeMap<NodeId, Kept> = node.keyspace.handoff.kept();
     let now = context.keys.now;
-    let reply = &mut context.reply;
-    reply.array(kept.len());
-    for (owner, kept) in kept {
-        reply.map(6);
-        text(reply, "owner", &name_of(&view, owner));
-        number(reply, "hints", kept.hints);
-        number(reply, "bytes", kept.hint_bytes);
-        let oldest = kept.oldest.map_or(0, |taken| age_ms(now, taken.wall()));
-        number(reply, "oldest_age_ms", oldest);
-        number(reply, "missed_keys", kept.missed_keys);
-        number(reply, "missed_partitions", kept.missed_partitions);
-    }
+    let kept = node.keyspace.handoff.kept().into_iter();
+    let rows = kept.map(|(owner, kept)| Hints {
+        owner: name_of(&view, owner),
+        hints: kept.hints,
+        bytes: kept.hint_bytes,
+        oldest_age_ms: kept.oldest.map_or(0, |taken| age_ms(now, taken.wall())),
+        missed_keys: kept.missed_keys,
+        missed_partitions: kept.missed_partitions,
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
+    Ok(Flow::Done)
+}
+
+pub(super) fn links(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let view = context.node.view.load_full();
+    let others = view.nodes.iter().skip(1).filter(|known| !known.gone);
+    let rows = others.map(|known| Link {
+        to: name(known),
+        reachable: known.reachable,
+        round_trip_ms: known.condition.timing.round_trip_ms,
+        jitter_ms: known.condition.timing.jitter_ms,
+        via: known.condition.via.map(|relay| name_of(&view, relay)),
+    });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }

@@ -1,6 +1,6 @@
 //! The ring as an operator sees it: the table.
 
-use super::{backup, cut, doctor, explain, plan, repair, status};
+use super::{backup, cut, doctor, explain, others, plan, repair, status};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, help};
 
 const RING: CommandSpec = CommandSpec {
@@ -77,6 +77,33 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Returns the hints and missed keys that this node holds for other nodes.",
             complexity: "O(H), H hints",
             run: status::hints,
+            ..RING
+        },
+        CommandSpec {
+            name: "links",
+            arity: 2,
+            summary: "Returns the state and the round trip of this node's link to each other node.",
+            complexity: "O(N), N nodes",
+            run: status::links,
+            ..RING
+        },
+        CommandSpec {
+            name: "others",
+            arity: -3,
+            flags: &[
+                Flag::Admin,
+                Flag::Noscript,
+                Flag::NoMulti,
+                Flag::SkipSlowlog,
+            ],
+            summary: "Runs a command that only reports on every other member, and returns each reply.",
+            complexity: "That of the command, on each node",
+            args: &[
+                Arg::new("command", ArgKind::String),
+                Arg::new("arg", ArgKind::String).many().maybe(),
+            ],
+            semantics: Semantics::NodeWide,
+            run: others::others,
             ..RING
         },
         CommandSpec {
@@ -190,6 +217,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Returns the state of anti-entropy (Merkle tree repair) on this node.",
             complexity: "O(P + N), P partitions, N nodes",
             run: repair::aae,
+            ..RING
+        },
+        CommandSpec {
+            name: "compared",
+            arity: 2,
+            summary: "Returns how long ago this node compared each of its partitions with another owner.",
+            complexity: "O(P), P partitions",
+            run: repair::compared,
             ..RING
         },
         CommandSpec {

@@ -54,6 +54,30 @@ fn who_was_given_up_is_told_from_who_has_its_name() {
 }
 
 #[test]
+fn the_health_of_a_partition_follows_its_reachable_owners() {
+    let mut bench = Bench::new();
+    let mut view = View::clone(&bench.node.view.load());
+    let others = [true, false, false].map(|reachable| Known {
+        reachable,
+        ..view.nodes[0].clone()
+    });
+    view.nodes.extend(others);
+    (view.r, view.w) = (2, 2);
+    let owners: [&[u16]; 4] = [&[0, 1], &[0, 1, 2], &[0, 2, 3], &[2, 3]];
+    for (route, owners) in Arc::make_mut(&mut view.routes).iter_mut().zip(owners) {
+        route.owners = owners.iter().copied().map(NodeIndex).collect();
+    }
+    bench.node.view.store(Arc::new(view));
+    let map = bench.run("RING MAP");
+    let health = map.split("health, ").skip(1).take(4);
+    let health: Vec<_> = health.filter_map(|it| it.split(']').next()).collect();
+    assert_eq!(
+        health,
+        ["healthy", "degraded", "below-quorum", "unavailable"]
+    );
+}
+
+#[test]
 fn a_key_is_explained_from_slot_to_siblings() {
     let mut bench = Bench::new();
     let explained = bench.run("RING EXPLAIN foo");

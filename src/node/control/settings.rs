@@ -49,6 +49,8 @@ pub struct Facts {
     compared: AtomicBool,
     /// Of all registers as they have taken effect here: equal on nodes that agree.
     summary: AtomicU64,
+    /// The number of staged changes of members.
+    staged: AtomicU64,
     /// The facts of prefixes that have a policy, or had one.
     policies: Mutex<BTreeSet<Bytes>>,
 }
@@ -69,6 +71,7 @@ impl Default for Facts {
             is_unsaved: AtomicBool::new(false),
             compared: AtomicBool::new(false),
             summary: AtomicU64::new(0),
+            staged: AtomicU64::new(0),
             policies: Mutex::default(),
         }
     }
@@ -129,6 +132,11 @@ impl Facts {
     /// A hash of all that has taken effect here: the same on nodes that agree.
     pub fn summary(&self) -> u64 {
         self.summary.load(Ordering::Acquire)
+    }
+
+    /// The number of staged changes of members.
+    pub(crate) fn staged(&self) -> u64 {
+        self.staged.load(Ordering::Relaxed)
     }
 }
 
@@ -192,6 +200,8 @@ impl Node {
 
     /// Takes on what the cluster agrees upon. The first time, a file that says otherwise is told.
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
+        let staged = membership::staged(facts).len() as u64;
+        self.facts.staged.store(staged, Ordering::Relaxed);
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();
         let mut config = (*before).clone();

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use crate::node::Node;
-use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::replication::routing_table::{NodeIndex, Route, View};
 use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
 
@@ -90,14 +90,9 @@ impl Report {
     pub fn of(node: &Node) -> Self {
         let view = node.view.load();
         let members = || view.nodes.iter().filter(|known| known.member);
-        let routes = |of: fn(&crate::node::replication::routing_table::Route) -> bool| {
-            view.routes.iter().filter(|route| of(route)).count() as u64
-        };
-        let quorum = usize::from(view.r.max(view.w));
-        let below = view.routes.iter().filter(|route| {
-            let owners = route.owners.len();
-            view.owners_up(route) < quorum.min(owners)
-        });
+        let routes =
+            |of: fn(&Route) -> bool| view.routes.iter().filter(|route| of(route)).count() as u64;
+        let below = view.routes.iter().filter(|it| is_below_quorum(&view, it));
         let (hints, missed) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         Self {
             layout: view.layout,
@@ -114,6 +109,12 @@ impl Report {
             peers: peers(&view),
         }
     }
+}
+
+/// Whether fewer owners of a partition are reachable than R or W.
+pub(crate) fn is_below_quorum(view: &View, route: &Route) -> bool {
+    let quorum = usize::from(view.r.max(view.w));
+    view.owners_up(route) < quorum.min(route.owners.len())
 }
 
 fn peers(view: &View) -> Vec<(String, bool)> {

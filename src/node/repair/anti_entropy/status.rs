@@ -39,6 +39,7 @@ pub struct Compared {
 pub struct Repairs {
     demands: Mutex<Vec<Demand>>,
     last: Mutex<BTreeMap<NodeId, Compared>>,
+    partition_times: Mutex<BTreeMap<PartitionId, WallMs>>,
     /// Comparisons of trees with another node.
     pub comparisons: AtomicU64,
     /// Leaves that differed, and not because of writes under way.
@@ -74,6 +75,17 @@ impl Repairs {
     /// A comparison is over.
     pub fn compared(&self, with: NodeId, compared: Compared) {
         self.last.lock().insert(with, compared);
+    }
+
+    /// These partitions have been compared with another owner, whatever the result.
+    pub(crate) fn partitions_compared(&self, partitions: &[PartitionId], at: WallMs) {
+        let times = partitions.iter().map(|partition| (*partition, at));
+        self.partition_times.lock().extend(times);
+    }
+
+    /// When this node last compared each partition.
+    pub(crate) fn partition_times(&self) -> BTreeMap<PartitionId, WallMs> {
+        self.partition_times.lock().clone()
     }
 
     /// The last comparison with each node.

@@ -6,7 +6,7 @@
 //! - `watch`: WATCH.
 //! - `scan`, `listing`: SCAN, CONFLICTS, KEYS and DBSIZE.
 //! - `snapshot`: SYNC.
-//! - `broadcast`: commands for every node.
+//! - `broadcast`, `others`: commands for every node.
 //! - `legacy`, `sort`: what runs instead of a transaction in the middle of an upgrade.
 //! - `rpc`, `replies`: the sub-requests of all these.
 
@@ -14,6 +14,7 @@ mod broadcast;
 pub(super) mod legacy;
 mod listing;
 mod migrate_keys;
+mod others;
 mod per_key;
 pub(super) mod replies;
 mod rpc;

@@ -142,6 +142,7 @@ impl Connection {
             "flushall" => self.flush_all(words, true).await,
             _ if command.spec.has(Flag::Pubsub) => self.listeners(command, words).await,
             "ring|transfers" => self.rows(words).await,
+            "ring|others" => self.ask_others(words).await,
             "script|load" | "script|flush" => self.everywhere(words).await,
             "script|kill" | "function|kill" => self.kill_scripts(words).await,
             "config|set" | "policy|set" | "policy|del" | "acl|setuser" | "acl|deluser"

@@ -1,0 +1,232 @@
+//! Writes a report as a reply, and reads it back. One list of fields drives both, and the JSON too.
+
+use bytes::Bytes;
+
+use crate::resp::{Reply, line_number, reply_length, split_line};
+
+/// A value in a report.
+pub(crate) trait Field: Sized {
+    fn write(&self, reply: &mut Reply<'_>);
+
+    /// Reads one RESP2 reply. `None`: it has another shape.
+    fn read(reply: &[u8]) -> Option<Self>;
+
+    /// Whether a map leaves this field out.
+    fn is_omitted(&self) -> bool {
+        false
+    }
+}
+
+/// The elements of an array, each a whole reply.
+pub(crate) fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let (line, mut rest) = split_line(reply).filter(|_| reply.starts_with(b"*"))?;
+    let next = |_| {
+        let element;
+        (element, rest) = rest.split_at_checked(reply_length(rest)?)?;
+        Some(element)
+    };
+    (0..line_number(line)).map(next).collect()
+}
+
+fn bulk(reply: &[u8]) -> Option<&[u8]> {
+    let (line, rest) = split_line(reply).filter(|_| reply.starts_with(b"$"))?;
+    rest.get(..usize::try_from(line_number(line)).ok()?)
+}
+
+/// Writes a field's name and value. `name` may be a raw identifier.
+pub(crate) fn write_field(reply: &mut Reply<'_>, name: &str, value: &impl Field) {
+    if !value.is_omitted() {
+        reply.bulk(name.trim_start_matches("r#").as_bytes());
+        value.write(reply);
+    }
+}
+
+/// Reads a field from the elements of a map. A field that an older node does not send has its default.
+pub(crate) fn read_field<T: Field + Default>(map: &[&[u8]], name: &str) -> Option<T> {
+    let name = name.trim_start_matches("r#").as_bytes();
+    let mut pairs = map.as_chunks::<2>().0.iter();
+    match pairs.find(|[field, _]| bulk(field) == Some(name)) {
+        Some([_, value]) => T::read(value),
+        None => Some(T::default()),
+    }
+}
+
+/// Defines structs that are maps on the wire, with their fields in this order.
+macro_rules! reports {
+    ($($(#[$doc:meta])* struct $name:ident { $($(#[$meta:meta])* $field:ident: $kind:ty,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, serde::Serialize)]
+        #[allow(clippy::struct_field_names, reason = "the fields are named as in the reply")]
+        pub(crate) struct $name {
+            $($(#[$meta])* pub(crate) $field: $kind,)*
+        }
+
+        impl $crate::commands::ring::report::Field for $name {
+            fn write(&self, reply: &mut $crate::resp::Reply<'_>) {
+                use $crate::commands::ring::report::codec;
+                let omitted = [$(codec::Field::is_omitted(&self.$field)),*];
+                reply.map(omitted.iter().filter(|it| !**it).count());
+                $(codec::write_field(reply, stringify!($field), &self.$field);)*
+            }
+
+            fn read(reply: &[u8]) -> Option<Self> {
+                use $crate::commands::ring::report::codec;
+                let map = codec::elements(reply)?;
+                Some(Self {
+                    $($field: codec::read_field(&map, stringify!($field))?,)*
+                })
+            }
+        }
+    )*};
+}
+pub(crate) use reports;
+
+impl Field for Bytes {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.bulk(self);
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        bulk(reply).map(Self::copy_from_slice)
+    }
+}
+
+impl Field for String {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.bulk(self.as_bytes());
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        bulk(reply).map(|bytes| Self::from_utf8_lossy(bytes).into_owned())
+    }
+}
+
+impl Field for i64 {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.integer(*self);
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        let (line, _) = split_line(reply)?;
+        line.starts_with(b":").then(|| line_number(line))
+    }
+}
+
+impl Field for u64 {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.integer(i64::try_from(*self).unwrap_or(i64::MAX));
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        i64::read(reply)?.try_into().ok()
+    }
+}
+
+impl Field for bool {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.integer(i64::from(*self));
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        i64::read(reply).map(|number| number != 0)
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write(&self, reply: &mut Reply<'_>) {
+        match self {
+            Some(value) => value.write(reply),
+            None => reply.null(),
+        }
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        if reply.starts_with(b"$-1") {
+            return Some(None);
+        }
+        T::read(reply).map(Some)
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.array(self.len());
+        self.iter().for_each(|element| element.write(reply));
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        elements(reply)?.into_iter().map(T::read).collect()
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.array(2);
+        self.0.write(reply);
+        self.1.write(reply);
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        match *elements(reply)? {
+            [first, second] => A::read(first).zip(B::read(second)),
+            _ => None,
+        }
+    }
+}
+
+/// A text that a map leaves out if there is none.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub(crate) struct IfAny(pub(crate) Option<String>);
+
+impl Field for IfAny {
+    fn write(&self, reply: &mut Reply<'_>) {
+        self.0.write(reply);
+    }
+
+    fn read(reply: &[u8]) -> Option<Self> {
+        Field::read(reply).map(Self)
+    }
+
+    fn is_omitted(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::Protocol;
+
+    reports! {
+        struct Example {
+            r#do: String,
+            absent: IfAny,
+            left: Option<u64>,
+            flags: Vec<bool>,
+        }
+    }
+
+    #[test]
+    fn a_report_is_a_map_in_the_order_of_its_fields() {
+        let example = Example {
+            r#do: "a\r\nb".to_owned(),
+            flags: vec![true, false],
+            ..Example::default()
+        };
+        let mut wire = Vec::new();
+        example.write(&mut Reply::new(&mut wire, Protocol::Resp2));
+        let expected = "*6|$2|do|$4|a|b|$4|left|$-1|$5|flags|*2|:1|:0|";
+        assert_eq!(wire, expected.replace('|', "\r\n").as_bytes());
+        let read = Example::read(&wire).expect("it was just written");
+        assert_eq!(format!("{read:?}"), format!("{example:?}"));
+        assert!(Example::read(&wire[..wire.len() - 1]).is_none());
+    }
+
+    #[test]
+    fn another_release_may_send_fewer_or_more_fields() {
+        let read = |wire: &str| Example::read(wire.replace('|', "\r\n").as_bytes());
+        let other = read("*4|$5|later|*1|:1|$4|left|:7|").expect("a map");
+        assert_eq!((other.left, other.r#do.as_str()), (Some(7), ""));
+        assert!(read("*2|$4|left|$1|x|").is_none());
+    }
+}

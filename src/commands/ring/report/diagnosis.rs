@@ -1,0 +1,71 @@
+//! Merges the findings of all nodes, for `dynamo admin doctor` and the console.
+
+use serde::Serialize;
+
+use super::Finding;
+
+/// What the nodes of a cluster have found.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Diagnosis {
+    pub(crate) asked: Vec<String>,
+    pub(crate) not_asked: Vec<Unanswered>,
+    /// The worst first.
+    pub(crate) findings: Vec<Reported>,
+}
+
+/// A node that gave no answer.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Unanswered {
+    pub(crate) name: String,
+    pub(crate) why: String,
+}
+
+/// A finding, and the nodes that report it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Reported {
+    #[serde(flatten)]
+    pub(crate) finding: Finding,
+    pub(crate) told_by: Vec<String>,
+}
+
+impl Diagnosis {
+    /// Adds one node's reply to RING DOCTOR.
+    pub(crate) fn add(&mut self, node: String, findings: Vec<Finding>) {
+        for new in findings {
+            let is_same = |it: &&mut Reported| {
+                it.finding.finding == new.finding && it.finding.about == new.about
+            };
+            if let Some(known) = self.findings.iter_mut().find(is_same) {
+                known.told_by.push(node.clone());
+                known.told_by.sort();
+                continue;
+            }
+            self.findings.push(Reported {
+                finding: new,
+                told_by: vec![node.clone()],
+            });
+        }
+        self.findings.sort_by_key(|it| rank(&it.finding.severity));
+        self.asked.push(node);
+        self.asked.sort();
+    }
+
+    /// Whether an operator has something to do.
+    pub(crate) fn is_degraded(&self) -> bool {
+        let mut findings = self.findings.iter();
+        !self.not_asked.is_empty() || findings.any(|it| it.finding.severity != "note")
+    }
+
+    /// Whether reads or writes fail now.
+    pub(crate) fn is_critical(&self) -> bool {
+        let worst = self.findings.first();
+        worst.is_some_and(|it| rank(&it.finding.severity) == 0)
+    }
+}
+
+/// A severity of a later release ranks as critical.
+fn rank(severity: &str) -> usize {
+    let known = ["critical", "warning", "note"];
+    let place = known.iter().position(|known| *known == severity);
+    place.unwrap_or(0)
+}
