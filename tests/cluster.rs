@@ -27,6 +27,8 @@ mod cold;
 #[path = "cluster/commands.rs"]
 mod commands;
 mod common;
+#[path = "cluster/console.rs"]
+mod console;
 #[path = "cluster/copies.rs"]
 mod copies;
 #[path = "cluster/faults.rs"]

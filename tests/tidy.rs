@@ -193,7 +193,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
-            "types", "tls", "env", "metrics", "config", "acl", "session", "node", "commands",
+            "types", "tls", "env", "metrics", "config", "resp", "acl", "session", "node",
+            "commands", "server",
         ],
     ),
     (

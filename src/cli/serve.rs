@@ -14,7 +14,7 @@ use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
 use crate::env::clock::sleep;
 use crate::env::{Clock, descriptors, log, task};
-use crate::http::Opening;
+use crate::http::{Connecting, Opening};
 use crate::node::control::admin_queue::Request;
 use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::{Durable, Node};
@@ -127,11 +127,11 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let http = http.map(|port| listen(&config.http.bind, port, "http"));
     let http = http.transpose()?;
     let address = http.as_ref().and_then(|http| http.local_addr().ok());
-    let opening = Opening::default();
+    let (opening, connecting) = (Opening::default(), Connecting::default());
     if let Some(listener) = http {
         let credentials = config.tls.credentials.clone().filter(|_| config.http.tls);
-        crate::http::serve_with(Arc::clone(&opening), listener, credentials)
-            .context("the http port")?;
+        let node = (Arc::clone(&opening), Arc::clone(&connecting));
+        crate::http::serve_with(node, listener, credentials).context("the http port")?;
     }
     let alone = !args.found && config.peer.seeds.is_empty() && config.peer.port == 0;
     let peers = config.peer_port();
@@ -171,6 +171,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         let _ = opening.set(Arc::clone(&node));
         server.listen().await?;
         task::local("supervisor", super::supervisor::report(Arc::clone(&node)));
+        let _ = connecting.set(server.connector());
         log::print(banner(&node.config.load(), address, &node.view.load()));
         tokio::select! {
             biased;
@@ -219,7 +220,9 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
         .collect();
     let http = http.map_or("off".to_owned(), |address| {
         let scheme = if config.http.tls { "https" } else { "http" };
-        format!("{scheme}://{address}/metrics")
+        let url = format!("{scheme}://{address}/");
+        let console = config.http.console.then(|| format!("\nconsole  {url}"));
+        format!("{url}metrics{}", console.unwrap_or_default())
     });
     let durability = settings::find("storage.durability").map_or(String::new(), |s| s.get(config));
     let data = match config.storage.engine {

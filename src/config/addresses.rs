@@ -54,6 +54,11 @@ impl Config {
         }
     }
 
+    /// Whether the client ports listen on loopback only.
+    pub(crate) fn serves_only_loopback(&self) -> bool {
+        self.client.bind.iter().all(|address| is_loopback(address))
+    }
+
     /// The port of peers.
     pub fn peer_port(&self) -> Option<u16> {
         port_or(self.peer.port, self.client_port(), 10_000)

@@ -170,6 +170,10 @@ pub struct HttpConfig {
     pub port: u16,
     /// Serve HTTPS instead of HTTP.
     pub tls: bool,
+    /// Serve the console.
+    pub(crate) console: bool,
+    /// Further host names under which the console answers.
+    pub(crate) hosts: Vec<String>,
 }
 
 /// When an acknowledged write is on the disk.
@@ -340,6 +344,8 @@ impl Default for HttpConfig {
             bind: "127.0.0.1".to_owned(),
             port: 0,
             tls: false,
+            console: true,
+            hosts: Vec::new(),
         }
     }
 }

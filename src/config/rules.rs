@@ -124,8 +124,7 @@ pub fn quorum_problems(config: &Config) -> Vec<String> {
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let open = config.client.password.is_empty();
-    let others = config.client_hosts();
-    if open && !others.iter().all(|address| is_loopback(address)) {
+    if open && !config.serves_only_loopback() {
         found.push(if config.client.protected_mode {
             "client.bind is not limited to loopback and client.password is empty: protected mode refuses all \
              remote clients; set a password, or client.protected_mode = false"
@@ -145,8 +144,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     }
     if config.http.enabled && !is_loopback(&config.http.bind) {
         found.push(
-            "http.bind is not limited to loopback, and the HTTP port has no authentication"
-                .to_owned(),
+            "http.bind is not limited to loopback, and /metrics has no authentication".to_owned(),
         );
     }
     if !config.uses_tls() && !config.tls.cert_file.is_empty() {

@@ -134,6 +134,13 @@ pub(super) fn hosts(text: &str) -> Option<Vec<String>> {
     list(text).map(seed).collect()
 }
 
+/// A list of DNS names.
+pub(super) fn host_names(text: &str) -> Option<Vec<String>> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    let name = |word: &str| word.chars().all(is_allowed).then(|| word.to_owned());
+    list(text).map(name).collect()
+}
+
 /// A size. As in Redis, `1k` is 1000 and `1kb` is 1024; `1Ki` and `1KiB` are 1024 too. `25%` is a share of the memory
 /// of the machine or cgroup. A fraction is rounded down to whole bytes.
 pub(super) fn bytes(text: &str) -> Option<u64> {

@@ -1,6 +1,7 @@
-//! The http port: /metrics for Prometheus, /healthz and /readyz for whoever watches. Read-only, and
-//! there before the node is: a node that replays its log is alive and not ready.
+//! The HTTP port: /metrics, /healthz, /readyz and the console. It opens before the node does: a node that replays its
+//! log is alive and not ready.
 
+mod console;
 mod latency;
 mod listener;
 mod page;
@@ -14,6 +15,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use rustls::ServerConfig;
 
+pub(crate) use self::console::Connecting;
 use crate::env::task;
 use crate::node::Node;
 use crate::tls::Credentials;
@@ -37,12 +39,12 @@ impl Https {
 
 /// Serves until the process ends, on a thread of its own.
 pub fn serve(opening: Opening, listener: std::net::TcpListener) -> std::io::Result<()> {
-    serve_with(opening, listener, None)
+    serve_with((opening, Connecting::default()), listener, None)
 }
 
 /// Like [`serve`], and serves HTTPS if there are credentials.
 pub(crate) fn serve_with(
-    opening: Opening,
+    (opening, connecting): (Opening, Connecting),
     listener: std::net::TcpListener,
     credentials: Option<Arc<Credentials>>,
 ) -> std::io::Result<()> {
@@ -51,12 +53,13 @@ pub(crate) fn serve_with(
         initial,
     });
     listener.set_nonblocking(true)?;
+    let console = console::routes(connecting, listener.local_addr()?);
     task::thread("http", move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let served =
-            runtime.and_then(|runtime| runtime.block_on(serve_on(opening, listener, https)));
+        let served = runtime
+            .and_then(|runtime| runtime.block_on(serve_on(opening, console, listener, https)));
         if let Err(error) = served {
             tracing::error!(%error, "the HTTP server failed");
         }
@@ -66,6 +69,7 @@ pub(crate) fn serve_with(
 
 async fn serve_on(
     opening: Opening,
+    console: Router,
     listener: std::net::TcpListener,
     https: Option<Https>,
 ) -> std::io::Result<()> {
@@ -74,8 +78,10 @@ async fn serve_on(
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
-        .with_state(opening);
-    axum::serve(listener::Bounded::new(listener, https), router).await
+        .with_state(opening)
+        .merge(console);
+    let service = router.into_make_service_with_connect_info::<listener::Peer>();
+    axum::serve(listener::Bounded::new(listener, https), service).await
 }
 
 /// What both answer while the log is replayed.

@@ -1,6 +1,7 @@
 //! Accepts clients, starts the workers and dispatches their messages.
 
 mod bind;
+pub(crate) mod in_process;
 mod tls;
 mod unix;
 
@@ -202,6 +203,15 @@ async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
     let Ok(local) = stream.local_addr() else {
         return;
     };
+    hand_to_worker(node, spread, stream, (peer, local)).await;
+}
+
+async fn hand_to_worker(
+    node: &Node,
+    spread: &Spread,
+    stream: Stream,
+    (peer, local): (SocketAddr, SocketAddr),
+) {
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
     let mut handle = ClientHandle::new(id, peer, local, stream.descriptor(), now);

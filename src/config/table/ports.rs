@@ -5,7 +5,7 @@ use super::{PLAIN, YES_NO};
 use crate::config::PeerTls;
 use crate::config::settings::Setting;
 use crate::config::value::{
-    address, advertised, hosts, no_optional_yes, number, truth, word_of, yes_no,
+    address, advertised, host_names, hosts, no_optional_yes, number, truth, word_of, yes_no,
 };
 
 const PEER_TLS: [(&str, PeerTls); 3] = [
@@ -130,7 +130,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "http.enabled",
         default: "true",
         allowed: YES_NO,
-        doc: "Serve /metrics, /healthz and /readyz.",
+        doc: "Serve /metrics, /healthz, /readyz and the console.",
         get: |c| yes_no(c.http.enabled),
         put: |c, text| truth(text).map(|on| c.http.enabled = on),
         ..PLAIN
@@ -151,6 +151,26 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "Port for HTTP. 0 means the client port + 2000.",
         get: |c| c.http.port.to_string(),
         put: |c, text| number(text, 0..=u16::MAX).map(|n| c.http.port = n),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.console",
+        default: "true",
+        allowed: YES_NO,
+        doc: "Serve the web console and its JSON on the HTTP port.",
+        mutable: true,
+        get: |c| yes_no(c.http.console),
+        put: |c, text| truth(text).map(|on| c.http.console = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "http.hosts",
+        default: "[]",
+        allowed: "a list of host names, without scheme or port",
+        doc: "Names under which the console answers, besides IP addresses, localhost and the advertised names.",
+        mutable: true,
+        get: |c| c.http.hosts.join(" "),
+        put: |c, text| host_names(text).map(|all| c.http.hosts = all),
         ..PLAIN
     },
     Setting {

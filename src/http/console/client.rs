@@ -1,0 +1,163 @@
+//! The console's connection to its own node. It speaks RESP2 as the visitor's user, from the visitor's address.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+use super::failure::Failure;
+use super::guard::Credentials;
+use crate::commands::ring::name;
+use crate::commands::ring::report::{Field, Unanswered, codec};
+use crate::node::Node;
+use crate::resp::{Protocol, Reply, reply_length};
+use crate::server::listener::in_process::Connector;
+
+/// The console reads no longer reply.
+pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
+
+const READ_BYTES: usize = 256 << 10;
+
+pub(super) struct Client {
+    pub(super) node: Arc<Node>,
+    /// The node's name.
+    pub(super) name: String,
+    /// `None` once a reply was left unread.
+    stream: Option<UnixStream>,
+}
+
+/// The replies of all nodes to one command.
+pub(super) struct Replies<T> {
+    /// By the node's name.
+    pub(super) answered: Vec<(String, T)>,
+    pub(super) unanswered: Vec<Unanswered>,
+}
+
+impl<T> Replies<T> {
+    /// The answers. Adds the other nodes to a list that names each node once.
+    pub(super) fn noting(self, unanswered: &mut Vec<Unanswered>) -> Vec<(String, T)> {
+        add_unanswered(unanswered, self.unanswered);
+        self.answered
+    }
+}
+
+pub(super) fn add_unanswered(list: &mut Vec<Unanswered>, more: Vec<Unanswered>) {
+    list.extend(more);
+    list.sort_by(|one, other| one.name.cmp(&other.name));
+    list.dedup_by(|one, other| one.name == other.name);
+}
+
+impl Client {
+    pub(super) async fn connect(
+        connector: &Connector,
+        (peer, local): (SocketAddr, SocketAddr),
+        credentials: Option<Credentials>,
+    ) -> Result<Self, Failure> {
+        let stream = connector.connect(peer, local).await;
+        let node = Arc::clone(&connector.node);
+        let own = node.view.load().nodes.first().map(name);
+        let mut client = Self {
+            node,
+            name: own.unwrap_or_default(),
+            stream: Some(stream.map_err(|error| Failure::of_reply(&error))?),
+        };
+        if let Some(Credentials { user, password }) = credentials {
+            client.call("AUTH", &[&user, &password]).await?;
+        } else if !client.node.is_open() {
+            return Err(Failure::of_reply("NOAUTH Authentication required."));
+        }
+        Ok(client)
+    }
+
+    /// Runs a command, whose first words are in `command`, and returns its reply.
+    pub(super) async fn call(&mut self, command: &str, args: &[&[u8]]) -> Result<Vec<u8>, Failure> {
+        let lost = || Failure::of_reply("TRYAGAIN the node closed the console's connection");
+        let mut stream = self.stream.take().ok_or_else(lost)?;
+        let request = request(command, args);
+        stream.write_all(&request).await.map_err(|_| lost())?;
+        let mut reply = Vec::new();
+        while reply_length(&reply).is_none() {
+            if reply.len() > REPLY_BYTES_MAX {
+                let error = format!("The reply to {command} is too large for the console.");
+                return Err(Failure::new(StatusCode::BAD_GATEWAY, error));
+            }
+            reply.reserve(READ_BYTES);
+            if !matches!(stream.read_buf(&mut reply).await, Ok(1..)) {
+                return Err(lost());
+            }
+        }
+        self.stream = Some(stream);
+        match error_in(&reply) {
+            Some(error) => Err(Failure::of_reply(&error)),
+            None => Ok(reply),
+        }
+    }
+
+    /// Runs a command, and reads its reply as a report.
+    pub(super) async fn ask<T: Field>(
+        &mut self,
+        command: &str,
+        args: &[&[u8]],
+    ) -> Result<T, Failure> {
+        let reply = self.call(command, args).await?;
+        T::read(&reply).ok_or_else(|| unexpected(command))
+    }
+
+    /// Runs a command on this node and on every other member.
+    pub(super) async fn ask_all<T: Field>(
+        &mut self,
+        command: &str,
+        args: &[&[u8]],
+    ) -> Result<Replies<T>, Failure> {
+        let own = self.ask(command, args).await?;
+        let others = self.call(&format!("RING OTHERS {command}"), args).await?;
+        let others = codec::elements(&others).ok_or_else(|| unexpected(command))?;
+        let (mut answered, mut unanswered) = (vec![(self.name.clone(), own)], Vec::new());
+        for [name, reply] in others.as_chunks::<2>().0 {
+            let name = String::read(name).unwrap_or_default();
+            if let Some(report) = T::read(reply) {
+                answered.push((name, report));
+            } else {
+                let why = error_in(reply).unwrap_or_else(|| unexpected(command).error);
+                let why = why.trim_start_matches("ERR ").to_owned();
+                unanswered.push(Unanswered { name, why });
+            }
+        }
+        answered.sort_by(|one, other| one.0.cmp(&other.0));
+        Ok(Replies {
+            answered,
+            unanswered,
+        })
+    }
+
+    pub(super) async fn select(&mut self, database: u64) -> Result<(), Failure> {
+        if database != 0 {
+            self.call(&format!("SELECT {database}"), &[]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A request is an array of bulk strings, as a reply can be.
+fn request(command: &str, args: &[&[u8]]) -> Vec<u8> {
+    let mut words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+    words.extend(args);
+    let mut request = Vec::new();
+    let mut writer = Reply::new(&mut request, Protocol::Resp2);
+    writer.array(words.len());
+    words.iter().for_each(|word| writer.bulk(word));
+    drop(writer);
+    request
+}
+
+fn error_in(reply: &[u8]) -> Option<String> {
+    let text = reply.strip_prefix(b"-")?;
+    Some(String::from_utf8_lossy(text).trim_end().to_owned())
+}
+
+fn unexpected(command: &str) -> Failure {
+    let error = format!("unexpected reply to {command}");
+    Failure::new(StatusCode::BAD_GATEWAY, error)
+}

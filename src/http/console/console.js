@@ -1,0 +1,125 @@
+// Keeps the page current, and adds shortcuts. Every page works without this script.
+
+/* global document, location, DOMParser, Element, HTMLElement, HTMLInputElement, HTMLTextAreaElement */
+
+const INTERVAL_MS = 2000;
+const INTERVAL_MAX_MS = 20_000;
+const TIMEOUT_MS = 30_000;
+
+/** The pause is this many times as long as the last refresh took, which bounds the load on a large cluster. */
+const PAUSE_FACTOR = 4;
+
+/**
+ * Makes `shown` equal to `fresh`. Unchanged nodes stay, and keep their focus, selection and scroll position.
+ * @param {ChildNode} shown
+ * @param {ChildNode} fresh
+ */
+function update(shown, fresh) {
+  if (shown.isEqualNode(fresh)) return;
+  if (!(shown instanceof Element && fresh instanceof Element) || shown.tagName !== fresh.tagName) {
+    shown.replaceWith(fresh);
+    return;
+  }
+  for (const name of shown.getAttributeNames()) {
+    if (!fresh.hasAttribute(name)) shown.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) shown.setAttribute(name, value);
+  const before = [...shown.childNodes];
+  const after = [...fresh.childNodes];
+  after.forEach((child, index) => (index < before.length ? update(before[index], child) : shown.append(child)));
+  before.slice(after.length).forEach((child) => child.remove());
+}
+
+/**
+ * Updates the live parts of the page.
+ * @param {URL} url
+ * @returns {Promise<boolean>} Whether the page is still live.
+ */
+async function refresh(url) {
+  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (!response.ok) throw new Error(`the node answered ${response.status}`);
+  const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+  for (const fresh of page.querySelectorAll('[data-live]')) {
+    const shown = document.getElementById(fresh.id);
+    if (shown) update(shown, fresh);
+  }
+  return 'refresh' in page.body.dataset;
+}
+
+/**
+ * @param {HTMLElement} button Shows the state, and pauses the updates.
+ * @param {URL} url
+ */
+async function keepCurrent(button, url) {
+  let isPaused = false;
+  /** @param {'Live' | 'Paused' | 'Not updating'} state */
+  const show = (state) => {
+    button.textContent = state;
+    document.body.dataset.state = state;
+  };
+  button.addEventListener('click', () => {
+    isPaused = !isPaused;
+    show(isPaused ? 'Paused' : 'Live');
+  });
+  button.hidden = false;
+  show('Live');
+  let tookMs = 0;
+  for (let isLive = true; isLive; ) {
+    const pauseMs = Math.min(Math.max(INTERVAL_MS, PAUSE_FACTOR * tookMs), INTERVAL_MAX_MS);
+    await new Promise((resume) => setTimeout(resume, pauseMs));
+    if (isPaused || document.hidden) continue;
+    const start = performance.now();
+    try {
+      isLive = await refresh(url);
+      if (!isPaused) show('Live');
+    } catch {
+      if (!isPaused) show('Not updating');
+    }
+    tookMs = performance.now() - start;
+  }
+  button.hidden = true;
+}
+
+/** `/` goes to the search field, and `g` and a digit to a screen. */
+function addShortcuts() {
+  let previous = '';
+  document.addEventListener('keydown', (event) => {
+    const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLTextAreaElement;
+    if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+    const search = document.querySelector('.search input');
+    if (event.key === '/' && search instanceof HTMLInputElement) {
+      event.preventDefault();
+      search.focus();
+      search.select();
+    } else if (previous === 'g' && /^\d$/.test(event.key)) {
+      const link = document.querySelector(`[data-shortcut="${event.key}"]`);
+      if (link instanceof HTMLElement) link.click();
+    }
+    previous = event.key;
+  });
+}
+
+/** Lets each sibling be copied into the editor. */
+function addEditButtons() {
+  const editor = document.getElementById('value');
+  const escapes = document.getElementById('escapes');
+  if (!(editor instanceof HTMLTextAreaElement && escapes instanceof HTMLInputElement)) return;
+  for (const button of document.querySelectorAll('[data-edit]')) {
+    button.removeAttribute('hidden');
+    button.addEventListener('click', () => {
+      const value = button.closest('.version')?.querySelector('.value');
+      editor.value = value?.textContent ?? '';
+      escapes.checked = value?.hasAttribute('data-escaped') ?? false;
+      editor.focus();
+    });
+  }
+}
+
+addShortcuts();
+addEditButtons();
+const source = document.body.dataset.refresh;
+const live = document.getElementById('live');
+// The origin leaves out a password in the page's address, which `fetch` would reject.
+if (source !== undefined && live) {
+  keepCurrent(live, new URL(source || location.pathname + location.search, location.origin));
+}

@@ -1,0 +1,76 @@
+//! Line charts of the traffic's samples.
+
+use std::fmt::Write as _;
+
+use maud::{Markup, html};
+
+use super::figures::or_unknown;
+use crate::http::console::traffic::{Sample, WINDOW_MS};
+
+/// The chart's own coordinates. The stylesheet stretches them.
+const WIDTH: f64 = 600.0;
+const HEIGHT: f64 = 100.0;
+
+/// A line's name, and its value in a sample.
+pub(super) type Series = (&'static str, fn(&Sample) -> Option<f64>);
+
+pub(super) fn chart(
+    title: &str,
+    samples: &[Sample],
+    series: &[Series],
+    format: fn(f64) -> String,
+) -> Markup {
+    let values = series
+        .iter()
+        .flat_map(|(_, of)| samples.iter().filter_map(*of));
+    let top = round_up(values.fold(1.0, f64::max));
+    html! {
+        section.card.chart {
+            h2 { (title) }
+            dl.figures {
+                @for (index, (name, of)) in series.iter().enumerate() {
+                    div {
+                        dt class={ "node c" (index) } { (name) }
+                        dd { (or_unknown(samples.last().and_then(*of), format)) }
+                    }
+                }
+            }
+            div.plot {
+                div.scale aria-hidden="true" { span { (format(top)) } span { (format(top / 2.0)) } span { "0" } }
+                svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
+                    aria-label={ (title) " in the last two minutes" } {
+                    path.rule d={ "M0 0h" (WIDTH) "M0 " (HEIGHT / 2.0) "h" (WIDTH) "M0 " (HEIGHT) "h" (WIDTH) } {}
+                    @for (index, (_, of)) in series.iter().enumerate() {
+                        path class={ "line c" (index) } d=(line(samples, *of, top)) {}
+                    }
+                }
+                div.times aria-hidden="true" { span { "2 min ago" } span { "1 min ago" } span { "now" } }
+            }
+        }
+    }
+}
+
+/// The next of 1, 2, 5, 10, 20 and so on.
+fn round_up(value: f64) -> f64 {
+    let power = 10_f64.powf(value.log10().floor());
+    let mut steps = [1.0, 2.0, 5.0].into_iter().map(|step| step * power);
+    steps.find(|step| *step >= value).unwrap_or(10.0 * power)
+}
+
+/// A sample without a value breaks the line. A new line begins where its first sample's interval does.
+fn line(samples: &[Sample], of: fn(&Sample) -> Option<f64>, top: f64) -> String {
+    let x = |age_ms: u64| WIDTH * (1.0 - age_ms.min(WINDOW_MS) as f64 / WINDOW_MS as f64);
+    let (mut path, mut is_drawing) = (String::new(), false);
+    for sample in samples {
+        let y = of(sample).map(|value| HEIGHT * (1.0 - value / top));
+        // Writing to a string does not fail.
+        if let Some(y) = y {
+            if !is_drawing {
+                let _ = write!(path, "M{:.1} {y:.1}", x(sample.age_ms + sample.interval_ms));
+            }
+            let _ = write!(path, "L{:.1} {y:.1}", x(sample.age_ms));
+        }
+        is_drawing = y.is_some();
+    }
+    path
+}

@@ -1,0 +1,230 @@
+//! The key page. It is not live, so the form keeps the context of the versions that the visitor sees.
+
+use maud::{Markup, html};
+
+use super::figures::{bytes, counted, millis};
+use super::{Page, colour, notice, pill, table, unanswered};
+use crate::commands::ring::report::Explained;
+use crate::http::console::failure::Part;
+use crate::http::console::key::{Key, State, Version, has_replaced, holds};
+
+/// A list of versions names this many, and counts the rest.
+const LABELS_MAX: usize = 8;
+
+fn search(typed: Option<&str>, db: u64) -> Markup {
+    html! {
+        form.search action="/key" role="search" {
+            input name="key" value=[typed] required placeholder="Key" aria-label="Key"
+                autocapitalize="off" spellcheck="false";
+            label { "db " input name="db" type="number" min="0" value=(db); }
+            button { "Inspect" }
+        }
+    }
+}
+
+pub(in crate::http::console) fn start() -> Page {
+    let content = html! {
+        section.card.empty {
+            h1 { "Inspect a key" }
+            p.muted { "See what each replica holds, compare siblings and resolve them." }
+            (search(None, 0))
+            p { a href="/conflicts" { "Find the keys that have siblings" } }
+        }
+    };
+    let refresh = None;
+    Page { content, refresh }
+}
+
+pub(in crate::http::console) fn page(report: &Key, was_written: bool) -> Page {
+    let siblings = report
+        .versions
+        .iter()
+        .filter(|it| it.state == State::Current)
+        .count();
+    // PUTCTX would replace a collection too.
+    let has_collection = !report.collections.is_empty() || !report.elements.is_empty();
+    let can_resolve = siblings > 1 && !has_collection;
+    let content = html! {
+        div.heading {
+            h1 { code { (report.key) } @if siblings > 1 { " " (pill("warn", &counted(siblings as u64, "sibling"))) } }
+            (search(report.key.as_typed(), report.db))
+        }
+        @if was_written && siblings > 1 {
+            (notice("warn", "Written. Another write has arrived meanwhile, so the key still has siblings."))
+        } @else if was_written {
+            (notice("good", "Resolved. The key has one version."))
+        }
+        (unanswered(&report.unanswered))
+        @if let Some(warning) = &report.warning { (notice("warn", warning)) }
+        @if report.versions.is_empty() && !has_collection {
+            section.card.empty { p { "No value was found in database " (report.db) "." } }
+        }
+        form.versions method="post" action=(report.url) {
+            input type="hidden" name="context" value=(report.context);
+            @for (index, version) in report.versions.iter().enumerate() { (card(index, version, can_resolve)) }
+        }
+        @if can_resolve { (editor(report, siblings)) }
+        @if has_collection { (collections(report)) }
+        section.card #replicas {
+            @match &report.replicas {
+                Part::Ready(nodes) => { (replicas(nodes, &report.versions)) }
+                Part::Failed(failure) => { h2 { "Replicas" } p.muted { (failure.error) } }
+            }
+        }
+    };
+    let refresh = None;
+    Page { content, refresh }
+}
+
+/// A, B, C, and numbers after Z.
+fn label(index: usize) -> Markup {
+    let name = ('A'..='Z')
+        .nth(index)
+        .map_or_else(|| (index + 1).to_string(), String::from);
+    html! { span class={ "label " (colour(index)) } { (name) } }
+}
+
+fn labels(indices: &[usize]) -> Markup {
+    html! {
+        @for index in indices.iter().take(LABELS_MAX) { (label(*index)) " " }
+        @if indices.len() > LABELS_MAX { "and " (indices.len() - LABELS_MAX) " more" }
+    }
+}
+
+fn card(index: usize, version: &Version, can_resolve: bool) -> Markup {
+    let is_current = version.state == State::Current;
+    html! {
+        article.card.version.stale[!is_current] {
+            h2 title={ "Dot " (version.dot) } {
+                (label(index))
+                @if version.tombstone { " Deleted" } @else { " Written" }
+                @if !version.writer.is_empty() { " at " (version.writer) }
+                small {
+                    (millis(version.age_ms)) " ago"
+                    @if !version.tombstone {
+                        " · " (bytes(version.bytes))
+                        @if let Some(ttl) = version.ttl_ms { " · expires in " (millis(ttl)) }
+                    }
+                }
+            }
+            @if let Some(value) = &version.value {
+                div.value tabindex="0" data-escaped[value.escaped] { (value) }
+                @if value.escaped { p.muted { "Shown with escapes." } }
+                @if value.truncated { p.muted { "Only the beginning is shown." } }
+            } @else {
+                div.value.muted { @if version.tombstone { "Deleted or expired" } @else { "The value was not fetched" } }
+            }
+            div.causes {
+                @if !version.had_not_seen.is_empty() { p { "Had not seen " (labels(&version.had_not_seen)) } }
+                @if !version.had_seen.is_empty() { p { "Had seen and replaced " (labels(&version.had_seen)) } }
+                @match version.state {
+                    State::Current => {}
+                    State::Replaced => { p { "Replaced. A replica still held it." } }
+                    State::Unread => { p { "A replica holds it, but the read did not return it." } }
+                }
+            }
+            @if can_resolve && is_current {
+                div.actions {
+                    @if version.value.as_ref().is_some_and(|it| !it.truncated) {
+                        button type="button" data-edit hidden { "Copy to editor" }
+                    }
+                    button name="keep" value=(version.dot) { "Keep only " (label(index)) }
+                }
+            }
+        }
+    }
+}
+
+fn editor(report: &Key, siblings: usize) -> Markup {
+    html! {
+        form.card #resolve method="post" action=(report.url) {
+            h2 {
+                label for="value" { "Merge them" }
+                small { "PUTCTX replaces these " (siblings) " siblings, and keeps any write that has arrived since." }
+            }
+            input type="hidden" name="context" value=(report.context);
+            textarea #value name="value" rows="3" required spellcheck="false" autocapitalize="off" {}
+            div.actions {
+                label.muted {
+                    input #escapes type="checkbox" name="escapes";
+                    " Read escapes such as " code { r"\r" } " and " code { r"\xff" }
+                }
+                button.primary { "Write merged value" }
+            }
+        }
+    }
+}
+
+fn collections(report: &Key) -> Markup {
+    let rows = html! {
+        @for element in &report.elements {
+            tr {
+                td { (element.r#type) }
+                td { code { (element.element) } }
+                td { @if let Some(value) = &element.value { code { (value) } } @else { "deleted" } }
+                td.num { (millis(element.age_ms)) }
+            }
+        }
+    };
+    html! {
+        section.card #collections {
+            @for collection in &report.collections {
+                h2 {
+                    "A " (collection.r#type)
+                    @if let Some(length) = collection.length { " of " (counted(length, "element")) }
+                }
+            }
+            p.muted {
+                "Collections merge by themselves. Write an element again to replace its concurrent versions. "
+                "If the key has several types, remove one with " code { "DELCTX key context TYPE type" } "."
+            }
+            @if !report.elements.is_empty() { (table(&["Type", "Element", "Concurrent value", "#Age"], &rows)) }
+        }
+    }
+}
+
+fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
+    let which = |is_wanted: &dyn Fn(&str) -> bool| {
+        let wanted = versions
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| is_wanted(&it.dot));
+        labels(&wanted.map(|(index, _)| index).collect::<Vec<_>>())
+    };
+    let owners = nodes.first().into_iter().flat_map(|node| &node.owners);
+    let silent = owners.filter(|owner| nodes.iter().all(|node| node.node != **owner));
+    let rows = html! {
+        @for node in nodes {
+            @let record = &node.record;
+            @let labelled = versions.iter().filter(|it| holds(record, &it.dot)).count();
+            @let others = record.versions.saturating_sub(labelled as u64);
+            tr {
+                th scope="row" { (node.node) }
+                td {
+                    @if node.seat.as_ref() == Some(&node.node) { "owner, seat" }
+                    @else if node.owners.contains(&node.node) { "owner" }
+                    @else { "not an owner" }
+                }
+                td { (which(&|dot| holds(record, dot))) @if others > 0 { (counted(others, "version")) } }
+                td { (which(&|dot| has_replaced(record, dot))) }
+                td { (which(&|dot| !holds(record, dot) && !record.has_seen(dot))) }
+                td {
+                    @for hint in &node.kept.hints_for { p { "Hint for " (hint) } }
+                    @for owner in &node.kept.missed_by { p { "Missed by " (owner) } }
+                }
+            }
+        }
+        @for owner in silent {
+            tr { th scope="row" { (owner) } td { "owner" } td colspan="4" { (pill("warn", "no answer")) } }
+        }
+    };
+    html! {
+        h2 {
+            "Replicas"
+            @if let Some(node) = nodes.first() {
+                small { "partition " (node.partition) ", before this page's read repair" }
+            }
+        }
+        (table(&["Node", "Role", "Holds", "Has replaced", "Has not seen", "Handoff"], &rows))
+    }
+}

@@ -1,0 +1,148 @@
+//! Renders reports as HTML and SVG. `maud` escapes every value.
+//!
+//! The content security policy allows no inline style, so colours are classes and sizes are attributes. The script
+//! refreshes the elements that have `data-live` and an ID. Every list has a bound, and says what it leaves out.
+
+mod chart;
+pub(super) mod conflicts;
+mod donut;
+mod figures;
+pub(super) mod key;
+pub(super) mod overview;
+pub(super) mod repair;
+pub(super) mod ring;
+
+use maud::{DOCTYPE, Markup, Render, html};
+
+use super::Screen;
+use super::failure::Failure;
+use super::text::Text;
+use crate::commands::ring::report::Unanswered;
+
+/// Rows of a table that can grow with the square of the nodes.
+const ROWS_MAX: usize = 50;
+
+/// The stylesheet has the classes `c0` to `c9`.
+const COLOURS: usize = 10;
+
+pub(super) struct Page {
+    content: Markup,
+    /// The URL from which the script refreshes the page. Empty: the page's own. `None`: the page is not live.
+    refresh: Option<&'static str>,
+}
+
+pub(super) fn document(screen: Screen, node: &str, page: &Page) -> String {
+    let markup = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (screen.title()) " · dynamo" }
+                link rel="icon" href="/console.svg";
+                link rel="stylesheet" href="/console.css";
+                script type="module" src="/console.js" {}
+            }
+            body data-refresh=[page.refresh] {
+                a.skip href="#content" { "Skip to content" }
+                header.top {
+                    a.brand href="/" { img src="/console.svg" alt="" width="22" height="22"; "dynamo" }
+                    nav aria-label="Screens" {
+                        @for (number, other) in (1_u8..).zip(Screen::ALL) {
+                            a href=(other.path()) aria-current=[(other == screen).then_some("page")]
+                                data-shortcut=(number) title={ "Shortcut: g " (number) } { (other.title()) }
+                        }
+                    }
+                    div.session {
+                        @if !node.is_empty() { span.muted { "via " (node) } }
+                        button #live type="button" hidden title="Pause or resume updates" { "Live" }
+                    }
+                }
+                main #content { (page.content) }
+            }
+        }
+    };
+    markup.into_string()
+}
+
+pub(super) fn failure(screen: Screen, failure: &Failure) -> String {
+    let content = html! {
+        section.card.empty {
+            h1 { (failure.status.canonical_reason().unwrap_or("Error")) }
+            p role="alert" { (failure.error) }
+        }
+    };
+    let refresh = None;
+    document(screen, "", &Page { content, refresh })
+}
+
+impl Render for Text {
+    fn render(&self) -> Markup {
+        html! { (self.text) @if self.truncated { "…" } }
+    }
+}
+
+fn notice(tone: &str, text: &str) -> Markup {
+    html! { p class={ "notice " (tone) } { (text) } }
+}
+
+/// Names the nodes that did not answer, grouped by the reason.
+fn unanswered(nodes: &[Unanswered]) -> Markup {
+    let mut reasons: Vec<&str> = nodes.iter().map(|node| node.why.as_str()).collect();
+    reasons.sort_unstable();
+    reasons.dedup();
+    html! {
+        div #unanswered data-live role="status" {
+            @for why in reasons {
+                @let names = nodes.iter().filter(|node| node.why == why).map(|node| node.name.as_str());
+                p.notice.warn { "No answer from " strong { (names.collect::<Vec<_>>().join(", ")) } ": " (why) "." }
+            }
+        }
+    }
+}
+
+/// A table that scrolls sideways on a narrow screen. A heading that starts with `#` is of a numeric column.
+fn table(headings: &[&str], rows: &Markup) -> Markup {
+    html! {
+        div.scroll tabindex="0" {
+            table {
+                thead { tr { @for heading in headings {
+                    th.num[heading.starts_with('#')] scope="col" { (heading.trim_start_matches('#')) }
+                } } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+fn omitted(all: usize, shown: usize) -> Markup {
+    html! { @if all > shown { p.muted { (figures::count((all - shown) as u64)) " more are in the JSON." } } }
+}
+
+fn pill(tone: &str, text: &str) -> Markup {
+    html! { span class={ "pill " (tone) } { (text) } }
+}
+
+fn colour(index: usize) -> String {
+    format!("c{}", index % COLOURS)
+}
+
+/// Node names in order, so that a node has the same colour on every page.
+struct Palette<'n>(Vec<&'n str>);
+
+impl<'n> Palette<'n> {
+    fn of(names: impl Iterator<Item = &'n str>) -> Self {
+        let mut names: Vec<&str> = names.collect();
+        names.sort_unstable();
+        names.dedup();
+        Self(names)
+    }
+
+    fn colour(&self, name: &str) -> String {
+        colour(self.0.partition_point(|other| *other < name))
+    }
+
+    fn node(&self, name: &str) -> Markup {
+        html! { span class={ "node " (self.colour(name)) } { (name) } }
+    }
+}

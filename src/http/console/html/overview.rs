@@ -1,0 +1,144 @@
+//! The overview page.
+
+use maud::{Markup, html};
+
+use super::chart::{Series, chart};
+use super::figures::{UNKNOWN, bytes, count, counted, decimal, micros, or_unknown};
+use super::{Page, Palette, ROWS_MAX, notice, omitted, pill, table, unanswered};
+use crate::commands::ring::report::{Member, Reported};
+use crate::http::console::failure::Part;
+use crate::http::console::overview::{Overview, Verdict};
+
+const THROUGHPUT: [Series; 2] = [
+    ("Reads", |it| Some(it.reads_per_second)),
+    ("Writes", |it| Some(it.writes_per_second)),
+];
+
+const LATENCY: [Series; 3] = [
+    ("p50", |it| it.p50_us),
+    ("p99", |it| it.p99_us),
+    ("p99.9", |it| it.p999_us),
+];
+
+/// A finding names this many of the nodes that report it.
+const REPORTERS_MAX: usize = 5;
+
+pub(in crate::http::console) fn page(report: &Overview) -> Page {
+    let content = html! {
+        (verdict(report))
+        (unanswered(&report.unanswered))
+        div.columns #charts data-live {
+            @match &report.traffic {
+                Part::Ready(traffic) => {
+                    (chart("Requests per second", &traffic.samples, &THROUGHPUT, decimal))
+                    (chart("Latency", &traffic.samples, &LATENCY, micros))
+                }
+                Part::Failed(failure) => { (notice("warn", &failure.error)) }
+            }
+        }
+        (nodes(report))
+    };
+    let refresh = Some("");
+    Page { content, refresh }
+}
+
+fn verdict(report: &Overview) -> Markup {
+    let (status, findings) = (&report.status, &report.doctor.findings);
+    let (tone, sign, headline) = match report.verdict {
+        Verdict::Healthy => ("good", "✓", "The cluster is healthy"),
+        Verdict::Degraded => ("warn", "!", "The cluster needs attention"),
+        Verdict::Critical => ("bad", "✕", "Some reads or writes are failing"),
+    };
+    html! {
+        section.card #verdict data-live {
+            div.verdict {
+                span class={ "sign " (tone) } aria-hidden="true" { (sign) }
+                div {
+                    h1 { (headline) }
+                    p.muted {
+                        (status.reachable) " of " (counted(status.members, "member")) " reachable · "
+                        (counted(status.partitions, "partition")) " · "
+                        (format!("N={} R={} W={}", status.n, status.r, status.w)) " · layout " (status.layout)
+                    }
+                    @if status.change != "none" { p { a href="/repair" { "Change" } " " (status.change) } }
+                }
+            }
+            @if !findings.is_empty() {
+                ul.findings { @for reported in findings.iter().take(ROWS_MAX) { (finding(reported)) } }
+                (omitted(findings.len(), ROWS_MAX))
+            }
+        }
+    }
+}
+
+fn finding(Reported { finding, told_by }: &Reported) -> Markup {
+    let tone = match finding.severity.as_str() {
+        "note" => "plain",
+        "warning" => "warn",
+        _ => "bad",
+    };
+    let reporters = match told_by.len() {
+        ..=REPORTERS_MAX => told_by.join(", "),
+        many => format!("{many} nodes"),
+    };
+    html! {
+        li {
+            (pill(tone, &finding.severity))
+            div {
+                p { strong { (finding.finding) } span.muted { " · " (finding.about) " · reported by " (reporters) } }
+                p { (finding.what) }
+                p.muted { "To do: " (finding.r#do) }
+            }
+        }
+    }
+}
+
+fn state(report: &Overview, node: &Member) -> Markup {
+    // The rest of the status is what an operator would not expect.
+    let usual = ["member", "this node", "reachable"];
+    let unusual = node.status.split(", ").filter(|it| !usual.contains(it));
+    let unusual = unusual.collect::<Vec<_>>().join(", ");
+    match () {
+        () if node.is_unreachable() => pill("bad", &unusual),
+        () if report.unanswered.iter().any(|it| it.name == node.name) => pill("warn", "no answer"),
+        () if unusual.is_empty() => pill("good", "up"),
+        () => pill("plain", &unusual),
+    }
+}
+
+fn nodes(report: &Overview) -> Markup {
+    let present = report.status.nodes.iter().filter(|node| !node.has_left());
+    let mut nodes: Vec<&Member> = present.collect();
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    let palette = Palette::of(nodes.iter().map(|node| node.name.as_str()));
+    let headings = [
+        "Node",
+        "State",
+        "Address",
+        "Zone",
+        "Version",
+        "#Partitions",
+        "#Seats",
+        "#Requests/s",
+        "#p99",
+        "#Memory",
+    ];
+    let rows = html! {
+        @for node in &nodes {
+            @let load = report.traffic.ready().and_then(|it| it.nodes.get(&node.name));
+            tr {
+                th scope="row" { (palette.node(&node.name)) }
+                td { (state(report, node)) }
+                td { code { (node.address) } }
+                td { @if node.zone.is_empty() { (UNKNOWN) } @else { (node.zone) } }
+                td { (load.map_or(UNKNOWN, |it| it.version.as_str())) }
+                td.num { (count(node.owned)) }
+                td.num { (count(node.seated)) }
+                td.num { (or_unknown(load.and_then(|it| it.requests_per_second), decimal)) }
+                td.num { (or_unknown(load.and_then(|it| it.p99_us), micros)) }
+                td.num { (or_unknown(load.map(|it| it.memory_bytes), bytes)) }
+            }
+        }
+    };
+    html! { section.card #nodes data-live { h2 { "Nodes" } (table(&headings, &rows)) } }
+}

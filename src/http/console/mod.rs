@@ -1,0 +1,258 @@
+//! The web console: pages at `/`, and their data as JSON under `/api/v1/`.
+//!
+//! Each request passes `guard`, and then becomes a Redis client of this node (`client`). The module of each screen runs
+//! commands and builds a report, which is sent as JSON or rendered by `html`.
+
+#![allow(
+    clippy::struct_field_names,
+    reason = "the fields are named as in the JSON"
+)]
+
+mod client;
+mod conflicts;
+mod failure;
+mod guard;
+mod html;
+mod key;
+mod overview;
+mod params;
+mod repair;
+mod resolve;
+mod ring;
+#[cfg(test)]
+mod tests;
+mod text;
+mod traffic;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::extract::{ConnectInfo, Request};
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::routing::{MethodFilter, on};
+use axum::{Json, Router};
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use self::client::Client;
+use self::failure::Failure;
+use self::html::Page;
+use self::params::Params;
+use self::traffic::History;
+use super::listener::Peer;
+use crate::server::listener::in_process::Connector;
+
+/// The way into the node, once it serves clients.
+pub(crate) type Connecting = Arc<OnceLock<Connector>>;
+
+/// Less than the lifetime of an HTTP connection, so that the visitor sees the error.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+const FORM_BYTES_MAX: usize = 4 << 20;
+
+/// Path, content type and content.
+const ASSETS: [(&str, &str, &str); 3] = [
+    ("/console.css", "text/css", include_str!("console.css")),
+    ("/console.js", "text/javascript", include_str!("console.js")),
+    ("/console.svg", "image/svg+xml", include_str!("console.svg")),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Screen {
+    Overview,
+    Ring,
+    Repair,
+    Key,
+    Conflicts,
+}
+
+impl Screen {
+    const ALL: [Self; 5] = [
+        Self::Overview,
+        Self::Ring,
+        Self::Repair,
+        Self::Key,
+        Self::Conflicts,
+    ];
+
+    fn title(self) -> &'static str {
+        match self {
+            Self::Overview => "Overview",
+            Self::Ring => "Ring",
+            Self::Repair => "Repair",
+            Self::Key => "Key",
+            Self::Conflicts => "Conflicts",
+        }
+    }
+
+    fn path(self) -> String {
+        match self {
+            Self::Overview => "/".to_owned(),
+            other => format!("/{}", other.title().to_lowercase()),
+        }
+    }
+}
+
+/// What a route serves.
+#[derive(Clone, Copy, Debug)]
+enum Target {
+    /// Content type and content.
+    Asset(&'static str, &'static str),
+    Page(Screen),
+    Data(Screen),
+    Resolve,
+}
+
+struct Console {
+    connecting: Connecting,
+    /// The address of the HTTP port.
+    local: SocketAddr,
+    history: Mutex<History>,
+}
+
+pub(super) fn routes(connecting: Connecting, local: SocketAddr) -> Router {
+    let console = Arc::new(Console {
+        connecting,
+        local,
+        history: Mutex::default(),
+    });
+    let serve = |method: MethodFilter, target: Target| {
+        let console = Arc::clone(&console);
+        let handler = move |ConnectInfo(peer): ConnectInfo<Peer>, request: Request| async move {
+            console.respond(peer.0, request, target).await
+        };
+        on(method, handler)
+    };
+    let get = |target| serve(MethodFilter::GET, target);
+    let mut router = Router::new().route("/key", serve(MethodFilter::POST, Target::Resolve));
+    for screen in Screen::ALL {
+        let data = format!("/api/v1/{}", screen.title().to_lowercase());
+        router = router
+            .route(&screen.path(), get(Target::Page(screen)))
+            .route(&data, get(Target::Data(screen)));
+    }
+    for (path, kind, content) in ASSETS {
+        router = router.route(path, get(Target::Asset(kind, content)));
+    }
+    router
+}
+
+impl Console {
+    async fn respond(&self, peer: SocketAddr, request: Request, target: Target) -> Response {
+        let is_anonymous = !request.headers().contains_key(header::AUTHORIZATION);
+        let served = tokio::time::timeout(TIMEOUT, self.serve(peer, request, target)).await;
+        let served = served.unwrap_or_else(|_| {
+            let message = "The node did not answer in time. A write may still take effect.";
+            Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, message))
+        });
+        let mut response = served.unwrap_or_else(|mut failure| {
+            // Another user may be allowed what the default user is not.
+            if is_anonymous && failure.error.starts_with("NOPERM") {
+                failure.status = StatusCode::UNAUTHORIZED;
+            }
+            let body = match target {
+                Target::Page(screen) => Html(html::failure(screen, &failure)).into_response(),
+                Target::Resolve => Html(html::failure(Screen::Key, &failure)).into_response(),
+                Target::Data(_) | Target::Asset(..) => Json(&failure).into_response(),
+            };
+            (failure.status, body).into_response()
+        });
+        guard::add_headers(&mut response);
+        response
+    }
+
+    async fn serve(
+        &self,
+        peer: SocketAddr,
+        request: Request,
+        target: Target,
+    ) -> Result<Response, Failure> {
+        if let Target::Asset(kind, content) = target {
+            // Error pages need these too, and they say nothing about the cluster.
+            return Ok(([(header::CONTENT_TYPE, kind)], content).into_response());
+        }
+        let Some(connector) = self.connecting.get() else {
+            return Err(Failure::of_reply("LOADING the node is starting"));
+        };
+        let (head, body) = request.into_parts();
+        let node = &connector.node;
+        guard::check(&node.config.load(), node.is_open(), peer.ip(), &head)?;
+        let credentials = guard::credentials(&head.headers)?;
+        let client = &mut Client::connect(connector, (peer, self.local), credentials).await?;
+        let params = &Params::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let (Target::Page(screen) | Target::Data(screen)) = target else {
+            let form = to_bytes(body, FORM_BYTES_MAX).await.map_err(|_| {
+                let message = "The form is incomplete or larger than 4 MiB. Nothing was written.";
+                Failure::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+            })?;
+            let next = resolve::resolve(client, params, &Params::parse(&form)).await?;
+            return Ok(Redirect::to(&next).into_response());
+        };
+        let output = Output {
+            screen,
+            node: client.name.clone(),
+            is_json: matches!(target, Target::Data(_)),
+        };
+        self.show(client, params, &output).await
+    }
+
+    async fn show(
+        &self,
+        client: &mut Client,
+        params: &Params,
+        output: &Output,
+    ) -> Result<Response, Failure> {
+        let history = &self.history;
+        Ok(match output.screen {
+            Screen::Overview => {
+                let report = overview::report(client, history).await?;
+                output.of(&report, || html::overview::page(&report))
+            }
+            Screen::Ring => {
+                let report = ring::report(client, params).await?;
+                let selection = html::ring::Selection::of(params)?;
+                output.of(&report, || html::ring::page(&report, &selection))
+            }
+            Screen::Repair => {
+                let report = repair::report(client).await?;
+                output.of(&report, || html::repair::page(&report))
+            }
+            Screen::Key if params.get("key").is_none() && !output.is_json => {
+                output.of(&(), html::key::start)
+            }
+            Screen::Key => {
+                let report = key::report(client, params).await?;
+                let was_written = params.get("written").is_some();
+                output.of(&report, || html::key::page(&report, was_written))
+            }
+            // The open page refreshes its charts without another scan.
+            Screen::Conflicts if params.get("rates").is_some() => {
+                let report = traffic::report(client, history).await?;
+                output.of(&report, || html::conflicts::rates_page(&report))
+            }
+            Screen::Conflicts => {
+                let report = conflicts::report(client, params, history).await?;
+                output.of(&report, || html::conflicts::page(&report))
+            }
+        })
+    }
+}
+
+/// How a report is sent.
+struct Output {
+    screen: Screen,
+    node: String,
+    is_json: bool,
+}
+
+impl Output {
+    fn of(&self, report: &impl Serialize, render: impl FnOnce() -> Page) -> Response {
+        if self.is_json {
+            return Json(report).into_response();
+        }
+        Html(html::document(self.screen, &self.node, &render())).into_response()
+    }
+}

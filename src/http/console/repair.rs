@@ -1,0 +1,65 @@
+//! The data of the repair page: hints, transfers, comparisons and links, from every node.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::client::Client;
+use super::failure::Failure;
+use crate::commands::ring::report::{
+    AntiEntropy, Compared, Hints, Link, Status, Transfer, Unanswered,
+};
+
+/// The maps are by the node that reports.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Repair {
+    /// The layout change in progress, or `none`.
+    pub(super) change: String,
+    pub(super) hints: BTreeMap<String, Vec<Hints>>,
+    pub(super) transfers: Vec<Transfer>,
+    pub(super) anti_entropy: BTreeMap<String, AntiEntropy>,
+    /// For each partition, the age of the latest comparison that any owner has made.
+    pub(super) compared_age_ms: Vec<Option<u64>>,
+    pub(super) links: BTreeMap<String, Vec<Link>>,
+    pub(super) unanswered: Vec<Unanswered>,
+}
+
+pub(super) async fn report(client: &mut Client) -> Result<Repair, Failure> {
+    let status: Status = client.ask("RING STATUS", &[]).await?;
+    let mut unanswered = Vec::new();
+    let hints = client
+        .ask_all("RING HINTS", &[])
+        .await?
+        .noting(&mut unanswered);
+    let anti_entropy = client
+        .ask_all("RING AAE", &[])
+        .await?
+        .noting(&mut unanswered);
+    let links = client
+        .ask_all("RING LINKS", &[])
+        .await?
+        .noting(&mut unanswered);
+    let transfers = client.ask("RING TRANSFERS", &[]).await?;
+    let compared = client
+        .ask_all::<Vec<Compared>>("RING COMPARED", &[])
+        .await?;
+    let mut compared_age_ms: Vec<Option<u64>> = vec![None; status.partitions as usize];
+    for row in compared
+        .noting(&mut unanswered)
+        .into_iter()
+        .flat_map(|(_, rows)| rows)
+    {
+        if let Some(age) = compared_age_ms.get_mut(row.partition as usize) {
+            *age = age.iter().copied().chain(row.age_ms).min();
+        }
+    }
+    Ok(Repair {
+        change: status.change,
+        hints: hints.into_iter().collect(),
+        transfers,
+        anti_entropy: anti_entropy.into_iter().collect(),
+        compared_age_ms,
+        links: links.into_iter().collect(),
+        unanswered,
+    })
+}

@@ -1,0 +1,150 @@
+//! Keys and values as text that a browser does not alter, and the way back to bytes.
+//!
+//! HTML and forms rewrite carriage returns, and cannot carry NUL or invalid UTF-8. A value that has any of these, or
+//! another invisible character, is therefore shown with backslash escapes.
+
+use std::fmt::Write as _;
+
+use serde::Serialize;
+
+use super::failure::Failure;
+use crate::types::Printable;
+
+/// No more of a key is shown.
+const KEY_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Text {
+    pub(super) text: String,
+    /// `text` has the escapes `\\`, `\r` and `\xNN`.
+    pub(super) escaped: bool,
+    /// `text` is only the beginning.
+    pub(super) truncated: bool,
+}
+
+impl Text {
+    /// A key, on one line.
+    pub(super) fn of_key(key: &[u8]) -> Self {
+        Self::new(key, KEY_BYTES_MAX, Printable::escapes)
+    }
+
+    /// The first `most` bytes of a value. Line feeds and tabs stay.
+    pub(super) fn of_value(value: &[u8], most: usize) -> Self {
+        Self::new(value, most, |it| {
+            !matches!(it, '\n' | '\t') && Printable::escapes(it)
+        })
+    }
+
+    fn new(bytes: &[u8], most: usize, needs_escape: fn(char) -> bool) -> Self {
+        let splits_character = |at: &usize| bytes.get(*at).is_some_and(|byte| byte >> 6 == 0b10);
+        let end = (most.saturating_sub(3)..=most)
+            .rev()
+            .find(|at| !splits_character(at));
+        let shown = bytes.get(..end.unwrap_or(most)).unwrap_or(bytes);
+        let plain = str::from_utf8(shown).ok();
+        let plain = plain.filter(|text| !text.contains(needs_escape));
+        Self {
+            text: plain.map_or_else(|| escape(shown, needs_escape), str::to_owned),
+            escaped: plain.is_none(),
+            truncated: shown.len() < bytes.len(),
+        }
+    }
+
+    /// The text for an input field, if submitting it gives the same bytes.
+    pub(super) fn as_typed(&self) -> Option<&str> {
+        (!self.escaped && !self.truncated).then_some(self.text.as_str())
+    }
+}
+
+fn escape(bytes: &[u8], needs_escape: fn(char) -> bool) -> String {
+    fn hex(text: &mut String, bytes: &[u8]) {
+        for byte in bytes {
+            // Writing to a string does not fail.
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\\' => text.push_str("\\\\"),
+                '\r' => text.push_str("\\r"),
+                _ if needs_escape(character) => {
+                    hex(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes());
+                }
+                _ => text.push(character),
+            }
+        }
+        hex(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// The bytes of a text area. A browser sends each line feed as CR LF.
+pub(super) fn from_form(mut typed: &[u8], has_escapes: bool) -> Result<Vec<u8>, Failure> {
+    let invalid = || {
+        Failure::bad_request(r"A backslash must begin \\, \r, \n, \t or \xNN. Nothing was written.")
+    };
+    let mut bytes = Vec::with_capacity(typed.len());
+    loop {
+        let byte;
+        (byte, typed) = match typed {
+            [] => return Ok(bytes),
+            [b'\r', b'\n', rest @ ..] => (b'\n', rest),
+            [b'\\', escape @ ..] if has_escapes => match escape {
+                [b'\\', rest @ ..] => (b'\\', rest),
+                [b'r', rest @ ..] => (b'\r', rest),
+                [b'n', rest @ ..] => (b'\n', rest),
+                [b't', rest @ ..] => (b'\t', rest),
+                [b'x', rest @ ..] => hex_byte(rest).ok_or_else(invalid)?,
+                _ => return Err(invalid()),
+            },
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        bytes.push(byte);
+    }
+}
+
+/// The byte that two hexadecimal digits stand for, and what follows them.
+pub(super) fn hex_byte(text: &[u8]) -> Option<(u8, &[u8])> {
+    let ([high, low], rest) = text.split_first_chunk::<2>()?;
+    let digit = |digit: &u8| char::from(*digit).to_digit(16);
+    Some(((digit(high)? * 16 + digit(low)?) as u8, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_survives_a_text_area() {
+        let all: Vec<u8> = (0..=255).collect();
+        let values: [&[u8]; 6] = [
+            &all,
+            b"a\r\nb\r",
+            b"\na\n\n",
+            br"C:\x41\new",
+            b"\\r\r",
+            "é\u{202e}".as_bytes(),
+        ];
+        for value in values {
+            let shown = Text::of_value(value, 1_000);
+            assert!(!shown.text.contains(['\r', '\0']), "{shown:?}");
+            let sent = shown.text.replace('\n', "\r\n");
+            assert_eq!(from_form(sent.as_bytes(), shown.escaped).unwrap(), value);
+        }
+        for typed in [&br"a\"[..], br"\q", br"\x4", br"\x+4"] {
+            assert!(from_form(typed, true).is_err());
+        }
+    }
+
+    #[test]
+    fn long_text_is_cut_between_characters() {
+        let shown = Text::of_value("aéé".as_bytes(), 4);
+        assert_eq!(
+            (shown.text.as_str(), shown.escaped, shown.truncated),
+            ("aé", false, true)
+        );
+        assert_eq!(Text::of_key(b"a\nb").text, r"a\x0ab");
+    }
+}

@@ -1,0 +1,254 @@
+//! Rates and latency percentiles of the whole cluster, from the differences between two readings of every node's INFO.
+//!
+//! The console takes a reading only when a page asks, so it costs nothing while no page is open.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use super::client::Client;
+use super::failure::Failure;
+use crate::commands::ring::report::Unanswered;
+use crate::metrics::Histogram;
+
+/// The time that the charts cover.
+pub(super) const WINDOW_MS: u64 = 120_000;
+
+/// Readings are at least this far apart, however many pages are open.
+const INTERVAL_MIN_MS: u64 = 1_000;
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Traffic {
+    /// The oldest first.
+    pub(super) samples: Vec<Sample>,
+    pub(super) nodes: BTreeMap<String, Load>,
+    pub(super) unanswered: Vec<Unanswered>,
+}
+
+/// The cluster between two readings.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Sample {
+    pub(super) age_ms: u64,
+    pub(super) interval_ms: u64,
+    pub(super) reads_per_second: f64,
+    pub(super) writes_per_second: f64,
+    pub(super) p50_us: Option<f64>,
+    pub(super) p99_us: Option<f64>,
+    pub(super) p999_us: Option<f64>,
+    pub(super) siblings_created_per_second: f64,
+    pub(super) siblings_resolved_per_second: f64,
+    pub(super) conflicts_masked_per_second: f64,
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Load {
+    pub(super) version: String,
+    pub(super) memory_bytes: u64,
+    pub(super) requests_per_second: Option<f64>,
+    pub(super) p99_us: Option<f64>,
+}
+
+/// What a node has counted.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counters {
+    reads: Histogram,
+    writes: Histogram,
+    /// Siblings created, siblings resolved and conflicts masked.
+    conflicts: [u64; 3],
+}
+
+fn field<'i>(info: &'i str, name: &str) -> &'i str {
+    let value = info
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.unwrap_or_default()
+}
+
+impl Counters {
+    /// A field that an older node lacks counts as zero.
+    fn of(info: &str) -> Self {
+        let histogram = |name| {
+            let mut histogram = Histogram::default();
+            for (bucket, count) in histogram
+                .buckets
+                .iter_mut()
+                .zip(field(info, name).split(','))
+            {
+                *bucket = count.parse().unwrap_or(0);
+            }
+            histogram
+        };
+        let conflicts = ["siblings_created", "siblings_resolved", "conflicts_masked"];
+        Self {
+            reads: histogram("read_latency_buckets"),
+            writes: histogram("write_latency_buckets"),
+            conflicts: conflicts.map(|name| field(info, name).parse().unwrap_or(0)),
+        }
+    }
+
+    fn combine(&mut self, other: &Self, with: fn(u64, u64) -> u64) {
+        let each = |ours: &mut [u64], theirs: &[u64]| {
+            for (ours, theirs) in ours.iter_mut().zip(theirs) {
+                *ours = with(*ours, *theirs);
+            }
+        };
+        each(&mut self.reads.buckets, &other.reads.buckets);
+        each(&mut self.writes.buckets, &other.writes.buckets);
+        each(&mut self.conflicts, &other.conflicts);
+    }
+
+    fn sample(&self, interval_ms: u64) -> Sample {
+        let rate = |count: u64| count as f64 * 1_000.0 / interval_ms as f64;
+        let [created, resolved, masked] = self.conflicts.map(rate);
+        let mut requests = self.reads;
+        requests.add(&self.writes);
+        Sample {
+            age_ms: 0,
+            interval_ms,
+            reads_per_second: rate(self.reads.count()),
+            writes_per_second: rate(self.writes.count()),
+            p50_us: requests.percentile_us(0.5),
+            p99_us: requests.percentile_us(0.99),
+            p999_us: requests.percentile_us(0.999),
+            siblings_created_per_second: created,
+            siblings_resolved_per_second: resolved,
+            conflicts_masked_per_second: masked,
+        }
+    }
+}
+
+/// The last reading and the recent samples, shared by all visitors. Nodes are known by their `run_id`, so one that has
+/// restarted begins again.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    read_at_ms: Option<u64>,
+    counters: BTreeMap<String, Counters>,
+    last_of_node: BTreeMap<String, Sample>,
+    samples: VecDeque<(u64, Sample)>,
+}
+
+impl History {
+    fn add(&mut self, now_ms: u64, infos: &[(String, String)]) {
+        let interval_ms = self.read_at_ms.map(|at| now_ms.saturating_sub(at));
+        if interval_ms.is_some_and(|it| it < INTERVAL_MIN_MS) {
+            return;
+        }
+        let read =
+            |(_, info): &(String, String)| (field(info, "run_id").to_owned(), Counters::of(info));
+        let before = std::mem::replace(&mut self.counters, infos.iter().map(read).collect());
+        self.read_at_ms = Some(now_ms);
+        self.last_of_node.clear();
+        self.samples.retain(|(at, _)| now_ms - at <= WINDOW_MS);
+        let Some(interval_ms) = interval_ms.filter(|it| *it <= WINDOW_MS) else {
+            return;
+        };
+        let mut sum = Counters::default();
+        for (run, mut counted) in self.counters.clone() {
+            let Some(before) = before.get(&run) else {
+                continue;
+            };
+            counted.combine(before, u64::saturating_sub);
+            sum.combine(&counted, u64::saturating_add);
+            self.last_of_node.insert(run, counted.sample(interval_ms));
+        }
+        self.samples.push_back((now_ms, sum.sample(interval_ms)));
+    }
+
+    fn traffic(&self, now_ms: u64, infos: &[(String, String)]) -> Traffic {
+        let samples = self.samples.iter().map(|(at, sample)| Sample {
+            age_ms: now_ms.saturating_sub(*at),
+            ..sample.clone()
+        });
+        let nodes = infos.iter().map(|(name, info)| {
+            let last = self.last_of_node.get(field(info, "run_id"));
+            let load = Load {
+                version: field(info, "dynamo_version").to_owned(),
+                memory_bytes: field(info, "used_memory").parse().unwrap_or(0),
+                requests_per_second: last.map(|it| it.reads_per_second + it.writes_per_second),
+                p99_us: last.and_then(|it| it.p99_us),
+            };
+            (name.clone(), load)
+        });
+        Traffic {
+            samples: samples.collect(),
+            nodes: nodes.collect(),
+            unanswered: Vec::new(),
+        }
+    }
+}
+
+pub(super) async fn report(
+    client: &mut Client,
+    history: &Mutex<History>,
+) -> Result<Traffic, Failure> {
+    // Before the request: the nodes answer at once, but the reply may wait for one that does not.
+    let now_ms = client.node.mono_ms();
+    let infos = client
+        .ask_all::<String>("INFO server memory dynamo", &[])
+        .await?;
+    let mut history = history.lock();
+    history.add(now_ms, &infos.answered);
+    Ok(Traffic {
+        unanswered: infos.unanswered,
+        ..history.traffic(now_ms, &infos.answered)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(name: &str, run: u8, (fast, slow): (u64, u64)) -> (String, String) {
+        let info = format!(
+            "run_id:{name}{run}\r\nread_latency_buckets:0,0,{fast}\r\n\
+             write_latency_buckets:0,0,0,0,0,0,0,0,0,0,{slow}\r\nsiblings_created:{slow}\r\n"
+        );
+        (name.to_owned(), info)
+    }
+
+    #[test]
+    fn a_sample_counts_only_nodes_that_gave_both_readings() {
+        let mut history = History::default();
+        history.add(
+            0,
+            &[
+                info("a", 1, (100, 0)),
+                info("b", 1, (0, 5)),
+                info("c", 1, (7, 7)),
+            ],
+        );
+        // c has restarted, and d is new.
+        let later = [
+            info("a", 1, (280, 0)),
+            info("b", 1, (0, 25)),
+            info("c", 2, (900, 0)),
+            info("d", 1, (900, 0)),
+        ];
+        history.add(500, &later);
+        assert!(history.samples.is_empty());
+        history.add(2_000, &later);
+        let traffic = history.traffic(2_500, &later);
+        let [sample] = &traffic.samples[..] else {
+            panic!("{traffic:?}")
+        };
+        let rates = [
+            sample.reads_per_second,
+            sample.writes_per_second,
+            sample.siblings_created_per_second,
+        ];
+        assert_eq!(
+            (sample.age_ms, rates.map(|it| it as u64)),
+            (500, [90, 10, 10])
+        );
+        assert!(
+            sample.p50_us < Some(4.0) && sample.p99_us > Some(512.0),
+            "{sample:?}"
+        );
+        assert_eq!(traffic.nodes["a"].requests_per_second, Some(90.0));
+        assert_eq!(traffic.nodes["c"].requests_per_second, None);
+        history.add(3_000 + WINDOW_MS, &later);
+        assert!(history.samples.is_empty());
+    }
+}
