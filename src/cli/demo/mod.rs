@@ -53,6 +53,7 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
         "{} nodes on {scheme}://127.0.0.1:{} and the following ports; type \\help for commands",
         args.nodes, args.port
     ))?;
+    say(&format!("console: {}", demo.nodes.console()))?;
     if let Some((files, _)) = &demo.nodes.tls {
         let (ca, port) = (files.ca.display(), args.port);
         say(&format!(

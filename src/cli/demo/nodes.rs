@@ -1,6 +1,7 @@
 //! The nodes of a demonstration: processes of this very program on loopback, each with a directory that
 //! is gone at the end. What cuts links is `RING CUT` of each node, so nothing here needs root.
 
+mod console;
 mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,7 @@ impl Remains {
 
 struct OneNode {
     port: u16,
+    http_port: u16,
     data: PathBuf,
     child: Option<Child>,
     paused: bool,
@@ -158,8 +160,10 @@ impl Nodes {
     fn make(&mut self) {
         let number = self.all.len();
         let data = self.remains.directory.join(format!("node{}", number + 1));
+        let port = self.first_port + number as u16;
         self.all.push(OneNode {
-            port: self.first_port + number as u16,
+            port,
+            http_port: console::free_http_port(port),
             data,
             child: None,
             paused: false,
@@ -228,7 +232,8 @@ impl Nodes {
             .arg(&node.data)
             .args(["--set", &format!("node.name=node{number}")])
             .args(["--set", &format!("storage.engine={engine}")])
-            .args(["--set", "http.enabled=false", "--set", "node.workers=1"])
+            .args(["--set", &format!("http.port={}", node.http_port)])
+            .args(["--set", "node.workers=1"])
             .args(tls.iter().flat_map(|setting| ["--set", setting]));
         if founds {
             command.arg("--found");
