@@ -13,6 +13,8 @@
 #[path = "compat/carts.rs"]
 mod carts;
 mod common;
+#[path = "compat/console.rs"]
+mod console;
 #[path = "compat/manual.rs"]
 mod manual;
 #[path = "compat/tls.rs"]

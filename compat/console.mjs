@@ -1,0 +1,193 @@
+// Drives the console in headless Chromium, against `dynamo demo`: a network partition, writes on both sides, the ring
+// page, the two siblings, and the form that resolves them.
+//
+// Usage: COMPAT_DIR=target/compat node compat/console.mjs DYNAMO CHROMIUM FIRST_PORT
+// With BLESS=1 it also writes the README's screenshot.
+
+/* global document */
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { statSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+
+import { load, until } from './suites/harness.mjs';
+
+const [binary, executablePath, firstPort] = process.argv.slice(2);
+const { chromium } = (await load('playwright-core')).default;
+const Redis = (await load('ioredis')).default;
+
+const TIMEOUT_MS = 90_000;
+const NODES = [1, 2, 3, 4, 5];
+const KEY = 'cart:alice';
+const cart = (...items) => `{\n  "user": "alice",\n  "items": ["${items.join('", "')}"]\n}`;
+
+const flags = ['demo', '--nodes', '5', '--memory', '--port', firstPort];
+const demo = spawn(binary, flags, { stdio: ['pipe', 'pipe', 'inherit'] });
+const ended = once(demo, 'exit');
+let printed = '';
+demo.stdout.on('data', (text) => (printed += text));
+
+/** Types a line at the demo's prompt, if there is one, and waits for the next prompt. */
+async function prompt(line) {
+  if (line) {
+    printed = '';
+    demo.stdin.write(`${line}\n`);
+  }
+  await until(() => printed.endsWith('dynamo> ') || demo.exitCode !== null, `the prompt after ${line}`, TIMEOUT_MS);
+  assert.ok(demo.exitCode === null && !printed.includes('(failed)'), printed);
+  return printed;
+}
+
+const clients = [];
+
+/** Repeats the check until it holds. An error counts as not yet, because seats move for a while after each fault. */
+async function eventually(what, check) {
+  let last = '';
+  const holds = () => check().catch((error) => void (last = error.message));
+  await until(holds, what, TIMEOUT_MS).catch((error) => assert.fail(`${error.message} ${last}`));
+}
+
+async function values(node, key) {
+  const [, all] = await clients[node - 1].callBuffer('GETVERSIONS', key);
+  return all;
+}
+
+function write(node, value) {
+  return eventually(`node ${node} has written`, async () => {
+    await clients[node - 1].set(KEY, value);
+    return (await values(node, KEY)).join() === value;
+  });
+}
+
+async function aPartitionShowsAndItsSiblingsAreResolved(page, origin) {
+  const healthy = () => page.locator('[data-health=healthy] strong').textContent();
+  await page.goto(origin);
+  // The verdict may be a warning on a starved or full machine.
+  await page.locator('#verdict').getByText('5 of 5 members reachable').waitFor();
+  await page.keyboard.type('g2');
+  await page.waitForURL(`${origin}/ring`);
+  await page.keyboard.type(`/${KEY}\n`);
+  const located = page.locator('#located .node');
+  await located.first().waitFor();
+  const owners = await clients[0].call('RING', 'OWNERS', KEY);
+  assert.deepEqual(await located.allTextContents(), owners);
+  await eventually('all partitions are healthy', async () => (await healthy()) === '256');
+
+  // Each side has an owner of the key, and enough nodes for W.
+  const isOwner = (node) => owners.includes(`node${node}`);
+  const left = [NODES.find(isOwner), NODES.find((node) => !isOwner(node))];
+  const right = NODES.filter((node) => !left.includes(node));
+  await write(1, cart('tea'));
+  await prompt(`\\partition ${left} | ${right}`);
+  const away = (left.includes(1) ? right : left).map((node) => `node${node}`).sort();
+  // The open page changes without a reload.
+  await page.locator('#unanswered').getByText(away.join(', ')).waitFor();
+  assert.notEqual(await healthy(), '256');
+  assert.ok((await page.locator('.donut .state:not(.good)').count()) > 0);
+  const written = [cart('tea', 'bread'), cart('tea', 'milk')];
+  await write(left[0], written[0]);
+  await write(right[0], written[1]);
+  await prompt('\\heal');
+  await eventually('the ring is healthy again', async () => (await healthy()) === '256');
+
+  const link = page.locator('#keys').getByRole('link', { name: KEY });
+  await eventually('the key is listed', async () => {
+    await Promise.all(NODES.map((node) => values(node, KEY)));
+    await page.goto(`${origin}/conflicts`);
+    // A slow search takes several pages.
+    const next = page.getByRole('link', { name: 'Continue' });
+    while (!(await link.isVisible()) && (await next.isVisible())) {
+      await page.goto(origin + (await next.getAttribute('href')));
+    }
+    return link.isVisible();
+  });
+  await link.click();
+  await page.waitForURL(/\/key\?/);
+  await eventually('every owner holds both siblings', async () => {
+    await page.reload();
+    const rows = page.locator('#replicas tbody tr', { hasNotText: 'not an owner' });
+    const holds = await rows.locator('td:nth-child(3)').allTextContents();
+    return holds.join() === 'A B ,A B ,A B ' && (await page.locator('.version').count()) === 2;
+  });
+  assert.deepEqual((await page.locator('.version .value').allTextContents()).sort(), written);
+  assert.deepEqual(await page.locator('.causes').allTextContents(), ['Had not seen B ', 'Had not seen A ']);
+
+  const merged = cart('tea', 'bread', 'milk');
+  await page.getByLabel('Merge them').fill(merged);
+  if (process.env.BLESS === '1') {
+    const path = fileURLToPath(new URL('../docs/images/console.png', import.meta.url));
+    await page.screenshot({ path, fullPage: true, caret: 'initial' });
+    assert.ok(statSync(path).size < 200_000);
+  }
+  await page.getByRole('button', { name: 'Write merged value' }).click();
+  await page.getByText('Resolved.').waitFor();
+  for (const node of NODES) {
+    await eventually(`node ${node} has one value`, async () => (await values(node, KEY)).join() === merged);
+    assert.equal(await clients[node - 1].get(KEY), merged);
+  }
+}
+
+async function markupStaysTextAndBytesSurviveTheEditor(page, origin) {
+  const key = '"><img src=//example.invalid/x>';
+  const markup = '\n</div></textarea><script>document.title = "ran"</script>\n';
+  const binary = Buffer.from('\x00\xff\\x41\r\nend\r', 'latin1');
+  for (const [value, isEscaped] of [[Buffer.from(markup), false], [binary, true]]) {
+    await clients[0].del(key);
+    await clients[0].call('PUTCTX', key, '', 'other');
+    await clients[0].call('PUTCTX', key, '', value);
+    await page.goto(`${origin}/key?key=${encodeURIComponent(key)}`);
+    assert.equal(await page.locator('h1 code').textContent(), key);
+    assert.equal(await page.locator('main img, main script').count(), 0);
+    await page.locator('.version', { hasNotText: 'other' }).getByRole('button', { name: 'Copy to editor' }).click();
+    assert.equal(await page.locator('#escapes').isChecked(), isEscaped);
+    await page.getByRole('button', { name: 'Write merged value' }).click();
+    await page.getByText('Resolved.').waitFor();
+    assert.deepEqual(await values(2, key), [value]);
+  }
+}
+
+async function everyScreenFitsAPhone(page, origin) {
+  await page.setViewportSize({ width: 360, height: 740 });
+  for (const path of ['/', '/ring', '/repair', `/key?key=${KEY}`, '/conflicts']) {
+    await page.goto(origin + path);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, path);
+  }
+}
+
+const STEPS = [
+  aPartitionShowsAndItsSiblingsAreResolved,
+  markupStaysTextAndBytesSurviveTheEditor,
+  everyScreenFitsAPhone,
+];
+
+let browser;
+try {
+  const origin = (await prompt()).match(/^console: (http:\S+)\/$/m)[1];
+  await prompt('CONFIG SET cluster.request_timeout_ms 10000');
+  clients.push(...NODES.map((node) => new Redis(Number(firstPort) + node - 1, '127.0.0.1')));
+  browser = await chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'], timeout: TIMEOUT_MS });
+  const page = await browser.newPage({ viewport: { width: 1080, height: 700 }, deviceScaleFactor: 1.5 });
+  page.setDefaultTimeout(TIMEOUT_MS);
+  // Chromium logs each violation of the content security policy as an error. A starved node may answer 503 or 504.
+  const problems = [];
+  const isError = (message) => message.type() === 'error' && !/status of 50[34]/.test(message.text());
+  page.on('console', (message) => isError(message) && problems.push(message.text()));
+  page.on('pageerror', (error) => problems.push(error.message));
+  page.on('request', (request) => new URL(request.url()).origin !== origin && problems.push(request.url()));
+  for (const step of STEPS) {
+    await step(page, origin);
+    assert.deepEqual(problems, []);
+    console.log(`ok ${step.name}`);
+  }
+
+  // The policy is enforced, and a violation would have been noticed.
+  await page.evaluate(() => document.body.setAttribute('style', 'color: red'));
+  await until(() => problems.some((text) => text.includes('Content Security Policy')), 'a violation', TIMEOUT_MS);
+} finally {
+  await browser?.close();
+  clients.forEach((client) => client.disconnect());
+  demo.kill();
+  await ended;
+}
