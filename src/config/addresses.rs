@@ -56,7 +56,7 @@ impl Config {
 
     /// Whether the client ports listen on loopback only.
     pub(crate) fn serves_only_loopback(&self) -> bool {
-        self.client.bind.iter().all(|address| is_loopback(address))
+        self.client_hosts().into_iter().all(is_loopback)
     }
 
     /// The port of peers.
