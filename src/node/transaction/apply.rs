@@ -12,7 +12,7 @@ use crate::protocol::transaction::ledger::Intent;
 use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
-use crate::types::{Hlc, WallMs};
+use crate::types::{Conflict, Hlc, WallMs};
 use crate::version::History;
 
 /// What a late apply knows of the moment of the prepare.
@@ -162,10 +162,12 @@ impl Applier {
                 None => keys.delete(key).map(drop),
             };
         };
-        // The new version would have the latest timestamp, and hide a write that came after the transaction.
+        // Under LWW, the new version would have the latest timestamp and hide a write that came after the transaction.
+        // Under the other policies it hides nothing, so it is left out only if an earlier seat has written it.
+        let is_lww = keys.keyspace().policies.load().of(key).conflict == Conflict::Lww;
         let (record, _) = keys.versions(key)?;
-        let mut siblings = record.siblings().iter();
-        if !siblings.any(|version| late.precedes(version)) {
+        let mut later = record.siblings().iter().filter(|it| late.precedes(it));
+        if !later.any(|version| is_lww || version.value.as_deref() == value) {
             keys.write_with_context(key, &late.history, value, expiry)?;
         }
         Ok(())
@@ -247,4 +249,40 @@ impl Applier {
 fn sum(now: &[u8], (from, to): (&[u8], &[u8])) -> Result<i64, Refusal> {
     let number = |digits| parse_integer(digits).map_err(|_| Refusal::WrongType);
     Ok(number(now)?.wrapping_add(number(to)?.wrapping_sub(number(from)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::node::keyspace::fixture::Fixture;
+    use crate::node::keyspace::policy::{Policies, Policy};
+
+    #[test]
+    fn a_late_write_becomes_a_sibling_unless_it_would_hide_a_later_one() {
+        for (conflict, later, siblings) in [
+            (Conflict::Lww, "other", 1),
+            (Conflict::Siblings, "other", 2),
+            (Conflict::Siblings, "late", 1),
+        ] {
+            let (mut fixture, mut policies) = (Fixture::new(1, false), Policies::default());
+            policies.set_with(b"k", Policy::parse("", conflict), None);
+            fixture.keyspace.policies.store(Arc::new(policies));
+            let late = Late {
+                hlc: fixture.keyspace.clock.last(),
+                history: History::default(),
+            };
+            let applier = Applier {
+                receipt: None,
+                late: Some(late),
+            };
+            fixture.set("k", later, None);
+            let record = fixture.run(|keys| {
+                applier.replace(keys, b"k", Some(b"late"), None)?;
+                keys.record(b"k")
+            });
+            assert_eq!(record.unwrap().siblings().len(), siblings, "{conflict:?}");
+        }
+    }
 }
