@@ -43,14 +43,19 @@ impl Locked<'_> {
     pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Refusal> {
         let expiry = match deadline {
             Deadline::At(at) => Some(at),
-            Deadline::Keep => match self.expiry_of(key)? {
-                Some(expiry) => expiry,
-                None => self.policy_expiry(key),
-            },
+            Deadline::Keep => self.kept_expiry(key)?,
             Deadline::Unset => self.policy_expiry(key),
             Deadline::Never => None,
         };
         self.overwrite(key, Some(value), expiry, None)
+    }
+
+    /// The expiry time of a write with KEEPTTL. A merge function that fails does not prevent the write.
+    pub(crate) fn kept_expiry(&mut self, key: &[u8]) -> Result<Option<WallMs>, Refusal> {
+        match self.expiry_of(key) {
+            Err(Refusal::Unmerged(_)) => Ok(self.record(key)?.last_expiry_of_siblings(self.now)),
+            found => Ok(found?.unwrap_or_else(|| self.policy_expiry(key))),
+        }
     }
 
     /// DEL: a tombstone over all that this node sees. A key that is missing stays unwritten.
