@@ -44,7 +44,7 @@ pub(super) fn add_headers(response: &mut Response) {
     }
 }
 
-/// Checks a request before it may connect. `is_open`: the default user needs no password.
+/// Checks a request before it may connect. `is_open`: its user needs no password.
 pub(super) fn check(
     config: &Config,
     is_open: bool,
@@ -99,9 +99,7 @@ fn bypass(config: &Config, is_open: bool, peer: IpAddr) -> Option<&'static str> 
     let needs_tls = config.client.port == 0;
     let needs_certificate = needs_tls && config.tls.auth_clients == ClientAuth::Yes;
     if needs_certificate && is_open {
-        Some(
-            "Clients need a certificate, which the console cannot check. Set a password to use it.",
-        )
+        Some("NOPERM Clients need a certificate, which the console cannot check. Log in with a password.")
     } else if peer.to_canonical().is_loopback() {
         None
     } else if config.serves_only_loopback() {
@@ -110,6 +108,9 @@ fn bypass(config: &Config, is_open: bool, peer: IpAddr) -> Option<&'static str> 
         Some("Clients need a certificate, so the console is limited to loopback.")
     } else if needs_tls && !config.http.tls {
         Some("Clients need TLS, so the console is limited to loopback until http.tls is set.")
+    } else if is_open {
+        // A firewall may be all that protects the client port.
+        Some("NOPERM From another machine, the console needs a user with a password.")
     } else {
         None
     }
@@ -221,6 +222,7 @@ mod tests {
         assert_eq!(served(&config, false), [true, false]);
         config.client.bind = vec!["*".to_owned()];
         assert_eq!(served(&config, false), [true, true]);
+        assert_eq!(served(&config, true), [true, false]);
         (config.client.port, config.client.tls_port) = (0, 6380);
         assert_eq!(served(&config, false), [true, false]);
         config.http.tls = true;

@@ -179,8 +179,11 @@ impl Console {
         };
         let (head, body) = request.into_parts();
         let node = &connector.node;
-        guard::check(&node.config.load(), node.is_open(), peer.ip(), &head)?;
         let credentials = guard::credentials(&head.headers)?;
+        let user = credentials.as_ref().map_or(&b"default"[..], |it| &it.user);
+        let account = node.users.account(user);
+        let is_open = account.is_some_and(|it| node.needs_no_password(&it));
+        guard::check(&node.config.load(), is_open, peer.ip(), &head)?;
         let client = &mut Client::connect(connector, (peer, self.local), credentials).await?;
         let params = &Params::parse(head.uri.query().unwrap_or_default().as_bytes());
         let (Target::Page(screen) | Target::Data(screen)) = target else {

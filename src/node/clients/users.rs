@@ -163,11 +163,13 @@ impl Node {
 
     /// Whether a new connection is logged in as the default user without AUTH.
     pub(crate) fn is_open(&self) -> bool {
-        let default = self.users.default.user();
-        default.is_enabled
-            && default
-                .passwords
-                .is_open(&self.config.load().client.password)
+        self.needs_no_password(&self.users.default)
+    }
+
+    /// Whether any password logs in to this account.
+    pub(crate) fn needs_no_password(&self, account: &Account) -> bool {
+        let user = account.user();
+        user.is_enabled && user.passwords.is_open(&self.config.load().client.password)
     }
 }
 
