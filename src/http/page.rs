@@ -300,6 +300,7 @@ fn keyspace(node: &Node, page: &mut Page) {
         (catalog::UNREADABLE, &sums.unreadable),
         (catalog::FORGOTTEN, &sums.forgotten),
         (catalog::SIBLINGS_CREATED, &sums.siblings_created),
+        (catalog::SIBLINGS_RECEIVED, &sums.siblings_received),
         (catalog::SIBLINGS_RESOLVED, &sums.siblings_resolved),
         (catalog::CONFLICTS_MASKED, &sums.conflicts_masked),
         (catalog::MERGE_CALLS, &sums.merge_calls),

@@ -69,6 +69,7 @@ catalog! {
     DEAD: Gauge "dead_records" [], "records", "Tombstones in memory.";
 
     SIBLINGS_CREATED: Counter "siblings_created_total" [], "versions", "Siblings created by writes.";
+    SIBLINGS_RECEIVED: Counter "siblings_received_total" [], "versions", "Siblings that arrived from other nodes, as after a network partition. Each replica counts them.";
     SIBLINGS_RESOLVED: Counter "siblings_resolved_total" [], "keys", "Keys that went from several versions back to one.";
     MERGE_CALLS: Counter "merge_calls_total" [], "calls", "Runs of the merge functions of policies.";
     MERGE_FAILURES: Counter "merge_failures_total" [], "calls", "Merges that failed or lacked their function.";

@@ -313,6 +313,7 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "r_val" => config.cluster.r,
         "w_val" => config.cluster.w,
         "siblings_created" => sums.siblings_created.load(Relaxed),
+        "siblings_received" => sums.siblings_received.load(Relaxed),
         "siblings_resolved" => sums.siblings_resolved.load(Relaxed),
         "conflicts_masked" => sums.conflicts_masked.load(Relaxed),
         "merge_calls" => sums.merge_calls.load(Relaxed),

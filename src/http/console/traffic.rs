@@ -37,6 +37,7 @@ pub(super) struct Sample {
     pub(super) p99_us: Option<f64>,
     pub(super) p999_us: Option<f64>,
     pub(super) siblings_created_per_second: f64,
+    pub(super) siblings_received_per_second: f64,
     pub(super) siblings_resolved_per_second: f64,
     pub(super) conflicts_masked_per_second: f64,
 }
@@ -55,8 +56,8 @@ pub(super) struct Load {
 struct Counters {
     reads: Histogram,
     writes: Histogram,
-    /// Siblings created, siblings resolved and conflicts masked.
-    conflicts: [u64; 3],
+    /// Siblings created, received and resolved, and conflicts masked.
+    conflicts: [u64; 4],
 }
 
 fn field<'i>(info: &'i str, name: &str) -> &'i str {
@@ -80,7 +81,7 @@ impl Counters {
             }
             histogram
         };
-        let conflicts = ["siblings_created", "siblings_resolved", "conflicts_masked"];
+        let conflicts = ["siblings_created", "siblings_received", "siblings_resolved", "conflicts_masked"];
         Self {
             reads: histogram("read_latency_buckets"),
             writes: histogram("write_latency_buckets"),
@@ -101,7 +102,7 @@ impl Counters {
 
     fn sample(&self, interval_ms: u64) -> Sample {
         let rate = |count: u64| count as f64 * 1_000.0 / interval_ms as f64;
-        let [created, resolved, masked] = self.conflicts.map(rate);
+        let [created, received, resolved, masked] = self.conflicts.map(rate);
         let mut requests = self.reads;
         requests.add(&self.writes);
         Sample {
@@ -113,6 +114,7 @@ impl Counters {
             p99_us: requests.percentile_us(0.99),
             p999_us: requests.percentile_us(0.999),
             siblings_created_per_second: created,
+            siblings_received_per_second: received,
             siblings_resolved_per_second: resolved,
             conflicts_masked_per_second: masked,
         }

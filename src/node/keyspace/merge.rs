@@ -14,7 +14,6 @@ pub use export::spelled;
 
 use super::Place;
 use super::collection::slab::Collections;
-use super::events::SIBLINGS;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Known;
@@ -254,7 +253,7 @@ impl Locked<'_> {
             return Ok(Absorbed::Known);
         }
         if ours.live_siblings(self.now).count() > siblings {
-            self.keyspace.events.note(SIBLINGS, self.database, key);
+            self.note_received_sibling(key);
         }
         self.trim(place, &mut ours, &before);
         let hidden = !adds && self.stands_behind(&arrived, &ours);

@@ -112,6 +112,8 @@ pub struct Sums {
     pub(crate) merge_failures: AtomicU64,
     /// Siblings made by writes.
     pub siblings_created: AtomicU64,
+    /// Times that a record from another node has given a key more siblings.
+    pub(crate) siblings_received: AtomicU64,
     /// The most that a write here has left a key with.
     pub siblings_max: AtomicU64,
     /// Writes with a context that has seen nothing.

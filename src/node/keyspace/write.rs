@@ -13,10 +13,13 @@ mod ttl;
 
 pub(in crate::node) use install::{Write, drop_collection, is_tree, unindex};
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Place;
+use super::events::SIBLINGS;
 use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
 use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
@@ -78,15 +81,20 @@ impl Locked<'_> {
         Ok(true)
     }
 
+    pub(super) fn note_received_sibling(&self, key: &[u8]) {
+        let keyspace = self.keyspace;
+        keyspace.sums.siblings_received.fetch_add(1, Relaxed);
+        keyspace.events.note(SIBLINGS, self.database, key);
+    }
+
     pub(super) fn note_siblings(&self, key: &[u8], before: usize, after: usize) {
-        use std::sync::atomic::Ordering::Relaxed;
         let sums = &self.keyspace.sums;
         if after > before && after > 1 {
             sums.siblings_created
                 .fetch_add((after - before.max(1)) as u64, Relaxed);
             self.keyspace
                 .events
-                .note(super::events::SIBLINGS, self.database, key);
+                .note(SIBLINGS, self.database, key);
             sums.siblings_max.fetch_max(after as u64, Relaxed);
             if after == SIBLINGS_WARN {
                 tracing::warn!(
