@@ -341,7 +341,11 @@ mod tests {
         }
         Bench::meet(&mut pair);
         assert_eq!(heard(&pair[0]), ["siblings"]);
-        assert!(pair[0].run("INFO everything").contains("siblings_received:1"));
+        assert!(
+            pair[0]
+                .run("INFO everything")
+                .contains("siblings_received:1")
+        );
         pair[0].run("SET k c");
         assert!(heard(&pair[0]).is_empty());
     }

@@ -99,7 +99,9 @@ fn bypass(config: &Config, is_open: bool, peer: IpAddr) -> Option<&'static str> 
     let needs_tls = config.client.port == 0;
     let needs_certificate = needs_tls && config.tls.auth_clients == ClientAuth::Yes;
     if needs_certificate && is_open {
-        Some("NOPERM Clients need a certificate, which the console cannot check. Log in with a password.")
+        Some(
+            "NOPERM Clients need a certificate, which the console cannot check. Log in with a password.",
+        )
     } else if peer.to_canonical().is_loopback() {
         None
     } else if config.serves_only_loopback() {

@@ -81,7 +81,12 @@ impl Counters {
             }
             histogram
         };
-        let conflicts = ["siblings_created", "siblings_received", "siblings_resolved", "conflicts_masked"];
+        let conflicts = [
+            "siblings_created",
+            "siblings_received",
+            "siblings_resolved",
+            "conflicts_masked",
+        ];
         Self {
             reads: histogram("read_latency_buckets"),
             writes: histogram("write_latency_buckets"),

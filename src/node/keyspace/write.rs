@@ -92,9 +92,7 @@ impl Locked<'_> {
         if after > before && after > 1 {
             sums.siblings_created
                 .fetch_add((after - before.max(1)) as u64, Relaxed);
-            self.keyspace
-                .events
-                .note(SIBLINGS, self.database, key);
+            self.keyspace.events.note(SIBLINGS, self.database, key);
             sums.siblings_max.fetch_max(after as u64, Relaxed);
             if after == SIBLINGS_WARN {
                 tracing::warn!(

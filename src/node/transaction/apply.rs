@@ -6,13 +6,14 @@
 
 use super::snapshot;
 use crate::datatypes::string::parse_integer;
+use crate::node::keyspace::policy::Conflict;
 use crate::node::{Change, Deadline, Locked, Node, Refusal};
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::protocol::transaction::ledger::Intent;
 use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
-use crate::types::{Conflict, Hlc, WallMs};
+use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
 /// What a late apply knows of the moment of the prepare.

@@ -179,7 +179,11 @@ fn a_failure_is_a_conflict_and_loses_nothing() {
 
 #[test]
 fn blind_writes_work_without_the_function_and_leave_a_key_that_does_not_need_it() {
-    for (write, reply) in [("SET k x", "+OK"), ("SET k x KEEPTTL", "+OK"), ("DEL k", ":1")] {
+    for (write, reply) in [
+        ("SET k x", "+OK"),
+        ("SET k x KEEPTTL", "+OK"),
+        ("DEL k", ":1"),
+    ] {
         let mut bench = merging("error('no')", TWO);
         bench.check(&[(write, reply)]);
         let before = bench.node.keyspace.sums.merge_calls.load(Relaxed);

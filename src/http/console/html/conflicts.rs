@@ -12,7 +12,9 @@ const RATES: [Series; 4] = [
     ("Siblings that writes created", |it| {
         Some(it.siblings_created_per_second)
     }),
-    ("Siblings that replicas received", |it| Some(it.siblings_received_per_second)),
+    ("Siblings that replicas received", |it| {
+        Some(it.siblings_received_per_second)
+    }),
     ("Keys resolved", |it| Some(it.siblings_resolved_per_second)),
     ("Reads that hid a sibling", |it| {
         Some(it.conflicts_masked_per_second)

@@ -10,8 +10,8 @@ use super::listing::Listing;
 use super::replies::error;
 use crate::commands::dispatch::Ended;
 use crate::commands::{
-    Command, CommandError, Flag, Registry, Wait, answer_at_once, end_caching, report_end,
-    report_start, resolve, show, track_request,
+    Command, CommandError, Flag, Registry, SWAPDB_ON_CLUSTER, Wait, answer_at_once, end_caching,
+    report_end, report_start, resolve, show, track_request,
 };
 use crate::membership::Capability;
 use crate::resp::{Reply, RequestReader, line_number, reply_length, split_line};
@@ -149,7 +149,7 @@ impl Connection {
             | "acl|load" | "function|load" | "function|delete" | "function|flush"
             | "function|restore" => self.for_all(words).await,
             "migrate" => Box::pin(self.migrate_keys(words)).await,
-            "swapdb" => super::replies::error(crate::commands::SWAPDB_ON_CLUSTER),
+            "swapdb" => error(SWAPDB_ON_CLUSTER),
             "watch" => self.watch_apart(words).await,
             _ if !self.worker.node.view.load().has_transactions() => {
                 return Box::pin(self.without_transaction(command, words)).await;
