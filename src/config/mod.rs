@@ -1,6 +1,7 @@
 //! The configuration: one struct per section of `dynamo.toml`, one name everywhere.
 
 mod addresses;
+mod client;
 pub mod document;
 mod encoding;
 mod environment;
@@ -18,6 +19,7 @@ mod tls;
 mod value;
 mod window;
 
+pub use client::ClientConfig;
 pub use idle::{IDLE, Idle};
 pub use load::{LoadError, Loaded, load};
 pub(crate) use memory::machine_memory;
@@ -32,8 +34,6 @@ pub use crate::tls::{ClientAuth, PeerTls};
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-
-use crate::types::EventClasses;
 
 /// Everything that can be configured.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -79,57 +79,6 @@ pub struct NodeConfig {
     pub capacity: f64,
     /// Threads that serve clients; 0: as many as there are cores.
     pub workers: usize,
-}
-
-/// `[client]`
-#[derive(Clone, Debug, PartialEq)]
-pub struct ClientConfig {
-    /// Addresses to listen on. One with the prefix `-` is skipped if the machine does not have it.
-    pub bind: Vec<String>,
-    /// The RESP port without TLS; 0: closed.
-    pub port: u16,
-    /// The RESP port with TLS; 0: closed.
-    pub tls_port: u16,
-    /// The port of Redis Cluster clients; 0: closed.
-    pub(crate) cluster_port: u16,
-    /// The path of the Unix socket; empty: none.
-    pub(crate) unix_socket: String,
-    /// Its mode; 0: what the umask gives.
-    pub(crate) unix_socket_permissions: u32,
-    /// The master names that SENTINEL answers for.
-    pub(crate) sentinel_names: Vec<String>,
-    /// The keyspace notifications to publish.
-    pub(crate) notify_keyspace_events: EventClasses,
-    /// Keys that the node tracks for client-side caching; 0: no limit.
-    pub(crate) tracking_table_max_keys: usize,
-    /// HELLO names the server as Redis 7.4.
-    pub(crate) hello_as_redis: bool,
-    /// Address that clients reach this node at; empty: see [`Config::client_address`].
-    pub advertise: String,
-    /// Databases that SELECT knows.
-    pub databases: u8,
-    /// Connections at most.
-    pub max_clients: u32,
-    /// A command that needs what a script holds gets BUSY once the script has run for this long.
-    pub busy_reply_threshold_ms: u64,
-    /// For AUTH; empty: none needed.
-    pub password: String,
-    /// The file that `password` is read from; empty: none.
-    pub password_file: String,
-    /// Without a password, refuse clients that are not on loopback.
-    pub protected_mode: bool,
-    /// Close idle connections after so many seconds; 0: never.
-    pub timeout_seconds: u64,
-    /// Longest bulk string.
-    pub max_bulk_bytes: u64,
-    /// DEBUG SLEEP is allowed.
-    pub enable_debug: bool,
-    /// The file of ACL LOAD and ACL SAVE; empty: none.
-    pub(crate) acl_file: String,
-    /// Entries that ACL LOG keeps.
-    pub(crate) acl_log_max_len: u32,
-    /// A new user may use all channels.
-    pub(crate) acl_all_channels: bool,
 }
 
 /// `[peer]`
@@ -285,36 +234,6 @@ impl Default for NodeConfig {
             zone: "default".to_owned(),
             capacity: 1.0,
             workers: 0,
-        }
-    }
-}
-
-impl Default for ClientConfig {
-    fn default() -> Self {
-        Self {
-            bind: vec!["localhost".to_owned()],
-            port: 6379,
-            tls_port: 0,
-            cluster_port: 0,
-            unix_socket: String::new(),
-            unix_socket_permissions: 0,
-            notify_keyspace_events: EventClasses::default(),
-            tracking_table_max_keys: 1_000_000,
-            hello_as_redis: false,
-            sentinel_names: vec!["mymaster".to_owned()],
-            advertise: String::new(),
-            databases: 16,
-            max_clients: 10_000,
-            busy_reply_threshold_ms: 1_000,
-            password: String::new(),
-            password_file: String::new(),
-            protected_mode: true,
-            timeout_seconds: 0,
-            max_bulk_bytes: 512 * 1024 * 1024,
-            enable_debug: false,
-            acl_file: String::new(),
-            acl_log_max_len: 128,
-            acl_all_channels: false,
         }
     }
 }
