@@ -86,7 +86,7 @@ fn retrying<T>(attempt: impl Fn() -> RedisResult<T>) -> RedisResult<T> {
     loop {
         match attempt() {
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
-                eprintln!("retrying: {error}")
+                eprintln!("retrying: {error}");
             }
             result => return result,
         }

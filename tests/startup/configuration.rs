@@ -157,7 +157,7 @@ fn data_that_a_release_stored_under_a_literal_tilde_is_kept() {
 fn config_rewrite_keeps_latin_1_comments_and_utf_16() {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let latin1 = |text: &str| text.chars().map(|it| it as u8).collect();
-    let encodings: [(&str, fn(&str) -> Vec<u8>); 2] = [("\u{feff}", utf16), ("", latin1)];
+    let encodings = [("\u{feff}", utf16 as fn(&str) -> Vec<u8>), ("", latin1)];
     let data = directory();
     let file = data.path().join("dynamo.toml");
     for (mark, encode) in encodings {

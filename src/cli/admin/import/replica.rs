@@ -10,6 +10,9 @@ use crate::rdb::file::END_MARK_BYTES;
 use crate::resp::{Limits, Progress, Request, RequestReader};
 use crate::types::{MAX_BULK_BYTES, Printable};
 
+/// A command's words, and its length in the stream.
+type Replicated<'a> = (Vec<&'a [u8]>, u64);
+
 /// A server that prepares a snapshot sends a newline each second, except while it forks or reads a large key.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -141,8 +144,8 @@ impl Replica {
         Ok(true)
     }
 
-    /// The next command that has arrived whole, and its length in the stream.
-    pub(super) fn next_command(&mut self) -> anyhow::Result<Option<(Vec<&[u8]>, u64)>> {
+    /// The next command that has arrived whole.
+    pub(super) fn next_command(&mut self) -> anyhow::Result<Option<Replicated<'_>>> {
         let input = self.input.get(self.consumed..).unwrap_or_default();
         let limits = Limits::trusted(MAX_BULK_BYTES);
         let progress = self.reader.next(input, &limits, &mut self.request);
