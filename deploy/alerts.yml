@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (`rule_files:`). `docs/troubleshooting.md` says what to do about each.
+# Alert rules for Prometheus (`rule_files:`). `README.md` says what to do about each.
 groups:
   - name: dynamo
     rules:

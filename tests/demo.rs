@@ -1,4 +1,4 @@
-//! Runs the `dynamo demo` sessions of `docs/getting-started.md` as written, and checks what the page says of them.
+//! Runs the `dynamo demo` sessions of `docs/getting-started.md` and `examples/demo.md`, and checks what those pages say.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,7 +13,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The story in the block that begins so: what is typed at the prompt.
 fn story(begins: &str) -> String {
-    let told = include_str!("../docs/getting-started.md");
+    let told = concat!(
+        include_str!("../docs/getting-started.md"),
+        include_str!("../examples/demo.md")
+    );
     let from = told
         .find(&format!("$ {begins}\n"))
         .expect("the page has this session");

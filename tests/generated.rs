@@ -31,21 +31,17 @@ fn the_page_of_metrics_is_current() {
     is_current("docs/metrics.md", &metrics::markdown());
 }
 
-/// Whoever is woken by a figure finds it in the runbook.
+/// An operator finds what to do about each metric and each alert.
 #[test]
 fn the_runbook_has_every_metric_and_every_alarm() {
-    let read = |name: &str| {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("docs")
-            .join(name);
-        fs::read_to_string(path).expect("it is there")
-    };
-    let (runbook, alerts) = (read("troubleshooting.md"), read("../deploy/alerts.yml"));
+    let symptoms = include_str!("../src/metrics/symptoms.txt");
+    let runbook = include_str!("../deploy/README.md");
+    let alerts = include_str!("../deploy/alerts.yml");
     for metric in metrics::METRICS {
         let name = format!("`{}`", metric.name);
         assert!(
-            runbook.contains(&name),
-            "docs/troubleshooting.md lacks {name}"
+            symptoms.contains(&name),
+            "src/metrics/symptoms.txt lacks {name}"
         );
     }
     let mut alarms = 0;
@@ -55,7 +51,7 @@ fn the_runbook_has_every_metric_and_every_alarm() {
     {
         assert!(
             runbook.contains(&format!("| {alarm} |")),
-            "docs/troubleshooting.md lacks {alarm}"
+            "deploy/README.md lacks {alarm}"
         );
         alarms += 1;
     }

@@ -137,7 +137,7 @@ pub fn markdown() -> String {
          <!-- Generated from src/metrics/catalog.rs by `BLESS=1 cargo test --test generated`. -->\n\n\
          Each node serves these at `/metrics` on its HTTP port, in Prometheus's text format. Metrics of the commit\n\
          log, the disk and the LSM tree exist only with the disk engine.\n\
-         [Troubleshooting](troubleshooting.md#symptoms-in-the-metrics) says what to look for, and\n\
+         [Symptoms](#symptoms) says what to look for, and\n\
          [deploy/](../deploy/README.md#prometheus-and-grafana) has a dashboard and alert rules.\n\n\
          | Metric | Type | Labels | Unit | Description |\n|---|---|---|---|---|\n",
     );
@@ -152,7 +152,7 @@ pub fn markdown() -> String {
             metric.help
         );
     }
-    out
+    out + include_str!("symptoms.txt")
 }
 
 #[cfg(test)]
