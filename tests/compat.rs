@@ -189,14 +189,14 @@ fn streams_behave_as_in_redis() {
 /// The TTLs of hash fields agree with Redis 8, on one node and on three.
 #[test]
 fn hash_fields_expire_as_in_redis() {
-    set_up();
-    let oracle = root().join("target/compat/bin/redis-server-8");
-    if !oracle.exists() {
-        return skip("hash_fields.py: redis-server-8 is not installed");
-    }
-    // The later of two `--oracle` options counts.
-    let flags = |steps| ["--oracle", oracle.to_str().unwrap(), "--steps", steps];
-    compare_on_one_and_three_nodes("hash_fields.py", [&flags("1500"), &flags("500")]);
+    let flags: [&[&str]; 2] = [&["--steps", "1500"], &["--steps", "500"]];
+    compare_with("redis-server-8", "hash_fields.py", flags);
+}
+
+/// SET IFEQ, DELIFEQ and MSETEX agree with Valkey, on one node and on three.
+#[test]
+fn conditional_writes_are_those_of_valkey() {
+    compare_with("valkey-server", "conditional_writes.py", [&[], &[]]);
 }
 
 /// MIGRATE and SWAPDB agree with Redis, and MIGRATE keeps a key that changes meanwhile.
@@ -226,14 +226,22 @@ fn data_moves_in_and_out_unchanged() {
     printed.lines().filter(is_skipped).for_each(skip);
 }
 
-/// `flags` has the further arguments of each of the two runs.
 fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
+    compare_with("redis-server", program, flags);
+}
+
+/// `flags` has the further arguments of the runs on one node and on three.
+fn compare_with(server: &str, program: &str, flags: [&[&str]; 2]) {
     set_up();
+    let oracle = root().join("target/compat/bin").join(server);
+    if !oracle.exists() {
+        return skip(&format!("{program}: {server} is not installed"));
+    }
     for (nodes, flags) in ["1", "3"].into_iter().zip(flags) {
         run(Command::new("python3")
             .arg(compat().join("differential").join(program))
             .arg("--oracle")
-            .arg(root().join("target/compat/bin/redis-server"))
+            .arg(&oracle)
             .arg("--binary")
             .arg(common::server::binary())
             .args(["--nodes", nodes])

@@ -543,7 +543,7 @@ def main():
     parser.add_argument("--programs", required=True, help="the folder of redis-server and redis-cli")
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
-    cases = [(each_server, name) for name in ("redis-server", "redis-server-8", "valkey-server-9")]
+    cases = [(each_server, name) for name in ("redis-server", "redis-server-8", "valkey-server")]
     cases += [
         (case, None)
         for case in (
@@ -565,7 +565,7 @@ def main():
             is_basic = server == "redis-server" or server is None and case is not foreign_types_are_named
             if options.only not in name:
                 continue
-            if not is_basic and not all((bench.programs / it).exists() for it in ("redis-server-8", "valkey-server-9")):
+            if not is_basic and not all((bench.programs / it).exists() for it in ("redis-server-8", "valkey-server")):
                 print(f"skipped {name}: Redis 8 and Valkey 9 are not installed")
                 continue
             began = time.monotonic()
