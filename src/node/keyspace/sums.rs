@@ -36,7 +36,7 @@ pub struct Sums {
     pub evicted_keys: AtomicU64,
     /// Clean records evicted from the cache of the tree.
     pub cache_evictions: AtomicU64,
-    /// Times that a partition was locked by somebody else just then.
+    /// Times that a thread found a partition locked.
     pub collisions: AtomicU64,
     /// Keys that were read from the tree.
     pub cold_reads: AtomicU64,
