@@ -1,4 +1,4 @@
-//! Runs the `dynamo demo` sessions of `docs/getting-started.md` and `examples/demo.md`, and checks what those pages say.
+//! Runs the `dynamo demo` sessions of `docs/getting-started.md` and `examples/demo.md`, and checks their claims.
 
 #![allow(
     clippy::unwrap_used,

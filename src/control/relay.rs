@@ -67,8 +67,8 @@ impl Control {
 
 /// Chooses the path to one peer, for as long as it is a member.
 ///
-/// `is_connected` tells whether this node's own control connection is open. Being reachable is not enough: a peer that has
-/// found a relay first answers probes on its connection, while this node still cannot dial it.
+/// `is_connected` tells whether this node's own control connection is open. Being reachable is not enough: a peer that
+/// has found a relay first answers probes on its connection, while this node still cannot dial it.
 pub(super) async fn choose_paths(
     node: Arc<Node>,
     to: NodeId,

@@ -268,7 +268,10 @@ fn a_visitor_has_the_rights_of_its_user() {
         let Some(Reply::Array(fields)) = log.pop() else {
             panic!("no denial is logged")
         };
-        let has_address = |field: &Reply| matches!(field, Reply::Bulk(Some(text)) if String::from_utf8_lossy(text).contains(&denied.from));
+        let has_address = |field: &Reply| match field {
+            Reply::Bulk(Some(text)) => String::from_utf8_lossy(text).contains(&denied.from),
+            _ => false,
+        };
         assert!(
             denied.status == 403 && fields.iter().any(has_address),
             "{denied:?}"

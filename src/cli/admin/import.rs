@@ -186,8 +186,8 @@ fn check_end(end: u64, extra: u64) -> anyhow::Result<()> {
     // `redis-cli --rdb -` leaves the mark behind the file.
     ensure!(
         extra == 0 || extra == END_MARK_BYTES as u64,
-        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and import \
-         that server"
+        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and \
+         import that server"
     );
     Ok(())
 }

@@ -62,7 +62,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     tips: &["nondeterministic_output"],
     semantics: Semantics::ReadModifyWrite,
     divergence: Some(
-        "Other clients keep running. A key that one of them changes meanwhile is not deleted, and the reply is a TRYAGAIN error. Not allowed in MULTI or scripts. The connection to the target has no TLS.",
+        "Other clients keep running. A key that one of them changes meanwhile is not deleted, and the reply is a \
+         TRYAGAIN error. Not allowed in MULTI or scripts. The connection to the target has no TLS.",
     ),
     run: |_, _| {
         Err(CommandError::text(

@@ -17,7 +17,8 @@ use crate::resp::Argv;
 use crate::types::Database;
 
 /// The reply of a cluster.
-pub(crate) const SWAPDB_ON_CLUSTER: &str = "ERR SWAPDB is not available on a cluster: its nodes cannot swap two databases at the same moment";
+pub(crate) const SWAPDB_ON_CLUSTER: &str = "ERR SWAPDB is not available on a cluster: its nodes cannot swap two \
+    databases at the same moment";
 
 /// The most that both databases may hold together, so that the commit group stays well within its limit.
 const BYTES_MAX: usize = 1 << 30;
@@ -45,7 +46,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     ],
     semantics: Semantics::NodeWide,
     divergence: Some(
-        "Only on a single node. It reads both databases into memory and writes every key again while other clients wait, and refuses more than 1 GiB. As with RENAME, only the visible version of a key moves.",
+        "Only on a single node. It reads both databases into memory and writes every key again while other clients wait, \
+         and refuses more than 1 GiB. As with RENAME, only the visible version of a key moves.",
     ),
     run: swapdb,
     ..CommandSpec::DEFAULT

@@ -3,7 +3,8 @@
 //! arrive in one ingestion.
 //!
 //! ```text
-//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind | digest | landmarks | field TTLs |
+//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind |
+//!       | digest | landmarks | field TTLs |
 //! cell: | format 1 or 2 | number of versions | versions ... |
 //! ```
 //!

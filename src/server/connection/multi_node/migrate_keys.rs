@@ -29,7 +29,8 @@ const LINE_BYTES: u64 = 64 << 10;
 const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
 const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
 const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
-const CHANGED: &str = "TRYAGAIN a key changed during MIGRATE; the target has its older value, so retry with REPLACE or delete it there";
+const CHANGED: &str = "TRYAGAIN a key changed during MIGRATE; the target has its older value, so retry with \
+    REPLACE or delete it there";
 
 /// The connection to the other server. Errors are the client's reply.
 struct Target {

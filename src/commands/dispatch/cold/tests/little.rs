@@ -173,6 +173,7 @@ fn no_others_read_all_than_those_that_show_or_move_all() {
     let all = Registry::get().all().iter().filter(reads_all);
     let names: BTreeSet<&str> = all.map(|command| command.spec.name).collect();
     // RING EXPLAIN lists versions of all cells, and RING RESTORE merges a whole record.
-    let known = "explain restore copy dump dumpkey hgetall hkeys hvals move rename renamenx smembers sunion sunionstore zunion zunionstore";
+    let known = "explain restore copy dump dumpkey hgetall hkeys hvals move rename renamenx smembers sunion \
+                 sunionstore zunion zunionstore";
     assert_eq!(names, known.split(' ').collect());
 }
