@@ -321,25 +321,6 @@ fn configuration_files_are_valid() {
 }
 
 #[test]
-fn the_python_function_merges_siblings() {
-    set_up();
-    let data = tempfile::tempdir().unwrap();
-    let server = Launch::memory(data.path()).start();
-    let function = blocks("docs/siblings.md", "python", "").concat();
-    let program = format!(
-        "import json, redis\n{function}\n\
-         client = redis.Redis(port={})\n\
-         for item in ('milk', 'eggs'): client.execute_command('PUTCTX', 'cart', '', json.dumps([item]))\n\
-         add_item(client, 'cart', 'tea')\n\
-         print(*client.execute_command('GETVERSIONS', 'cart')[1])",
-        server.port
-    );
-    let python = root().join("target/compat/venv/bin/python");
-    let output = run(Command::new(python).args(["-c", &program]));
-    assert_eq!(output, "b'[\"eggs\", \"milk\", \"tea\"]'\n");
-}
-
-#[test]
 fn no_block_is_skipped_by_accident() {
     for page in pages() {
         for (language, text) in all_blocks(&page) {
@@ -347,7 +328,6 @@ fn no_block_is_skipped_by_accident() {
                 "sh" | "toml" => true,
                 "" if text.starts_with("$ dynamo demo") => page == "docs/getting-started.md",
                 "" => text.starts_with("$ redis-cli\n") || text.starts_with(DEMO_PROMPT),
-                "python" => page == "docs/siblings.md",
                 "console" | "ini" | "text" => page != "README.md",
                 _ => false,
             };
