@@ -8,7 +8,7 @@ use crate::common::writers::{Writers, until, verify};
 #[test]
 fn a_node_whose_disk_filled_catches_up_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::tmpfs(directory.path().join("n2"), 96) else {
+    let Some(mount) = Mount::tmpfs(directory.path().join("n2"), 512) else {
         return skip(NO_MOUNT);
     };
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);

@@ -79,7 +79,8 @@ fn writes_resume_after_the_disk_fills_suddenly_at_always() {
 
 fn fill_and_free(durability: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::tmpfs(directory.path().join("disk"), 96) else {
+    // The reserve is 64 MB plus the size of the tree, and the writers' keys must not reach it in twenty rounds.
+    let Some(mount) = Mount::tmpfs(directory.path().join("disk"), 512) else {
         return skip(NO_MOUNT);
     };
     let launch = Launch::fjall(&mount.path.join("data"), durability);
