@@ -189,6 +189,11 @@ impl Bench {
             Ended::Hold => self.pass(60_000),
             Ended::Wait(_) => assert!(out.is_empty(), "{argv:?} waits and has answered"),
             Ended::Load(..) => panic!("no key is cold without a disk"),
+            // The connection runs MIGRATE, because it waits for another server.
+            Ended::Split
+                if argv
+                    .get(0)
+                    .is_some_and(|it| it.eq_ignore_ascii_case(b"migrate")) => {}
             Ended::Sent | Ended::Split | Ended::Again => panic!("{argv:?}: there is no other node"),
         }
         let (table, dirty) = (self.stage.table_bytes, self.stage.dirty_bytes);
