@@ -159,6 +159,11 @@ impl Control {
             // The new seats have confirmed none of the reads so far.
             self.node.note_unconfirmed_read();
         }
+        let mut peers = before.nodes.iter().zip(&next.nodes);
+        if peers.any(|(before, now)| before.reachable && !now.reachable) {
+            let keyspace = &self.node.keyspace;
+            keyspace.unconfirmed.note_outage(keyspace.clock.last());
+        }
         self.node.view.store(Arc::clone(&next));
         if next.layout != before.layout {
             // A copy that this node gives away is never repaired, and a client may have read it.

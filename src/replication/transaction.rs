@@ -25,7 +25,7 @@ use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::counter::IntentId;
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, Hlc, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
 pub(crate) const SEAT_MOVING: &str =
@@ -87,8 +87,9 @@ pub(crate) struct Participant {
     is_confirmed: bool,
     /// The answer counts only if this still holds.
     tenure: Option<Tenure>,
-    /// The step has applied this intent. W acknowledgements within the tenure confirm that.
-    unconfirmed: Option<(IntentId, Tenure)>,
+    /// The step has applied this intent, which was prepared at this time. W acknowledgements within the tenure confirm
+    /// that.
+    unconfirmed: Option<(IntentId, Hlc, Tenure)>,
     /// The locks go once the answer is final.
     releases: bool,
     ticket: Option<Ticket>,
@@ -306,11 +307,17 @@ impl Participant {
             if !one.tenure.take().is_none_or(has_kept) || has_written && !is_logged {
                 one.answer = Some(Answer::Unreplicated);
             }
-            if let Some((intent, tenure)) = one.unconfirmed.take()
+            let unconfirmed = &plane.node.keyspace.unconfirmed;
+            let has_fallback = || {
+                let mut targets = view.route(one.partition).targets.iter();
+                targets.any(|target| target.stands_for.is_some())
+            };
+            if let Some((intent, prepared, tenure)) = one.unconfirmed.take()
                 && has_kept(tenure)
                 && one.answer.as_ref().is_some_and(Answer::is_success)
+                && !(unconfirmed.has_outage_since(prepared) && has_fallback())
             {
-                plane.node.keyspace.unconfirmed.confirm(intent);
+                unconfirmed.confirm(intent);
             }
             if std::mem::take(&mut one.releases) {
                 plane

@@ -1,36 +1,52 @@
 //! The intents that this node has applied, and that a later seat could apply again.
 //!
 //! While an intent is listed, later increments keep its receipt (`record/counter/receipt.rs`). It is listed from
-//! the apply until that write has W under the seat's epoch. If the write fails, it stays.
+//! the apply until that write has W under the seat's epoch. If the write fails, it stays. It also stays if a
+//! fallback may have counted for an owner that has the intent: that owner can become the seat without the write.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use crate::record::counter::IntentId;
+use crate::types::Hlc;
 
 /// The oldest entries go beyond this number. Once both receipts of an intent have met, they stay without an entry.
 const CAPACITY: usize = 1024;
 
-/// See the module's head.
+/// The list of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Unconfirmed(Mutex<VecDeque<IntentId>>);
+pub(crate) struct Unconfirmed {
+    intents: Mutex<VecDeque<IntentId>>,
+    /// The hybrid time at which a peer was last marked as down.
+    last_outage: AtomicU64,
+}
 
 impl Unconfirmed {
     pub(crate) fn insert(&self, intent: IntentId) {
-        let all = &mut *self.0.lock();
+        let all = &mut *self.intents.lock();
         all.truncate(CAPACITY - 1);
         all.push_front(intent);
     }
 
     pub(crate) fn confirm(&self, intent: IntentId) {
-        let all = &mut *self.0.lock();
+        let all = &mut *self.intents.lock();
         if let Some(place) = all.iter().position(|one| *one == intent) {
             all.remove(place);
         }
     }
 
+    pub(crate) fn note_outage(&self, at: Hlc) {
+        self.last_outage.store(at.0, Ordering::Release);
+    }
+
+    /// Whether a peer has been marked as down since an intent was prepared at this time.
+    pub(crate) fn has_outage_since(&self, prepared: Hlc) -> bool {
+        self.last_outage.load(Ordering::Acquire) >= prepared.0
+    }
+
     pub(crate) fn contains(&self, intent: IntentId) -> bool {
-        self.0.lock().contains(&intent)
+        self.intents.lock().contains(&intent)
     }
 }

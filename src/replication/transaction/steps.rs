@@ -344,7 +344,7 @@ impl<'a> Seat<'a> {
         };
         if !receipt.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
             self.node.keyspace.unconfirmed.insert(receipt.intent);
-            one.unconfirmed = Some((receipt.intent, tenure));
+            one.unconfirmed = Some((receipt.intent, intent.hlc, tenure));
         }
         receipt
     }
