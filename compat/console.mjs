@@ -81,9 +81,12 @@ async function aPartitionShowsAndItsSiblingsAreResolved(page, origin) {
   const right = NODES.filter((node) => !left.includes(node));
   await write(1, cart('tea'));
   await prompt(`\\partition ${left} | ${right}`);
-  const away = (left.includes(1) ? right : left).map((node) => `node${node}`).sort();
-  // The open page changes without a reload.
-  await page.locator('#unanswered').getByText(away.join(', ')).waitFor();
+  const away = (left.includes(1) ? right : left).map((node) => `node${node}`);
+  // The open page changes without a reload. It lists the nodes in the order in which they joined.
+  await eventually('the page names the other side', async () => {
+    const names = (await page.locator('#unanswered strong').allTextContents()).join(', ');
+    return names.split(', ').sort().join() === away.join();
+  });
   assert.notEqual(await healthy(), '256');
   assert.ok((await page.locator('.donut .state:not(.good)').count()) > 0);
   const written = [cart('tea', 'bread'), cart('tea', 'milk')];
