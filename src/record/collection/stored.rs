@@ -3,8 +3,8 @@
 //! arrive in one ingestion.
 //!
 //! ```text
-//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... | cells that are one to a kind |
-//!       | digest | landmarks | field TTLs |
+//! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... |
+//!       | cells that are one to a kind | digest | landmarks | field TTLs |
 //! cell: | format 1 or 2 | number of versions | versions ... |
 //! ```
 //!
@@ -14,9 +14,8 @@
 //! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`);
 //! the flag 8 that landmarks follow (`ranks`): their number, and of each `| score or place 8 | length | member | elements since the last |`.
 //! The flag 16 says that hash fields have a TTL (`field_index`): `| their number | first deadline | last deadline |`.
-//! Frozen: `tests/fixtures/collection_v2_*.hex` must open for ever.
-//! A cell of another generation than the head's is of a former life of the key, and waits for the
-//! sweep.
+//! `tests/fixtures/collection_v2_*.hex` freeze these formats. A cell of another generation than the head's belongs to
+//! an earlier collection under this key, and waits for the GC scan.
 //!
 //! A small collection is one packed record instead (`packed/record.rs`). It is read as a head that holds all elements.
 
