@@ -1,4 +1,4 @@
-//! Record encoding, versions 1 and 3. Frozen: `tests/fixtures/record_v*.hex` must open for ever.
+//! Record encoding, versions 1 and 3. The format is frozen: `tests/fixtures/record_v*.hex` must always decode.
 //!
 //! ```text
 //!   simple    1 | flags | actor u32 | hlc u64 | [expiry u64] | [stamp u64] | value: the rest
@@ -8,14 +8,14 @@
 //!             version  flags byte, actor, hlc, [expiry], [stamp], [value length, value]
 //! ```
 //!
-//! Fixed integers are little-endian, all others LEB128. *Simple* is a record of one string cell with
-//! one version whose history is exactly `{actor: [0, hlc]}`: nearly every record there is, and the
-//! hot paths read and write it without building a [`Record`]. A record has one encoding: decoding
-//! refuses any other spelling, so equal records are equal bytes.
+//! Fixed-width integers are little-endian, and all others are LEB128. A *simple* record has one string cell with one
+//! version, and the exact history `{actor: [0, hlc]}`. Nearly all records are simple, and the hot paths read and write
+//! them without building a [`Record`]. The decoder accepts only the canonical encoding, so equal records have equal
+//! bytes.
 //!
-//! Version 3 is that of records that count, and of no others: `counted` has its simple form, for counters
-//! that one node alone has written; the general one differs in the first byte and in flags of versions.
-//! (2 is the first byte of a collection's head in the tree.)
+//! A record uses version 3 if and only if it has counter state. `counted` defines its simple form, for counters that
+//! only one node has written. Its general form differs from version 1 in the first byte and in the flags of versions.
+//! (A first byte of 2 marks a collection header in the LSM tree.)
 
 mod counted;
 pub(super) mod general;
@@ -32,10 +32,10 @@ use crate::version::{Dot, History, Interval};
 pub use counted::{Below, Counted};
 pub use plain::{Plain, plain, plain_dot};
 
-/// The format version: the first byte of every record that does not count.
+/// The format version, and first byte, of a record without counter state.
 pub const FORMAT: u8 = 1;
 
-/// The first byte of every record that does.
+/// The first byte of a record with counter state.
 pub const COUNTING: u8 = 3;
 
 const SIMPLE: u8 = 0x01;
@@ -46,13 +46,13 @@ const STAMP: u8 = 0x08;
 /// Format, flags, actor, hlc.
 const SIMPLE_HEAD: usize = 2 + 4 + 8;
 
-/// Why bytes are no record.
+/// Why a record failed to decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CodecError {
     /// Written by a later version of this program, or damaged.
     #[error("the record has unknown format version {0}")]
     UnknownFormat(u8),
-    /// The disk does not give it.
+    /// Reading the record from disk failed.
     #[error("it cannot be read from the disk")]
     Unreadable,
     /// Flags, a kind or a combination that the format does not have.
@@ -61,7 +61,7 @@ pub enum CodecError {
     /// The bytes end too early.
     #[error("the record is truncated")]
     Truncated,
-    /// Unsorted, repeated, left over, or spelled in another way than the one there is.
+    /// The encoding is not canonical: for example, it has unsorted or duplicate entries, or trailing bytes.
     #[error("the record has a non-canonical encoding")]
     NotCanonical,
 }
@@ -75,23 +75,23 @@ impl From<WireError> for CodecError {
     }
 }
 
-/// A simple record, still in its bytes.
+/// A simple record that borrows its value from the encoded bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Simple<'a> {
-    /// The name of its one version.
+    /// The dot of its version.
     pub dot: Dot,
     /// The time by which `lww` ranks it.
     pub stamp: Hlc,
-    /// From when on it counts as deleted.
+    /// The time from which the version counts as deleted.
     pub expiry: Option<WallMs>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The value is a number that its actor counts, and this is how.
+    /// Counter state, if the value is a counter.
     pub counted: Option<Counted>,
 }
 
 impl Simple<'_> {
-    /// The names of its versions: one, or two of a counter with a value below its increments.
+    /// The dots of its versions: one, or two for a counter with a base value.
     #[inline]
     pub fn dots(&self) -> impl Iterator<Item = Dot> + use<> {
         let first = self.counted.and_then(|counted| counted.first());
@@ -100,30 +100,31 @@ impl Simple<'_> {
     }
 }
 
-/// What the first bytes of a record tell.
+/// The result of [`peek`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peek<'a> {
-    /// All of it, without decoding.
+    /// A simple record, read in place.
     Simple(Simple<'a>),
-    /// That it has to be decoded.
+    /// A general record, which needs [`decode`].
     General,
-    /// That it is no record but stands for a collection, which the table's space keeps under this
-    /// number. In tables only: never in a log, a tree or a frame.
+    /// A reference to the collection with this slab index. It occurs only in the memtable, never in the commit log, the
+    /// LSM tree or a peer frame.
     Collection(u32),
-    /// That it is a small collection in the packed form. In tables and in the tree only: never in a log or a frame.
+    /// A small collection in the packed form. It occurs only in the memtable and the LSM tree, never in the commit log
+    /// or a peer frame.
     Packed,
 }
 
-/// The first byte of an entry of the table that stands for a collection.
+/// The first byte of a memtable entry that refers to a collection.
 const COLLECTION: u8 = 0xC0;
 
 /// The first byte of a packed collection.
 pub(super) const PACKED: u8 = 0xC3;
 
-/// What stands in the table for a record that the disk does not give.
+/// The memtable's placeholder for a record that cannot be read from disk.
 pub const UNREADABLE: &[u8] = &[0xC1, 0];
 
-/// What stands in the table for the collection of this number.
+/// The memtable entry that refers to the collection with this slab index.
 pub fn collection_mark(number: u32) -> [u8; 5] {
     let [a, b, c, d] = number.to_le_bytes();
     [COLLECTION, a, b, c, d]
@@ -139,8 +140,7 @@ fn peek_other(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
     }
 }
 
-/// Reads a simple record in place, or says that the record is a general one (whose bytes are not
-/// looked at any further).
+/// Reads a simple record in place. For any other record, identifies the form without checking the remaining bytes.
 #[inline]
 pub fn peek(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
     let Some((&[format, flags], rest)) = bytes.split_first_chunk::<2>() else {
@@ -227,8 +227,7 @@ pub fn encode_simple(simple: &Simple<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(simple.value.unwrap_or_default());
 }
 
-/// Writes a simple record over the whole of `out`, which must be [`simple_len`] long. `false`, and
-/// nothing written, if it is not.
+/// Overwrites `out` with a simple record. Returns false and writes nothing unless `out` has [`simple_len`] bytes.
 #[inline]
 pub fn write_simple(simple: &Simple<'_>, out: &mut [u8]) -> bool {
     if out.len() != simple_len(simple) {
@@ -243,13 +242,13 @@ pub fn write_simple(simple: &Simple<'_>, out: &mut [u8]) -> bool {
     true
 }
 
-/// Room before a value for whatever begins its simple record.
+/// The longest header of a simple record. At most five numbers follow the dot.
 const SIMPLE_ROOM: usize = SIMPLE_HEAD + 5 * 8;
 
-/// Room for everything before the value: at most five numbers behind the name.
+/// A buffer for the bytes that precede the value.
 type Head = [u8; SIMPLE_ROOM];
 
-/// Everything before the value, and its length.
+/// Encodes the bytes that precede the value. Returns the buffer and the length used.
 #[inline]
 #[allow(
     clippy::indexing_slicing,
@@ -282,7 +281,7 @@ fn simple_head(simple: &Simple<'_>) -> (Head, usize) {
     (head, used)
 }
 
-/// Appends a record, simple if it fits.
+/// Appends a record, in the simple form if it has one.
 pub fn encode(record: &Record, out: &mut Vec<u8>) {
     match as_simple(record) {
         Some(simple) => encode_simple(&simple, out),
@@ -290,8 +289,7 @@ pub fn encode(record: &Record, out: &mut Vec<u8>) {
     }
 }
 
-/// The record that the bytes stand for. Allocates no more than a small multiple of their length,
-/// whatever they claim.
+/// Decodes a record. Allocates at most a small multiple of the input's length, whatever sizes the input claims.
 pub fn decode(bytes: &[u8]) -> Result<Record, CodecError> {
     match peek(bytes)? {
         Peek::Simple(simple) => Ok(match simple.counted {
@@ -336,7 +334,7 @@ pub fn as_simple(record: &Record) -> Option<Simple<'_>> {
     })
 }
 
-/// Of a simple record that does not count.
+/// Converts a simple record that has no counter state.
 impl From<Simple<'_>> for Record {
     fn from(simple: Simple<'_>) -> Self {
         Self {

@@ -1,23 +1,23 @@
-//! Counters: increments add up, whoever made them and in whichever order they are heard of.
+//! Counters: increments from all nodes add up, in whatever order they arrive.
 //!
-//! A counted cell holds *values*, which SET and its like have written, and *runs*. A run is what one actor
-//! has added since it began: one version, which each further increment replaces under a new dot, so
-//! that it merges as any version does. Who writes a value has seen runs: its own end with it, and of those of
-//! others it notes how far it has seen them, since they may go on unseen.
+//! A counter's cell holds *values*, written by commands such as SET, and *runs*. A run is the total of a series of
+//! increments by one actor. It is one version, which each increment replaces under a new dot, so it merges like any
+//! other version. Writing a value ends the writer's own runs. Other actors may continue theirs concurrently, so the
+//! value carries a *note* ([`Seen`]) of how much of each run the writer had seen.
 //!
 //! ```text
-//!   A: SET 10, INCR        value 10, run a +1          B, beyond a cut: INCR INCR      value 10, run b +2
+//!   A: SET 10, INCR        value 10, run a +1          B, partitioned: INCR INCR       value 10, run b +2
 //!   merged                 value 10, runs a +1, b +2: 13
-//!   A: SET 7               value 7, has seen b +2      B, beyond a cut: INCR           value 10, runs a +1, b +3
+//!   A: SET 7               value 7, has seen b +2      B, partitioned: INCR            value 10, runs a +1, b +3
 //!   merged                 value 7, run b +3, of which +2 was seen: 8
 //! ```
 //!
-//! So an increment counts until somebody who has seen it writes a value. What is always true:
+//! So an increment counts until a node that has seen it writes a value. Invariants:
 //!
-//! - Only its own actor continues a run, and only on a record that it has held without a break since;
-//!   otherwise it begins another (counterexamples F1b, G3). Nobody takes over a run of another.
-//! - Of a run that is met in several states the last one counts. Runs are told apart by actor and beginning.
-//! - A version never changes: what it has seen is noted when it is minted.
+//! - Only a run's own actor continues it, and only if that actor has held the record ever since. Otherwise the actor
+//!   starts a new run (counterexamples F1b, G3).
+//! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
+//! - A version is immutable. Its notes are fixed when it is written.
 
 mod number;
 mod receipt;
@@ -38,35 +38,35 @@ pub(crate) use receipt::{IntentId, Receipt, Receipts};
 /// The versions of one cell, by dot.
 pub type Versions = SmallVec<[Version; 1]>;
 
-/// What a version is to a counter.
+/// The counter state of a version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// It is no value but a run. Its value is what the number has come to with nothing but this run on what
-    /// it began on: where nobody else has counted, the number.
+    /// Set if the version is a run. Its value is then the run's starting number plus the run's increments. That is the
+    /// counter's value if no other actor has incremented it.
     pub run: Option<Run>,
-    /// Runs that its writer had seen and replaced, as far as they may still go on unseen, and the receipts of
-    /// transactions (`receipt.rs`). By dot.
+    /// Notes on the runs that the writer replaced and that may continue concurrently, and the receipts of transactions
+    /// (`receipt.rs`). Sorted by dot.
     pub seen: Box<[Seen]>,
 }
 
 /// Increments of one actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// When it began: no two runs of an actor in one cell have that in common. 0: on a key that was missing,
-    /// where nobody else could have seen another.
+    /// The start time, which is unique among an actor's runs in one cell. It is 0 if the key was missing and no other
+    /// node could have seen an earlier run.
     pub began: Hlc,
-    /// The number that it began on, as bits.
+    /// The counter's value when the run began, as the bits of an `i64` or `f64`.
     pub from: u64,
 }
 
-/// How far a run had come when it was replaced.
+/// A note of the state that a run had when a write replaced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// The last increment that was seen.
     pub dot: Dot,
     /// When the run began.
     pub began: Hlc,
-    /// What it had added, as bits.
+    /// The run's total up to `dot`, as the bits of an `i64` or `f64`.
     pub amount: u64,
 }
 
@@ -78,14 +78,14 @@ impl Seen {
 }
 
 impl Counts {
-    /// Is it nothing to a counter?
+    /// Whether there is no counter state.
     #[inline]
     pub fn is_none(&self) -> bool {
         self.run.is_none() && self.seen.is_empty()
     }
 }
 
-/// A run as far as it counts.
+/// A run that contributes to the sum, with the latest note on it.
 #[derive(Clone, Copy)]
 struct Standing<'v> {
     version: &'v Version,
@@ -94,7 +94,7 @@ struct Standing<'v> {
 }
 
 impl Standing<'_> {
-    /// What its actor has added, seen or not.
+    /// The run's total, including the part that a note covers.
     fn amount(&self, kind: Kind) -> Number {
         let from = Number::from_bits(kind, self.run.from);
         self.to(kind).minus(from)
@@ -105,8 +105,8 @@ impl Standing<'_> {
         Number::read(kind, value).unwrap_or(Number::from_bits(kind, self.run.from))
     }
 
-    /// What `sum` is with it. On the number that it began on it gives the very number that its node showed:
-    /// of doubles that were added one after the other, a difference would not.
+    /// Adds the run's unseen increments to `sum`. If `sum` is the run's starting number, returns exactly the number
+    /// that its node showed. With doubles, adding the difference could round differently.
     fn on(&self, kind: Kind, sum: Number) -> Number {
         match self.seen {
             None if sum == Number::from_bits(kind, self.run.from) => self.to(kind),
@@ -119,7 +119,7 @@ impl Standing<'_> {
     }
 }
 
-/// The runs that count: of each its last state, unless all of it was seen by who wrote a value.
+/// The latest version of each run, except for runs that a note covers entirely.
 fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
     let seen = || {
         versions
@@ -150,15 +150,15 @@ fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
     found
 }
 
-/// The values of a cell as readers see them: each with all increments that nobody who wrote a value has
-/// seen. Increments alone are a value too, and so they are on a deleted one; text takes none.
+/// The values of a cell as readers see them: each one plus all increments that no overwrite has seen. Increments also
+/// yield a value if the cell has none, or has a tombstone. A non-numeric value ignores them.
 pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) -> Versions {
     let counting = without_hidden_sums(kind, versions, actors);
     let versions = counting.as_deref().unwrap_or(versions);
     let mut runs = standing(versions);
     if kind != Kind::String {
-        // The sum of doubles depends on their order, and what came back on its first run: the same on
-        // every node.
+        // Every node must use the same order. It affects a sum of doubles, and which run a removed element restarts
+        // from.
         runs.sort_by_key(|one| (actors.actor(one.version.dot.actor), one.run.began));
     }
     let duplicates = receipt::duplicates(kind, &runs, versions);
@@ -191,7 +191,7 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     }
     let last = runs.iter().max_by_key(|one| one.version.dot);
     if let (true, Some(last)) = (read.is_empty(), last) {
-        // An element whose value was removed comes back as it was: nothing is left of the removal.
+        // A concurrent increment restores a removed element with its old value, because the removal left no tombstone.
         let first = runs.iter().min_by_key(|one| one.run.began);
         let start = first.filter(|_| kind != Kind::String);
         let start = start.map_or(0, |first| first.run.from);
@@ -219,7 +219,7 @@ fn without_hidden_sums(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     Some(counting.cloned().collect())
 }
 
-/// What a value notes that is the sum of these versions, and leaves the runs in place with their receipts.
+/// The notes for a value that holds the sum of `versions`, while the runs and their receipts stay in the cell.
 pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]> {
     let values = || versions.iter().filter(|it| it.counts.run.is_none());
     let mut notes = noted(kind, versions, &History::default(), by, Floor::NONE).into_vec();
@@ -229,10 +229,12 @@ pub(super) fn included(kind: Kind, versions: &[Version], by: Dot) -> Box<[Seen]>
     notes.into()
 }
 
-/// What a write notes of the versions that it replaces: how far it has seen runs that may go on without
-/// having seen it. Its own do not, nor does one whose actor is known to have begun another since, nor one
-/// that is `settled`: below that nobody else has anything to say any more. Receipts follow the same rules, except
-/// that permanent ones stay until they are settled.
+/// The notes for the write `by`, which replaces the versions `gone`: the state of each run that may continue
+/// concurrently.
+///
+/// A run cannot continue if it is the writer's own, if its actor is known to have started a later run, or if `settled`
+/// covers it (no other node can still change anything below that floor). Receipts follow the same rules, except that
+/// permanent ones stay until they are settled.
 pub(super) fn noted(
     kind: Kind,
     gone: &[Version],
@@ -281,14 +283,14 @@ pub(super) fn noted(
 /// One more increment of a cell.
 pub(super) struct Increment<'a> {
     pub(super) kind: Kind,
-    /// What the number has come to with it.
+    /// The counter's value after the increment.
     pub(super) to: Bytes,
     pub(super) mint: Mint,
-    /// The key's clock, the mint in it.
+    /// The key's clock, which already includes `mint`.
     pub(super) clock: &'a History,
-    /// Nothing is there to be added to: what stands here is dead, and goes.
+    /// The counter restarts from zero. The existing versions are deleted or expired, and are dropped.
     pub(super) begins: bool,
-    /// Below it nobody else has anything to say any more: all that stands there is taken together.
+    /// No other node can still change the versions below this floor, so they can be folded into one run.
     pub(super) settled: &'a Floor,
     pub(super) receipts: Receipts<'a>,
 }
@@ -349,7 +351,7 @@ impl Increment<'_> {
         versions.insert(place, version);
     }
 
-    /// What a run has come to with this increment, by itself.
+    /// The value of the run `old` after this increment, without the increments of other runs.
     fn continued(&self, old: &Version, shown: Number) -> Bytes {
         let read = |value: &[u8]| Number::read(self.kind, value);
         match (old.value.as_deref().and_then(read), read(&self.to)) {
@@ -359,7 +361,7 @@ impl Increment<'_> {
     }
 }
 
-/// The version that `lww` shows of these.
+/// The version that wins under `lww`.
 pub(super) fn winner<'v>(
     versions: impl IntoIterator<Item = &'v Version>,
     actors: &ActorTable,

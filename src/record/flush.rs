@@ -1,8 +1,8 @@
-//! What a flush leaves of a record.
+//! Applies a flush marker (FLUSHDB or FLUSHALL) to a record.
 //!
-//! Its marker kills the versions that it covers, and says all that a history says up to it. What a history says
-//! beyond the marker stays, also where no version does: it tells of later writes that were removed, and those
-//! would live again when they are heard of once more.
+//! The marker removes the versions that it covers, and implies all history up to it. History above the marker must stay
+//! even if no version does. It records the removal of later writes, which would otherwise be resurrected if they
+//! arrived again.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use super::{Peek, Record, decode, encode, peek};
 use crate::version::Floor;
 
 impl Record {
-    /// Does a flush leave nothing of it, neither a version nor a past?
+    /// Whether `marker` covers all versions and the entire history.
     pub fn is_flushed(&self, marker: &Floor) -> bool {
         !marker.is_empty()
             && self.history.is_below(marker)
@@ -26,20 +26,20 @@ impl Record {
             return Some(self);
         }
         let mut kept = Self::default();
-        // How far counters were seen stays: increments may go on between the two rounds of a flush.
+        // Notes on counter runs stay, because a run may continue between the two rounds of a flush.
         kept.merge_into(marker, self, Floor::NONE);
         Some(kept)
     }
 }
 
-/// The same of an encoded record. What is untouched is lent back, and so is what does not decode.
+/// Like [`Record::unflushed`], for an encoded record. Borrows the input if it is unaffected or fails to decode.
 pub fn unflushed<'a>(bytes: &'a [u8], marker: &Floor) -> Option<Cow<'a, [u8]>> {
     let untouched = Some(Cow::Borrowed(bytes));
     if marker.is_empty() {
         return untouched;
     }
     match peek(bytes) {
-        // Its past ends with its dot.
+        // The history of a simple record ends at its dot.
         Ok(Peek::Simple(simple)) if marker.covers(simple.dot) => return None,
         Ok(Peek::Simple(simple)) if !simple.dots().any(|dot| marker.covers(dot)) => {
             return untouched;

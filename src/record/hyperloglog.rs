@@ -1,5 +1,5 @@
-//! `HyperLogLogs` are strings, and concurrent ones are siblings like any others; but nobody has to choose
-//! among them: their union has seen all that was added to each.
+//! Reads of concurrent `HyperLogLogs`. They are strings, so concurrent writes create siblings. Readers get the union of
+//! the siblings, which counts every element that was added to any of them.
 
 use super::{Kind, Record};
 use crate::datatypes::hyperloglog::united;
@@ -7,8 +7,8 @@ use crate::types::WallMs;
 use crate::version::ActorTable;
 
 impl Record {
-    /// Makes one version of a string's siblings if all that live are `HyperLogLogs`: their union, in the
-    /// place of the one that `lww` shows. For readers; never to be stored.
+    /// If all live siblings are `HyperLogLogs`, replaces them with their union under the dot of the `lww` winner. The
+    /// result is for readers and must never be stored.
     pub fn unite_hyperloglogs(&mut self, now: WallMs, actors: &ActorTable) {
         if self.live_siblings(now).nth(1).is_none() {
             return;

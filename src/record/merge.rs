@@ -1,17 +1,17 @@
-//! The merge: the one function by which state of another copy arrives, be it by write, read repair,
-//! hint, handoff, anti-entropy or restore.
+//! Merges two records. All state from other replicas goes through this merge: writes, read repair, hints, handoff,
+//! anti-entropy and restores.
 //!
-//! A version of either side stays iff the other side has it too, or has never heard of it. What the
-//! other side has heard of and does not have, it knows to be superseded. Commutative, associative,
-//! idempotent; never refuses a sibling, or replicas would differ for ever.
+//! A version survives if and only if the other side also holds it or has never seen it. A side that has seen a version
+//! and no longer holds it knows that it is superseded. The merge is commutative, associative and idempotent. It never
+//! rejects a sibling, because replicas would then never converge.
 
 use smallvec::SmallVec;
 
 use super::{Cell, Record, Version};
 use crate::version::{Dot, Floor, History, Interval};
 
-/// What both records know, together. Each floor is the implicit part of its side's history:
-/// [`Floor::NONE`] for hints, and for copies that are repairing or in transfer.
+/// Merges two records. Each floor is the implicit part of its side's history. Pass [`Floor::NONE`] for hints, and for
+/// replicas that are being rebuilt or transferred.
 #[must_use]
 pub fn merge(mut a: Record, a_floor: &Floor, b: Record, b_floor: &Floor) -> Record {
     a.merge_into(a_floor, b, b_floor);
@@ -19,7 +19,7 @@ pub fn merge(mut a: Record, a_floor: &Floor, b: Record, b_floor: &Floor) -> Reco
 }
 
 impl Record {
-    /// [`merge()`] in place, taking `other` in. Tells whether anything changed here.
+    /// Like [`merge()`], but in place. Returns whether `self` changed.
     pub fn merge_into(&mut self, floor: &Floor, other: Self, other_floor: &Floor) -> bool {
         let Self {
             history: other_history,
@@ -51,8 +51,8 @@ impl Record {
             let before = our_versions.clone();
             let versions = merge_versions(our_versions, here, their_versions, there);
             changed |= versions != before;
-            // A live dot that only a floor vouched for is now also vouched for here, where the
-            // floor may be lower: everything below it is live in that side's cells or superseded.
+            // If only a floor covers a live dot, add it to the history, since the local floor may be lower. The
+            // interval can start at 0: every earlier dot is live on that side or superseded.
             for version in &versions {
                 for side in [here, there] {
                     if side.floor.covers(version.dot) {
@@ -82,7 +82,7 @@ impl Record {
     }
 }
 
-/// What one side has heard of.
+/// The dots that one side of a merge has seen.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
     history: &'a History,
@@ -99,7 +99,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// The siblings of one cell, both lists sorted by dot.
+/// Merges the siblings of one cell. Both lists must be sorted by dot.
 pub(super) fn merge_versions(
     ours: SmallVec<[Version; 1]>,
     here: Side<'_>,
@@ -127,8 +127,8 @@ pub(super) fn merge_versions(
     }
 }
 
-/// Two copies of one write differ at most in that one has dropped its expired value. Whatever they
-/// are, both replicas must choose alike.
+/// Chooses between two copies of one write. They should differ only if one has dropped its expired value, but all
+/// replicas must make the same choice in any case.
 fn same_dot(a: Version, b: Version) -> Version {
     let rank = |v: &Version| (v.expiry, v.stamp, v.counts.seen.len());
     let a_ranks_first = (&a.value, rank(&a)) <= (&b.value, rank(&b));

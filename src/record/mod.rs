@@ -1,15 +1,15 @@
-//! Records: what is stored for one key, that is, its clock and its live cells, and the few laws by
-//! which they change. Pure values, like all of [`version`](crate::version).
+//! Records: the causal history and live cells of one key, and the rules by which they change. Like
+//! [`version`](crate::version), this module is pure data.
 //!
-//! A key is one causal object. Its *history* says which dots are live or superseded here; a dot that
-//! it covers and that no cell carries is removed, so removals leave nothing behind but the history.
-//! A string has one cell, a hash one per field, a set one per member. A cell holds *siblings*: the
-//! versions that no known write has superseded.
+//! A key is one causal object. Its *history* (or *clock*) is the set of dots that this replica has seen, live or
+//! superseded. A dot that the history covers and no cell carries has been removed, so a removal leaves only history. A
+//! string has one *cell*, a hash has one per field and a set has one per member. A cell holds *siblings*: the versions
+//! that no known write has superseded.
 //!
-//! - [`Record::merge_into`] is the one function by which state arrives, on every path. Whoever
-//!   stores the result calls [`Record::trim`] with the partition's floor.
-//! - `write`: what a mint does to a record. `counter`: what increments do, and how they add up. `view`:
-//!   what a reader is shown. `flush`: what a flush leaves. `codec`: bytes.
+//! - [`Record::merge_into`] merges all incoming state, whatever its path. A caller that stores the result then calls
+//!   [`Record::trim`] with the partition's floor.
+//! - `write` applies local writes, `counter` applies and sums increments, `view` computes what readers see, `flush`
+//!   applies FLUSHDB, and `codec` encodes records.
 
 pub mod codec;
 pub mod collection;
@@ -42,8 +42,8 @@ pub use patch::Patch;
 pub use view::{SIBLINGS_MAX, SIBLINGS_WARN};
 pub use write::Payload;
 
-/// What a cell is a part of. The order decides which type a key shows when concurrent writes have
-/// given it cells of several.
+/// The data type of a cell. If concurrent writes give a key cells of several types, the key shows the first type in
+/// this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -59,14 +59,15 @@ pub enum Kind {
     SortedSet = 4,
     /// A `HyperLogLog`; one cell of registers.
     HyperLogLog = 5,
-    /// No type: when a collection expires. Its one cell's versions have that as their expiry.
+    /// The expiry time of a collection, rather than a data type. It has one cell, whose versions hold the time in
+    /// `expiry`.
     Deadline = 6,
     /// A stream; the elements are its entries, and the state of its writers and groups.
     Stream = 7,
 }
 
 impl Kind {
-    /// The name that TYPE answers.
+    /// The name that TYPE returns.
     pub fn name(self) -> &'static str {
         match self {
             Self::String | Self::HyperLogLog => "string",
@@ -79,7 +80,7 @@ impl Kind {
         }
     }
 
-    /// The kind that is written as `code`.
+    /// The kind that is encoded as `code`.
     pub fn from_code(code: u8) -> Option<Self> {
         Some(match code {
             0 => Self::String,
@@ -95,19 +96,19 @@ impl Kind {
     }
 }
 
-/// One write of one cell, as far as it is still needed.
+/// The stored result of one write to one cell.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Version {
-    /// Its name.
+    /// The unique ID of the write.
     pub dot: Dot,
-    /// The time by which `lww` ranks it: the dot's, unless EXPIRE, PERSIST or GETEX minted it; these
-    /// keep the value's.
+    /// The timestamp by which `lww` ranks the version. It equals the dot's time, except that EXPIRE, PERSIST and GETEX
+    /// keep the stamp of the existing value.
     pub stamp: Hlc,
-    /// From when on it counts as deleted.
+    /// The time from which the version counts as deleted.
     pub expiry: Option<WallMs>,
-    /// The value. `None` is a tombstone, or a value dropped past its expiry.
+    /// The value. `None` for a tombstone, or after an expired value was dropped.
     pub value: Option<Bytes>,
-    /// What it is to a counter; nothing, for the most.
+    /// Counter state. Empty in most versions.
     pub counts: Counts,
 }
 
@@ -117,7 +118,7 @@ impl Version {
         self.value.is_some() && self.expiry.is_none_or(|expiry| now < expiry)
     }
 
-    /// Is it nothing but a dot and a value?
+    /// Whether the version has only a dot and a value.
     pub fn is_plain(&self) -> bool {
         self.stamp == self.dot.hlc
             && self.expiry.is_none()
@@ -125,7 +126,7 @@ impl Version {
             && self.counts.is_none()
     }
 
-    /// Gives the actors that it names other numbers.
+    /// Maps every actor index in the version through `name`.
     pub fn rename<E>(
         &mut self,
         name: &mut impl FnMut(ActorIndex) -> Result<ActorIndex, E>,
@@ -159,12 +160,12 @@ impl fmt::Debug for Version {
     }
 }
 
-/// The siblings of one (kind, element), by dot, never none.
+/// The siblings of one (kind, element), sorted by dot. A cell of a record has at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
-    /// What it is a part of.
+    /// The data type.
     pub kind: Kind,
-    /// Which part: empty for a string.
+    /// The field, member or list position. Empty for a string.
     pub element: Bytes,
     /// Sorted by dot, each dot once.
     pub versions: SmallVec<[Version; 1]>,
@@ -172,8 +173,8 @@ pub struct Cell {
 
 /// One key: its clock and its live cells.
 ///
-/// Always: cells are sorted by (kind, element), each once; none is empty; and a live dot is covered
-/// by the history or by the floor of the partition that holds the record.
+/// Invariants: cells are unique and sorted by (kind, element), and none is empty. Every live dot is covered by the
+/// history or by the floor of the record's partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     history: History,
@@ -181,7 +182,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A record from its parts. Cells and versions are put in order; empty cells go.
+    /// Builds a record. Sorts the cells and their versions, and drops empty cells.
     pub fn from_parts(history: History, cells: Vec<Cell>) -> Self {
         let mut record = Self { history, cells };
         record.cells.retain(|cell| !cell.versions.is_empty());
@@ -195,12 +196,12 @@ impl Record {
         record
     }
 
-    /// Takes it apart.
+    /// Splits the record into its history and cells.
     pub fn into_parts(self) -> (History, Vec<Cell>) {
         (self.history, self.cells)
     }
 
-    /// The key's clock, as far as it is stored.
+    /// The stored causal history, which may omit dots that the floor covers.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -216,20 +217,20 @@ impl Record {
         self.cells.get(place)
     }
 
-    /// All live dots of all cells, tombstones too.
+    /// The dots of all stored versions, including tombstones.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.cells
             .iter()
             .flat_map(|cell| cell.versions.iter().map(|version| version.dot))
     }
 
-    /// The version that was minted last, as far as is known.
+    /// The version with the greatest dot.
     pub fn latest(&self) -> Option<&Version> {
         let versions = self.cells.iter().flat_map(|cell| &cell.versions);
         versions.max_by_key(|version| version.dot)
     }
 
-    /// The latest time that it knows of, be it of a version or of what was removed.
+    /// The latest timestamp in the record, whether of a stored version or of a removed one.
     pub fn last(&self) -> Hlc {
         let dots = self.dots().map(|dot| dot.hlc);
         dots.fold(self.history.last(), Hlc::max)
@@ -240,14 +241,14 @@ impl Record {
         self.history.is_empty() && self.cells.is_empty()
     }
 
-    /// Drops the part of the history that `floor` implies. A record of one live version keeps the
-    /// history that its simple encoding stands for, which is free.
+    /// Drops the part of the history that `floor` implies. A record with one live version keeps the history that its
+    /// simple encoding implies, which takes no space.
     pub fn trim(&mut self, floor: &Floor) {
         self.trim_after(floor, &[]);
     }
 
-    /// The same after a change. What covers the versions that were live `before` stays, for once: log and
-    /// other owners may hold them still, and learn that they are superseded from this record alone.
+    /// Like [`Self::trim`], but keeps covering the dots that were live `before` a change. The commit log and other
+    /// owners may still hold those versions, and only this record tells them that they are superseded.
     pub fn trim_after(&mut self, floor: &Floor, before: &[Dot]) {
         if floor.is_empty() {
             return;
@@ -256,9 +257,9 @@ impl Record {
         self.spell_out(floor, before);
     }
 
-    /// Takes in what another copy holds: its record, and what its floor says of the versions that are here.
-    /// What is dead below our own floor counts as forgotten, but for increments that may go on. False: that was
-    /// known.
+    /// Merges another replica's record, and applies that replica's floor to the local versions. A local tombstone below
+    /// the local floor counts as garbage-collected, unless it tracks counter runs that may continue. Returns false if
+    /// nothing was new.
     pub fn absorb(
         &mut self,
         floor: &Floor,
@@ -268,7 +269,8 @@ impl Record {
     ) -> bool {
         let before: SmallVec<[Dot; 2]> = self.dots().collect();
         theirs.spell_out(their_floor, &before);
-        // Who still has what ended here by its deadline may have counted on: that ends with it.
+        // A replica that still holds an expired version may have incremented it. Keep the version, so that those
+        // increments expire with it.
         let is_there =
             |version: &Version| version.expiry.is_some() && theirs.version(version.dot).is_some();
         let mut is_outlived = false;
@@ -276,7 +278,8 @@ impl Record {
             && self.is_forgettable(floor, false, now)
             && !self.siblings().iter().any(is_there)
         {
-            // By this node's clock it would stay for long, and differ from those who have forgotten it.
+            // Report a change if the record has yet to expire by this node's clock. Otherwise it could stay for a long
+            // time, and differ from the replicas that have dropped it.
             let is_gone = |dot: &Dot| theirs.history.covers(*dot) && theirs.version(*dot).is_none();
             is_outlived = self.last_deadline() > Some(now) && before.iter().all(is_gone);
             *self = Self::default();
@@ -284,13 +287,13 @@ impl Record {
         self.merge_into(floor, theirs, Floor::NONE) || is_outlived
     }
 
-    /// Has the history say all that `floor` says.
+    /// Adds all of `floor` to the history.
     pub fn know(&mut self, floor: &Floor) {
         self.history.join_floor(floor);
     }
 
-    /// Has the history say of its own versions, and of these, what `floor` says of them: for whoever does
-    /// not know the floor.
+    /// Extends the history over the live dots and `others` that only `floor` covers, for a receiver that does not know
+    /// the floor.
     pub fn spell_out(&mut self, floor: &Floor, others: &[Dot]) {
         let dots = self.dots().chain(others.iter().copied());
         let implied = dots.filter(|dot| floor.covers(*dot) && !self.history.covers(*dot));

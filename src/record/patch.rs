@@ -1,12 +1,13 @@
-//! A patch: what a write of a part of a long string is in the log and on the wire, where the rest of the string is
-//! there already. It says nothing that the whole record would not, and takes a bit of a bitmap for what it is.
+//! Patches: the form in which a partial write to a long string is logged and replicated, when the receiver already has
+//! the old value. A patch is equivalent to the full record, but setting one bit does not send the entire bitmap.
 //!
 //! ```text
 //! | 3 | changed: actor 4, hlc 8 | made: actor 4, hlc 8 | head length | head | value length | at | bytes ... |
 //! ```
 //!
-//! *Changed* names the version that must be there, *made* the one that it becomes. The head is all of the new record
-//! before its value, which stands last in records of one version. Frozen: `tests/fixtures/patch_v1.hex`.
+//! *Changed* is the dot of the version that the receiver must have, and *made* is the dot of the new version. The head
+//! is the new record up to its value, which comes last in a single-version record. `tests/fixtures/patch_v1.hex`
+//! freezes the format.
 
 use std::ops::Range;
 
@@ -16,19 +17,19 @@ use crate::types::{ActorIndex, Hlc};
 use crate::version::Dot;
 use crate::version::wire::{Reader, put_varint};
 
-/// The first byte, by which it is told from a collection's delta.
+/// The first byte, which distinguishes a patch from a collection's delta.
 const FORMAT: u8 = 3;
 
-/// The longest value that it makes: a field of BITFIELD begins within the longest string there may be, and ends up to
-/// eight bytes behind it.
+/// The longest value that a patch may produce. A BITFIELD field must start within the maximum string length, but can
+/// end up to eight bytes past it.
 const VALUE_BYTES_MAX: usize = MAX_LENGTH + 8;
 
-/// See the module's head.
+/// A change to one byte range of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch<'a> {
-    /// The version that it changes.
+    /// The version that the patch applies to.
     pub changed: Dot,
-    /// The version that it makes.
+    /// The version that the patch produces.
     pub made: Dot,
     head: &'a [u8],
     value_len: usize,
@@ -37,13 +38,13 @@ pub struct Patch<'a> {
 }
 
 impl<'a> Patch<'a> {
-    /// Is this one, and not a delta of a collection?
+    /// Whether `bytes` hold a patch, rather than a collection's delta.
     pub fn is(bytes: &[u8]) -> bool {
         bytes.first() == Some(&FORMAT)
     }
 
-    /// Of an encoded record whose value differs from that of `changed` in `part` alone, and in its length. `None`: it
-    /// has more than one version, or counts.
+    /// Builds the patch for an encoded record whose value differs from version `changed` only in `part` and in length.
+    /// Returns `None` if the record has several versions or counter state.
     pub fn of(record: &'a [u8], changed: Dot, part: &Range<usize>) -> Option<Self> {
         let version = plain(record).ok()??.version;
         let value = version.value?;
@@ -57,7 +58,7 @@ impl<'a> Patch<'a> {
         })
     }
 
-    /// Appends it.
+    /// Appends the encoded patch.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(64 + self.head.len() + self.bytes.len());
         out.push(FORMAT);
@@ -72,7 +73,7 @@ impl<'a> Patch<'a> {
         out.extend_from_slice(self.bytes);
     }
 
-    /// What [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         if reader.byte()? != FORMAT {
@@ -88,7 +89,7 @@ impl<'a> Patch<'a> {
         let head = reader.bytes(length)?;
         let (value_len, at) = (reader.varint()?, reader.varint()?);
         let bytes = reader.rest();
-        // A length beyond is damage: nobody makes room for it.
+        // An out-of-range length means corruption. Reject it before `apply` allocates that much.
         if value_len > VALUE_BYTES_MAX as u64
             || at > value_len
             || bytes.len() as u64 > value_len - at
@@ -105,7 +106,7 @@ impl<'a> Patch<'a> {
         })
     }
 
-    /// How the new record begins, if it is a simple one: without its value.
+    /// The new record without its value, if it is a simple record.
     pub fn simple(&self) -> Option<Simple<'a>> {
         match peek(self.head) {
             Ok(Peek::Simple(simple)) if simple.counted.is_none() => Some(simple),
@@ -118,7 +119,7 @@ impl<'a> Patch<'a> {
         self.value_len
     }
 
-    /// What is new of it.
+    /// The bytes that the patch writes.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -128,7 +129,7 @@ impl<'a> Patch<'a> {
         self.at..self.at + self.bytes.len()
     }
 
-    /// The whole of the new record, made of the value that it changes.
+    /// Applies the patch to the old `value`, and returns the new encoded record.
     pub fn apply(&self, value: &[u8]) -> Vec<u8> {
         let mut record = Vec::with_capacity(self.head.len() + self.value_len);
         record.extend_from_slice(self.head);
@@ -202,8 +203,8 @@ mod tests {
         }
     }
 
-    /// Whoever applies one makes room for all of its value, of which it need not bring a byte. A field at the very end of
-    /// the longest string was acknowledged, and refused when the log was read.
+    /// Even an empty patch allocates the full value, so the length is limited. The limit must allow a field at the very
+    /// end of the longest string, or log replay would reject an acknowledged write.
     #[test]
     fn no_patch_makes_a_string_that_is_too_long() {
         let whole = record(b"", 20, false);

@@ -1,5 +1,4 @@
-//! What readers are shown: one value under `lww`, all siblings to those who ask, and the context
-//! that goes with them.
+//! Reads of a record: the `lww` winner, the siblings, and their causal context.
 
 use std::borrow::Cow;
 
@@ -8,16 +7,15 @@ use super::{Cell, Kind, Record, Version};
 use crate::types::WallMs;
 use crate::version::{ActorTable, Dot, Floor, History, Interval};
 
-/// From so many siblings on, the log warns.
+/// The number of siblings at which the server logs a warning.
 pub const SIBLINGS_WARN: usize = 25;
 
-/// A client's write that would make more siblings is refused. Never a merge.
+/// A client write that would exceed this many siblings is rejected. A merge is never rejected.
 pub const SIBLINGS_MAX: usize = 100;
 
 impl Cell {
-    /// The version with the greatest (stamp, dot): the same on every node. It may be a tombstone or
-    /// expired, and then the answer is nil: a dead winner never uncovers a sibling. Increments are not
-    /// in it unless the cell is [as readers see it](Self::into_read).
+    /// The version with the greatest (stamp, dot), which is the same on every node. If it is deleted or expired, the
+    /// reply is nil: an older sibling never takes its place. Call [`Self::into_read`] first to include increments.
     pub fn winner(&self, actors: &ActorTable) -> Option<&Version> {
         let values = self.versions.iter().filter(|v| v.counts.run.is_none());
         let shown = winner(values, actors);
@@ -45,14 +43,14 @@ impl Record {
             .map_or(&[], |cell| cell.versions.as_slice())
     }
 
-    /// The versions of the string cell whose values may be seen.
+    /// The versions of the string cell that are neither deleted nor expired.
     pub fn live_siblings(&self, now: WallMs) -> impl Iterator<Item = &Version> {
         self.siblings()
             .iter()
             .filter(move |version| version.is_live(now))
     }
 
-    /// How many siblings the string cell has, tombstones too. Increments of several nodes are none.
+    /// The number of siblings in the string cell, including tombstones. Counter runs do not add siblings.
     pub fn sibling_count(&self) -> usize {
         let values = self.siblings().iter().filter(|v| v.counts.run.is_none());
         values.count().max(usize::from(!self.siblings().is_empty()))
@@ -63,7 +61,7 @@ impl Record {
         self.sibling_count() > 1 && self.live_siblings(now).next().is_some()
     }
 
-    /// The live versions of the string cell, and its deletes. An expired value is no delete: no client asked for one.
+    /// The live versions and tombstones of the string cell. Expired values are omitted, because no client deleted them.
     pub(crate) fn unexpired_siblings(&self, now: WallMs) -> impl Iterator<Item = &Version> {
         let is_delete = |version: &Version| version.value.is_none() && version.expiry.is_none();
         let siblings = self.siblings().iter();
@@ -76,14 +74,14 @@ impl Record {
         live.try_fold(now, |last, version| Some(last.max(version.expiry?)))
     }
 
-    /// How many siblings a write that has seen `context` would leave, itself among them.
+    /// The number of siblings after a write that has seen `context`, including the new version.
     pub fn sibling_count_after(&self, context: &History) -> usize {
         let unseen = |v: &&Version| v.counts.run.is_none() && !context.covers(v.dot);
         1 + self.siblings().iter().filter(unseen).count()
     }
 
-    /// Whether the version with this dot is kept here but loses to a greater stamp: the *hidden* of
-    /// an acknowledgement, upon which its coordinator mints once more.
+    /// Whether the version `dot` is stored but shadowed by a greater stamp. The replica then acknowledges the write as
+    /// *hidden*, and the coordinator restamps it.
     pub fn hides(&self, dot: Dot, actors: &ActorTable) -> bool {
         let is_it = |version: &Version| version.dot == dot && version.counts.run.is_none();
         self.cells.iter().any(|cell| {
@@ -92,8 +90,7 @@ impl Record {
         })
     }
 
-    /// The clock for a reader who is shown all siblings: the stored history, and what the floor
-    /// vouches for as far as the live dots reach.
+    /// The context for a reader that gets all siblings: the stored history, plus the floor up to the live dots.
     pub fn context(&self, floor: &Floor) -> History {
         let mut context = self.history.clone();
         for dot in self.dots() {
@@ -109,10 +106,10 @@ impl Record {
         context
     }
 
-    /// The context that a write returns to the client whose context was `seen` and whose own dot is
-    /// `own`: this record's clock minus the live dots that the client has not been shown, or its
-    /// next write would erase what it never saw. At most an interval per actor and two per unseen
-    /// sibling, however many rounds went before.
+    /// The context to return to a client that wrote `own` with the context `seen`.
+    ///
+    /// It is the record's clock minus the live dots that the client has not seen, so that the client's next write does
+    /// not erase them. It has at most one interval per actor and two per unseen sibling, after any number of writes.
     pub fn returned_context(&self, seen: &History, own: Dot, floor: &Floor) -> History {
         let mut context = self.context(floor);
         context.subtract(self.dots().filter(|&dot| dot != own && !seen.covers(dot)));
@@ -135,7 +132,7 @@ impl Record {
             .map(|cell| cell.kind)
     }
 
-    /// What readers see of it.
+    /// The record with its increments summed, as readers see it.
     pub(super) fn read(&self) -> Cow<'_, Self> {
         if self.is_counted() {
             Cow::Owned(self.clone().into_read())
@@ -149,7 +146,7 @@ impl Record {
         self.cells.iter().filter(|cell| cell.kind != Kind::Deadline)
     }
 
-    /// Whether no version has a value that anybody may see, not even as a masked sibling.
+    /// Whether every version is deleted or expired, including the siblings that lose under `lww`.
     pub fn is_dead(&self, now: WallMs) -> bool {
         self.read()
             .valued()
@@ -157,7 +154,7 @@ impl Record {
             .all(|version| !version.is_live(now))
     }
 
-    /// Whether some version still carries a value, expired or not: the key counts until it is reaped.
+    /// Whether any version still has a value, even an expired one. The key is counted until that value is dropped.
     pub fn has_value(&self) -> bool {
         self.read()
             .valued()
@@ -178,15 +175,17 @@ impl Record {
             .filter(|last| last.0 > 0)
     }
 
-    /// The last deadline of its values, also of those that were dropped past theirs.
+    /// The latest expiry time of any value, including expired values that were dropped.
     pub fn last_deadline(&self) -> Option<WallMs> {
         let versions = self.valued().flat_map(|cell| &cell.versions);
         versions.filter_map(|version| version.expiry).max()
     }
 
-    /// Whether the record may be dropped: nothing in it is live, and the floor says all that its
-    /// history and its tombstones say. A live sibling masked by a tombstone keeps both. How far runs of
-    /// increments were seen no floor says: that stays until whoever may go on with one has `heard` of it.
+    /// Whether the record can be garbage-collected: nothing is live, and the floor covers its history and tombstones. A
+    /// tombstone that shadows a live sibling therefore stays.
+    ///
+    /// A floor cannot replace notes on counter runs. They stay until every node that could continue a run has received
+    /// them, which the caller states with `heard`.
     pub fn is_forgettable(&self, floor: &Floor, heard: bool, now: WallMs) -> bool {
         (heard || !self.has_seen_runs())
             && self.is_dead(now)

@@ -1,9 +1,9 @@
-//! What a write does to its record. A dot is minted under the partition's lock (see
-//! [`mint`](crate::version::mint)) and joins the history with its interval; every write mints, also
-//! one that only removes (counterexample G1).
+//! Applies local writes to a record. The coordinator assigns a dot under the partition's lock (see
+//! [`mint`](crate::version::mint)), and the dot's interval joins the history. Every write gets a dot, even a removal
+//! (counterexample G1).
 //!
-//! Which versions go is decided by what the writer had *seen*, and that is an argument: a plain SET
-//! has seen its coordinator's whole record, `PUTCTX` what its context says.
+//! A write supersedes the versions that its writer had *seen*. A plain SET has seen the coordinator's entire record,
+//! and `PUTCTX` has seen the context that the client supplies.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -18,7 +18,7 @@ use crate::version::{ActorTable, Dot, Floor, History, Mint};
 pub struct Payload {
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// From when on it counts as deleted.
+    /// The time from which the value counts as deleted.
     pub expiry: Option<WallMs>,
     /// The time by which `lww` ranks it, if not the dot's.
     pub stamp: Option<Hlc>,
@@ -38,7 +38,7 @@ impl Payload {
         Self::default()
     }
 
-    /// The same, expiring.
+    /// Sets the expiry time.
     #[must_use]
     pub fn expiring(mut self, expiry: Option<WallMs>) -> Self {
         self.expiry = expiry;
@@ -57,8 +57,8 @@ impl Payload {
 }
 
 impl Record {
-    /// A write of the whole key that has seen `context`: `PUTCTX`. Versions of any cell that the
-    /// context covers go, others stay, and the history gains the context.
+    /// `PUTCTX`: writes the key with a causal context. Removes the versions that `context` covers from all cells, and
+    /// adds `context` to the history.
     pub fn write(
         &mut self,
         context: &History,
@@ -76,16 +76,15 @@ impl Record {
         self.put(mint, kind, element, payload, &gone);
     }
 
-    /// A write of the whole key that has seen all of this record: `SET` and every other overwrite.
-    /// Masked siblings and cells of other types go too.
+    /// `SET` and other overwrites: replaces all versions, including shadowed siblings and cells of other types.
     pub fn overwrite(&mut self, mint: Mint, kind: Kind, element: Bytes, payload: Payload) {
         let gone = self.counting(kind, &element, |_| true);
         self.cells.clear();
         self.put(mint, kind, element, payload, &gone);
     }
 
-    /// `DELCTX`: removes what `context` has seen. A string leaves a tombstone in its place, so that
-    /// the delete takes part in `lww`; a collection leaves its clock alone.
+    /// `DELCTX`: removes the versions that `context` covers. A string gets a tombstone, so that the delete takes part
+    /// in `lww`. A collection records the delete only in its clock.
     pub fn delete(&mut self, context: &History, mint: Mint) {
         let collection = !self.cells.is_empty() && self.cell(Kind::String, b"").is_none();
         if !collection {
@@ -106,8 +105,8 @@ impl Record {
         self.cover(mint);
     }
 
-    /// `DELCTX` of one type: removes what `context` has seen of its cells, and leaves all others, whatever
-    /// it has seen of them. Nothing but the mint joins the history: what was not here is not judged.
+    /// `DELCTX` for one type: removes the versions of `kind` that `context` covers, and leaves other types alone. Only
+    /// `mint` joins the history, so versions that have not arrived yet are unaffected.
     pub fn delete_kind(&mut self, context: &History, mint: Mint, kind: Kind) {
         for cell in self.cells.iter_mut().filter(|cell| cell.kind == kind) {
             cell.versions.retain(|version| !context.covers(version.dot));
@@ -116,8 +115,8 @@ impl Record {
         self.cover(mint);
     }
 
-    /// `DEL`: the same for a delete that has seen all of this record. A key that its coordinator
-    /// sees as absent is not to be deleted: such a `DEL` writes nothing.
+    /// `DEL`: like [`Self::delete`], but removes all versions. Do not call it for a key that the coordinator sees as
+    /// absent, because such a `DEL` writes nothing.
     pub fn delete_all(&mut self, mint: Mint) {
         let collection = !self.cells.is_empty() && self.cell(Kind::String, b"").is_none();
         if collection {
@@ -128,11 +127,12 @@ impl Record {
         }
     }
 
-    /// `EXPIRE`, `PERSIST` and `GETEX` on a string: the version that `lww` shows is minted anew with
-    /// another expiry. It keeps its stamp, so that it never hides a later value that was not seen
-    /// here (F13), and supersedes that version only, so that no masked sibling is lost to a
-    /// command that writes no value. Increments stay what they are, on the value with its new deadline.
-    /// `false`, and no change, if there is no live string.
+    /// `EXPIRE`, `PERSIST` and `GETEX` on a string: rewrites the `lww` winner with a new dot and expiry time. Returns
+    /// false and changes nothing if there is no live string.
+    ///
+    /// The version keeps its stamp, so it cannot shadow a later value that this node has not seen (counterexample F13).
+    /// It supersedes only the winner, because a command that writes no value must not drop siblings. Counter runs are
+    /// unchanged, and apply to the rewritten value.
     pub fn expire(
         &mut self,
         mint: Mint,
@@ -155,22 +155,21 @@ impl Record {
         };
         version.dot = mint.dot;
         version.expiry = expiry;
-        // A deleted value that was counted on.
+        // The winner is a tombstone if a deleted counter was incremented concurrently.
         version.value.get_or_insert(Bytes::from_static(b"0"));
         self.replace(shown, version);
         true
     }
 
-    /// The second mint of a write that a replica reported as *hidden* behind a greater stamp: the
-    /// same value under a later dot, superseding the write's own first dot and nothing else, so
-    /// that the version it was hidden behind stays as a sibling (F6, G5). `false` if `first` has
-    /// been superseded meanwhile: then there is nothing left to show.
+    /// Restamps a write that a replica reported as shadowed: stores the same value under a later dot. It supersedes
+    /// only `first`, so the version that shadowed it remains a sibling (counterexamples F6, G5). Returns false if
+    /// `first` has been superseded in the meantime.
     pub fn remint_own(&mut self, first: Dot, mint: Mint) -> bool {
         let Some(version) = self.version(first) else {
             return false;
         };
         let mut version = version.clone();
-        // An EXPIRE that was hidden stays where its value stands.
+        // A shadowed EXPIRE keeps the stamp of its value.
         if version.stamp == version.dot.hlc {
             version.stamp = mint.dot.hlc;
         }
@@ -180,9 +179,11 @@ impl Record {
         true
     }
 
-    /// Drops the values of versions that are past their expiry; dots and deadlines stay, since the
-    /// floor alone may forget them. Tells whether anything was dropped. What the deadline of a collection
-    /// rules is no such value: cells that it does not rule may still come.
+    /// Drops expired values, and returns whether there were any. Their dots and expiry times stay until the floor
+    /// covers them.
+    ///
+    /// A collection's deadline cell keeps its value, which lists the dots that expire. Elements outside that list may
+    /// still arrive.
     pub fn drop_expired_values(&mut self, now: WallMs) -> bool {
         let mut dropped = false;
         let cells = self.cells.iter_mut();
@@ -196,12 +197,12 @@ impl Record {
         dropped
     }
 
-    /// Adds a mint to the history: of a removal, which has no cell.
+    /// Adds `mint` to the history without storing a version, as a removal does.
     pub fn cover(&mut self, mint: Mint) {
         self.history.insert(mint.dot.actor, mint.interval());
     }
 
-    /// The versions of one cell that say something to counters, of those that a write has seen.
+    /// The versions of one cell that have counter state and that the write has `seen`.
     fn counting(&self, kind: Kind, element: &[u8], seen: impl Fn(Dot) -> bool) -> Versions {
         let cell = self.cell(kind, element).into_iter();
         let versions = cell.flat_map(|cell| &cell.versions);

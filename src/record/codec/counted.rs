@@ -1,14 +1,13 @@
-//! The simple form of a counter: a string that one actor alone has written, whose past is unbroken, and that
-//! it has added to. The number stands there as readers see it; GET does no sum, and INCR writes it anew.
+//! The simple form of a counter that only one actor has written, and whose history has no gaps. It stores the number
+//! that readers see, so GET computes no sum and INCR overwrites the digits.
 //!
 //! ```text
 //!   3 | flags | actor u32 | hlc u64 | [expiry u64] | [first u64] | [began u64] | [stamp u64] | [from i64] | digits
 //! ```
 //!
-//! `hlc` is that of the later of its two versions, `first` that of the other: the value below the run of
-//! increments, if there is one (SET, then INCR; or INCR, then EXPIRE). A counter that INCR has begun has
-//! none of the numbers in brackets but `began`, and on a cluster of one not even that: it costs what a plain
-//! string of its digits does.
+//! The record holds a run of increments and perhaps a base value (after SET then INCR, or INCR then EXPIRE). `hlc` is
+//! the time of the later version, and `first` is that of the earlier one. A counter created by INCR has no optional
+//! field except `began`. On a single node it omits that too, and is as small as a plain string of its digits.
 
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
@@ -20,50 +19,50 @@ use crate::record::{Cell, Counts, Kind, Record, Version};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, History, Interval};
 
-/// The run began right behind the value: `began` is not written.
+/// The run began one tick after the base value, so `began` is omitted.
 const FOLLOWS: u8 = 0x04;
-/// There is a value below the run.
+/// The run has a base value.
 const BELOW: u8 = 0x10;
-/// The value is the later of the two: a deadline was set.
+/// The base value is later than the run, because its expiry time was changed.
 const OVER: u8 = 0x20;
 const BEGAN: u8 = 0x40;
 const FROM: u8 = 0x80;
 
-/// What a counter's simple record holds beside its name, its deadline and the number that it shows.
+/// The state of a simple counter, apart from its dot, expiry time and current number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counted {
     /// When the last increment was made.
     pub last: Hlc,
     /// When the run of increments began.
     pub began: Hlc,
-    /// The number that it is added to.
+    /// The number that the run started from.
     pub from: i64,
-    /// The value that it is added to, if there is one; it is the number `from`.
+    /// The version that holds the base value `from`, if there is one.
     pub below: Option<Below>,
 }
 
-/// The value below a run.
+/// The version that holds a run's base value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Below {
-    /// When it was minted.
+    /// The time of its dot.
     pub hlc: Hlc,
     /// The time by which `lww` ranks it.
     pub stamp: Hlc,
 }
 
-/// The next time after a value's, for a run that follows it.
+/// The tick after `hlc`.
 fn behind(hlc: Hlc) -> Hlc {
     Hlc(hlc.0.saturating_add(1))
 }
 
 impl Counted {
-    /// When the earlier of two versions was minted.
+    /// The time of the earlier version, if there are two.
     pub(super) fn first(&self) -> Option<Hlc> {
         self.below.map(|below| below.hlc.min(self.last))
     }
 
-    /// The stamp that is not written: the value's own time, or that of a deadline set on a run without
-    /// a value, which ranks below all values.
+    /// The default stamp, which the encoding omits. It is the base value's own time, or 0 (below all values) if EXPIRE
+    /// created the base value after the run began.
     fn usual_stamp(&self, below: Below) -> Hlc {
         if below.hlc < self.began {
             below.hlc
@@ -72,7 +71,7 @@ impl Counted {
         }
     }
 
-    /// Flags, and the numbers that they promise.
+    /// The flags byte and the optional fields, in encoding order.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "most callers need the flags alone")]
     fn fields(&self, expiry: Option<WallMs>) -> (u8, [Option<u64>; 5]) {
@@ -191,7 +190,7 @@ pub(super) fn peek(flags: u8, rest: &[u8]) -> Result<Peek<'_>, CodecError> {
     }))
 }
 
-/// The record that the simple form stands for.
+/// Expands the simple form into a record.
 pub(super) fn record(simple: &Simple<'_>, counted: &Counted) -> Record {
     let digits = simple.value.unwrap_or_default();
     let version = |hlc: Hlc, value: &[u8]| Version {

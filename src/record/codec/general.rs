@@ -1,8 +1,8 @@
 //! The general form of the record encoding: any history, any cells.
 //!
-//! Versions that say something to counters have flags of their own, and more behind the stamp: of a run of
-//! increments its beginning and the number it is added to; then how far other runs were seen. They stand
-//! only where the first byte says so; whoever reads a frame compares the two.
+//! A version with counter state has extra flags, and extra fields after the stamp: the run's start time and starting
+//! number, then the notes on other runs. These are valid only if the format byte announces them. The decoder of the
+//! enclosing record or delta checks that.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -16,7 +16,7 @@ use crate::version::{Dot, History};
 
 /// The version is a run of increments.
 const RUN: u8 = 0x10;
-/// Its writer has seen runs of others.
+/// The version has notes on other runs, or receipts.
 const SEEN: u8 = 0x20;
 
 pub(super) fn encode(record: &Record, out: &mut Vec<u8>) {
@@ -84,7 +84,7 @@ pub(in crate::record) fn encode_version(version: &Version, out: &mut Vec<u8>) {
     put_value(&simple, out);
 }
 
-/// Flags, name, deadline and stamp.
+/// Appends the flags, dot, expiry time and stamp.
 fn put_head(version: &Simple<'_>, mut flags: u8, out: &mut Vec<u8>) {
     if version.expiry.is_some() {
         flags |= EXPIRY;
@@ -113,11 +113,10 @@ fn put_value(version: &Simple<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// What stands between history and version of a [`Plain`] record: one cell, a string, its empty name, one
-/// version.
+/// The bytes between the history and the version of a [`Plain`] record: one cell, a string, an empty name, one version.
 const ONE_STRING: [u8; 4] = [1, Kind::String as u8, 0, 1];
 
-/// All of it before the bytes of its value.
+/// Appends a plain record up to the bytes of its value.
 pub(super) fn begin_plain(plain: &Plain<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&[FORMAT, 0]);
     encode_history(&plain.history, out);
@@ -128,7 +127,7 @@ pub(super) fn begin_plain(plain: &Plain<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// The record, if it is a plain one in its one spelling; whatever else it may be, [`decode`] tells.
+/// Reads a canonically encoded plain record. Returns `None` for other input, which needs [`decode`].
 pub(super) fn plain(bytes: &[u8]) -> Result<Option<Plain<'_>>, CodecError> {
     let mut reader = Reader::new(bytes);
     if reader.bytes(2)? != [FORMAT, 0] {
@@ -144,7 +143,7 @@ pub(super) fn plain(bytes: &[u8]) -> Result<Option<Plain<'_>>, CodecError> {
     Ok(is_plain.then_some(plain))
 }
 
-/// The name of the version of a plain record, whose past is passed over; `None`: it is another.
+/// Reads the dot of a plain record, skipping the history. Returns `None` for any other record.
 pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
     const TELLING: u8 = EXPIRY | TOMBSTONE | STAMP;
     let mut reader = Reader::new(bytes);
@@ -162,7 +161,7 @@ pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
     Some(Dot::new(actor, Hlc(reader.varint().ok()?)))
 }
 
-/// The version with this dot, expiry and value, and nothing else.
+/// Appends a version that has only a dot, an expiry time and a value.
 #[inline]
 pub(in crate::record) fn encode_put_version(
     dot: Dot,
@@ -185,7 +184,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, CodecError> {
     // The caller has peeked at the format and the flags.
     reader.bytes(2)?;
     let history = decode_history(&mut reader)?;
-    // Nothing is reserved by a count: each cell grows the list only once its bytes were read.
+    // The count is untrusted, so do not reserve capacity for it.
     let mut cells: Vec<Cell> = Vec::new();
     for _ in 0..reader.varint()? {
         let cell = decode_cell(&mut reader, false)?;
@@ -206,7 +205,7 @@ pub(in crate::record) fn decode_history(reader: &mut Reader<'_>) -> Result<Histo
     decode_renamed(reader, Ok)
 }
 
-/// The same with other numbers for its actors.
+/// Decodes a history, and maps its actor indexes through `name`.
 #[inline]
 pub(in crate::record) fn decode_renamed(
     reader: &mut Reader<'_>,
@@ -226,7 +225,7 @@ pub(in crate::record) fn decode_renamed(
     Ok(history)
 }
 
-/// Passes over a history and checks nothing of it: for a look ahead, on which nothing rests.
+/// Skips a history without validating it. Only for prefetching, where a wrong result is harmless.
 pub(in crate::record) fn skip_history(reader: &mut Reader<'_>) -> Result<(), CodecError> {
     for _ in 0..reader.varint()? {
         reader.varint()?;
@@ -241,7 +240,7 @@ pub(in crate::record) fn decode_actor(reader: &mut Reader<'_>) -> Result<ActorIn
     Ok(ActorIndex(index))
 }
 
-/// One cell; without versions, in a delta, it was removed.
+/// Decodes one cell. Only a delta may have a cell without versions, which means a removal.
 pub(in crate::record) fn decode_cell(
     reader: &mut Reader<'_>,
     in_delta: bool,
@@ -264,10 +263,10 @@ pub(in crate::record) fn decode_cell(
     })
 }
 
-/// The kind and the name of a cell, and the dot, the expiry and the value of its only version, where they lie.
+/// A cell's kind and name, and the dot, expiry time and value of its only version, borrowed from the input.
 type PutCell<'a> = (Kind, &'a [u8], Option<(Dot, Option<WallMs>, &'a [u8])>);
 
-/// The beginning of a cell; all of it if [`encode_put_version`] has written its only version.
+/// Reads a cell's kind and name. Also reads its version, if there is only one and [`encode_put_version`] wrote it.
 #[inline]
 pub(in crate::record) fn put_cell<'a>(reader: &mut Reader<'a>) -> Option<PutCell<'a>> {
     let kind = Kind::from_code(reader.byte().ok()?)?;
@@ -286,7 +285,7 @@ pub(in crate::record) fn put_cell<'a>(reader: &mut Reader<'a>) -> Option<PutCell
     Some((kind, element, Some((dot, expiry, value))))
 }
 
-/// How many versions, and these, by dot.
+/// Decodes a count and that many versions, which must be sorted by dot.
 pub(in crate::record) fn decode_versions(
     reader: &mut Reader<'_>,
 ) -> Result<SmallVec<[Version; 1]>, CodecError> {
@@ -312,7 +311,7 @@ fn decode_version(reader: &mut Reader<'_>) -> Result<Version, CodecError> {
     })
 }
 
-/// A version, its value still in its bytes.
+/// Reads a version without copying its value.
 fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), CodecError> {
     let flags = reader.byte()?;
     if flags & !(EXPIRY | TOMBSTONE | STAMP | RUN | SEEN) != 0 {
@@ -359,7 +358,7 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
     Ok((version, counts))
 }
 
-/// At least one, in [order](Seen::order).
+/// Decodes a list of notes, which must be non-empty and [sorted](Seen::order).
 fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
     let mut all: Vec<Seen> = Vec::new();
     for _ in 0..reader.varint()? {

@@ -1,11 +1,11 @@
-//! Records of one plain version, whatever their past: what a string is that several nodes have written one
-//! after the other. After a change of seat nearly every key is one. Their history is taken apart and their
-//! value stays in its bytes, so that who overwrites, merges, compares or shows one decodes nothing.
+//! Plain records: strings with one version and any history. They result when several nodes write a key in turn, so
+//! nearly every key becomes one after a seat change. The history is decoded and the value is borrowed, so overwrites,
+//! merges, comparisons and reads need no full decode.
 
 use super::{CodecError, Peek, Simple, general, peek, simple_head};
 use crate::version::{Dot, History};
 
-/// A string of one version that does not count.
+/// A string with one version and no counter state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plain<'a> {
     /// The key's clock.
@@ -14,7 +14,7 @@ pub struct Plain<'a> {
     pub version: Simple<'a>,
 }
 
-/// The record of these bytes, if it is such a one; what does not decode is none either.
+/// Reads a plain record. Returns `None` for any other record, including a general one that fails to decode.
 pub fn plain(bytes: &[u8]) -> Result<Option<Plain<'_>>, CodecError> {
     match peek(bytes)? {
         Peek::Simple(version) => Ok(version.counted.is_none().then(|| Plain {
@@ -26,25 +26,25 @@ pub fn plain(bytes: &[u8]) -> Result<Option<Plain<'_>>, CodecError> {
     }
 }
 
-/// The name of the one version of such a record, for whoever has peeked at it and found it general. `None`: it
-/// has to be decoded.
+/// The dot of a plain record for which [`peek`] returned [`Peek::General`]. Returns `None` if the record needs a full
+/// decode.
 pub fn plain_dot(bytes: &[u8]) -> Option<Dot> {
     general::plain_dot(bytes)
 }
 
 impl Plain<'_> {
-    /// Is its history all that a simple record says?
+    /// Whether the history fits the simple form.
     pub(super) fn is_simple(&self) -> bool {
         self.history.len() == 1 && self.history == History::up_to(self.version.dot)
     }
 
-    /// Appends the record, in the one form that it has.
+    /// Appends the record's canonical encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.begin(out);
         out.extend_from_slice(self.version.value.unwrap_or_default());
     }
 
-    /// The same without the bytes of its value, with which it ends.
+    /// Like [`Self::encode`], but omits the value's bytes, which come last.
     pub fn begin(&self, out: &mut Vec<u8>) {
         if self.is_simple() {
             let (head, used) = simple_head(&self.version);

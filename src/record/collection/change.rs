@@ -1,4 +1,4 @@
-//! Elements are put and taken: digest, bytes, and what the tree lacks follow each of them.
+//! Inserts and removes elements, and updates the digest, the size and the list of unflushed cells.
 
 use super::form::Small;
 use super::order::{self, Created};
@@ -8,20 +8,20 @@ use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::version::{Dot, Floor, Mint};
 
-/// What a write has found in the place of its element.
+/// What a write to an element replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stood {
     /// The element is new.
     Nothing,
-    /// Values, of which nothing is left.
+    /// One or more values, which were dropped.
     Value,
-    /// Increments: the new version notes how far it has seen them.
+    /// A counter. The new version has notes on its runs.
     Counter,
 }
 
 impl Collection {
-    /// A minted write of one element that has seen all of its cell here. The dots that it supersedes
-    /// are given to `gone`. Below `settled` nobody else has anything to say any more.
+    /// Writes one element, superseding all its local versions, and calls `gone` with their dots. `settled` returns the
+    /// floor below which no other node can still change anything.
     pub fn put(
         &mut self,
         (kind, name): (Kind, &[u8]),
@@ -57,8 +57,9 @@ impl Collection {
         }
     }
 
-    /// What most writes are, made where the element stands and with one search: all of the collection is here, and of
-    /// the element nothing, or one plain version that `goes`. Otherwise nothing changes, and the value comes back.
+    /// The fast path of a write, which updates the element in place with one search. The collection must be fully
+    /// loaded, and the element must be missing or have one plain version that `goes` accepts. Otherwise returns the
+    /// value as the error, and changes no element.
     #[inline]
     pub(super) fn put_plain(
         &mut self,
@@ -132,8 +133,8 @@ impl Collection {
         Ok(before.map_or(Stood::Nothing, |_| Stood::Value))
     }
 
-    /// The same of an element that most likely stands behind all others: of one collection after the other of another.
-    /// True: it is new.
+    /// Writes an element that probably sorts last, as when copying another collection in order. Returns whether the
+    /// element is new.
     pub fn push(&mut self, (kind, name): (Kind, &[u8]), value: Value, mint: Mint) -> bool {
         let prefix = self.prefix(kind, name);
         let element = Element::new(prefix, Brief::from(name), mint.dot, value);
@@ -141,7 +142,7 @@ impl Collection {
         self.place((kind, true), element, |_| {}).is_none()
     }
 
-    /// Puts an element in the place of whatever stood there.
+    /// Inserts an element, and returns the one that it replaces.
     pub(super) fn place(
         &mut self,
         (kind, is_last): (Kind, bool),
@@ -197,7 +198,7 @@ impl Collection {
         old
     }
 
-    /// The removal of one element that has seen all of its cell here. Whoever removes mints as well:
+    /// Removes an element with all its local versions. A removal needs a dot too, so the caller must also call
     /// [`Self::cover`].
     pub fn take(&mut self, kind: Kind, name: &[u8], gone: impl FnMut(Dot)) -> Option<Element> {
         if self.stays_packed(kind) {
@@ -209,7 +210,7 @@ impl Collection {
         Some(self.taken(kind, old, gone))
     }
 
-    /// The same of the element before which `rank` others stand.
+    /// Like [`Self::take`], for the element at `rank`.
     pub fn take_at(&mut self, kind: Kind, rank: usize, gone: impl FnMut(Dot)) -> Option<Element> {
         // Only these are packed in the order of their trees.
         if matches!(kind, Kind::List | Kind::Set) && self.stays_packed(kind) {
@@ -221,7 +222,7 @@ impl Collection {
         Some(self.taken(kind, old, gone))
     }
 
-    /// The same of the member of a sorted set before which `rank` others stand by their scores.
+    /// Like [`Self::take`], for the sorted set member at `rank` in score order.
     pub fn take_scored(&mut self, rank: usize, gone: impl FnMut(Dot)) -> Option<Element> {
         if self.stays_packed(Kind::SortedSet) {
             return self.take_packed(|packed| packed.iter().nth(rank), gone);

@@ -1,5 +1,5 @@
-//! What concurrent writes have left side by side in a collection: cells of several types, and several
-//! versions of one element.
+//! Reports the conflicts that concurrent writes leave in a collection: cells of several types, and elements with
+//! several versions.
 
 use super::Collection;
 use crate::record::{Cell, Kind};
@@ -7,21 +7,20 @@ use crate::types::Hlc;
 use crate::version::{Floor, History};
 
 impl Collection {
-    /// The context for a reader who is shown all of it: its clock, and what the floor vouches for as far
-    /// as the live dots reach.
+    /// The context for a reader of the entire collection: the clock, plus the floor up to the live dots.
     pub fn context(&self, floor: &Floor) -> History {
         let mut context = self.clock.clone();
         self.digest.vouched(floor, &mut context);
         context
     }
 
-    /// No version of it was written earlier; `None`: it has none.
+    /// A lower bound on the timestamps of its versions. `None` if it never had one.
     pub fn first(&self) -> Option<Hlc> {
         self.digest.first()
     }
 
-    /// What a floor says of the time before that: of former lives of the key. Once they are forgotten its clock
-    /// does not.
+    /// The part of `floor` before [`Self::first`]. It covers earlier generations of the key, which the clock omits once
+    /// they are garbage-collected.
     pub fn before(&self, floor: &Floor) -> Floor {
         let first = self.first().unwrap_or(Hlc(u64::MAX));
         let last = Hlc(first.0.saturating_sub(1));
@@ -29,7 +28,7 @@ impl Collection {
         entries.collect()
     }
 
-    /// The types of which there are cells, with their number: a conflict if there is more than one.
+    /// Each type that has cells, with their count. More than one type is a conflict.
     pub fn types(&self) -> Vec<(Kind, usize)> {
         let values = self.single.iter().filter(|cell| {
             let versions = cell.versions.iter();
@@ -41,7 +40,7 @@ impl Collection {
         types
     }
 
-    /// Elements of which several versions stand side by side: walks over all of them.
+    /// The elements that have siblings. Scans the entire collection.
     pub fn divided(&self) -> impl Iterator<Item = Cell> + '_ {
         self.trees().iter().flat_map(|part| {
             let divided = part.elements.iter().filter(|element| element.is_divided());

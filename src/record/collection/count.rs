@@ -1,4 +1,4 @@
-//! Counters that are elements: HINCRBY and ZINCRBY, and what a value put over them has to note.
+//! Counter elements: HINCRBY, ZINCRBY, and writes that overwrite their results.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::record::{Kind, Version};
 use crate::version::{ActorTable, Dot, Floor, Mint};
 
 impl Collection {
-    /// The value that was put in the place of a counter notes how far it has seen the runs of others.
+    /// Adds notes on other actors' runs to a value that has just replaced a counter.
     pub(super) fn note_seen(
         &mut self,
         (kind, name): (Kind, &[u8]),
@@ -27,8 +27,8 @@ impl Collection {
         self.set_cell(kind, name, versions, &ActorTable::default());
     }
 
-    /// HINCRBY, ZINCRBY: a minted increment, with which an element has come to `to`. Dots of the cell that
-    /// it has seen are given to `known`, those that stay too: a delta names all of them.
+    /// HINCRBY, ZINCRBY: applies an increment that brings the element to `to`. Calls `known` with every dot that the
+    /// cell had, including those that stay, because the delta must cover them all.
     pub fn increment(
         &mut self,
         element: (Kind, &[u8]),
@@ -41,7 +41,7 @@ impl Collection {
         self.increment_with(element, to, mint, (settled, Receipts::NONE), actors, known);
     }
 
-    /// The same on a node that runs transactions.
+    /// Like [`Self::increment`], with transaction receipts.
     pub(crate) fn increment_with(
         &mut self,
         (kind, name): (Kind, &[u8]),
@@ -69,7 +69,8 @@ impl Collection {
         if let Some(run) = versions.iter_mut().find(|version| version.dot == mint.dot) {
             run.expiry = deadline;
         }
-        // Where the increment has replaced all versions by one, that one keeps the field's place: it becomes a value.
+        // If the increment folded all versions into one, store it as a value, so that the field keeps its insertion
+        // order.
         if let [only] = versions.as_mut_slice()
             && deadline.is_none()
             && self.keeps_order(kind)

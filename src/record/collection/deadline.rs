@@ -1,15 +1,15 @@
-//! When a collection ends, and what ends then: the cells that whoever gave it the deadline had seen, and what has been
-//! written since by somebody who knew of it. A cell that was added out of sight of both lives on (F13).
+//! Expiry of a collection. A deadline *covers* the elements that its writer had seen, and those written later by nodes
+//! that knew of it. Only these expire. An element that was added concurrently survives (counterexample F13).
 //!
-//! The deadline stands in a cell of its own, whose value says which dots it rules. So no cell carries a time:
+//! The deadline has its own cell, so elements need no expiry time. The cell's value lists the covered dots:
 //!
 //! ```text
-//!   nothing               all: nobody else had a copy
+//!   empty                 all dots, because there was no other replica
 //!   1 | then per actor: id 8, intervals ...
 //! ```
 //!
-//! What its own actor writes it rules in advance. Another that writes under it puts the same deadline beside it, no later
-//! in rank ([`Collection::join_deadline`]).
+//! A deadline covers all future writes of its own actor. Another actor that writes to the collection adds a sibling
+//! with the same expiry time and stamp ([`Collection::join_deadline`]).
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -22,14 +22,14 @@ use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint};
 
 const FORMAT: u8 = 1;
 
-/// All that an actor has minted, and will.
+/// All past and future dots of an actor.
 const EVER: Interval = Interval {
     from: Hlc(0),
     to: Hlc(u64::MAX),
 };
 
 impl Collection {
-    /// EXPIRE, PERSIST: a minted deadline over the one that stands here. It rules what is `seen`.
+    /// EXPIRE, PERSIST: replaces the deadline with one that covers the dots encoded in `seen`.
     pub fn put_deadline(
         &mut self,
         expiry: Option<WallMs>,
@@ -43,9 +43,11 @@ impl Collection {
         self.cover(mint);
     }
 
-    /// The deadline that stands here, once more, for what `mint`'s actor writes `from` this time on, and for nothing else
-    /// that is here: EXPIRE may not have seen it. The other stays: who gave it may go on writing under it. Its dots are
-    /// given to `known`: a delta shows them, and whoever takes it has heard of them.
+    /// Adds a sibling of the current deadline that covers the writes of `mint`'s actor, starting at `from`. It covers
+    /// no other local element, because EXPIRE may not have seen those.
+    ///
+    /// The existing versions stay, since their actors may keep writing under them. `known` gets their dots, because the
+    /// delta includes those versions and its history must cover them.
     pub fn join_deadline(
         &mut self,
         from: Hlc,
@@ -70,7 +72,7 @@ impl Collection {
         self.cover(mint);
     }
 
-    /// Takes the deadline away: a write that has seen it. True: there was one.
+    /// Removes the deadline, and calls `gone` with its dots. Returns whether there was one.
     pub fn take_deadline(&mut self, gone: impl FnMut(Dot)) -> bool {
         let versions = self.versions(Kind::Deadline, b"");
         self.set_single(Kind::Deadline, SmallVec::new());
@@ -78,7 +80,7 @@ impl Collection {
         !versions.is_empty()
     }
 
-    /// Has it one?
+    /// Whether the collection has a deadline cell.
     pub fn has_deadline(&self) -> bool {
         self.deadline_cell().is_some()
     }
@@ -87,7 +89,7 @@ impl Collection {
         self.single.iter().find(|cell| cell.kind == Kind::Deadline)
     }
 
-    /// Does it have a deadline that does not rule what this actor writes now?
+    /// Whether there is a deadline that does not cover new writes by `me`.
     pub fn is_ruled_by_others(&self, me: ActorIndex) -> bool {
         let Some(cell) = self.deadline_cell() else {
             return false;
@@ -98,7 +100,7 @@ impl Collection {
         !cell.versions.iter().any(rules_me)
     }
 
-    /// What a deadline rules that `me` mints now: all cells that are here.
+    /// Encodes the dots that a new deadline covers: all local cells, and all future writes by `me`.
     pub fn seen(&self, me: ActorIndex, floor: &Floor, actors: &ActorTable) -> Bytes {
         let mut seen = self.clock.clone();
         self.digest.vouched(floor, &mut seen);
@@ -119,13 +121,13 @@ impl Collection {
         bytes.into()
     }
 
-    /// What its deadline rules, if that is not all of it. Of several that have not seen each other the one that is shown
-    /// rules what any of them does.
+    /// The dots that the deadline covers, or `None` if it covers the entire collection. Among concurrent deadlines, the
+    /// winner applies to the union of their dots.
     fn ruled_part(&self, actors: &ActorTable) -> Option<History> {
         let mut ruled = History::default();
         for version in self.deadline_cell().iter().flat_map(|cell| &cell.versions) {
             let value = version.value.as_deref().unwrap_or_default();
-            // One that a later version wrote rules all, as all did once.
+            // An empty value covers everything, and so does an unknown format from a later release.
             if value.first() != Some(&FORMAT) || take_seen(value, actors, &mut ruled).is_err() {
                 return None;
             }
@@ -133,12 +135,12 @@ impl Collection {
         (!self.digest.is_within(&ruled)).then_some(ruled)
     }
 
-    /// Does its deadline end some of it only?
+    /// Whether some elements may survive the deadline.
     pub fn is_ruled_in_part(&self, actors: &ActorTable) -> bool {
         self.ruled_part(actors).is_some()
     }
 
-    /// What is left of it past its deadline: its clock, and what that does not rule.
+    /// The record that remains after expiry: the clock, and the versions that the deadline does not cover.
     pub fn past_deadline(&self, actors: &ActorTable) -> Record {
         let Some(ruled) = self.ruled_part(actors) else {
             return self.without_parts();
@@ -151,7 +153,7 @@ impl Collection {
         Record::from_parts(history, cells)
     }
 
-    /// Its clock, and the cells that are one to a kind, but for its deadline.
+    /// A record of the clock and the singleton cells, without the deadline.
     pub(crate) fn without_parts(&self) -> Record {
         let single = self.single.iter();
         let left = single.filter(|cell| cell.kind != Kind::Deadline).cloned();
@@ -159,7 +161,7 @@ impl Collection {
     }
 }
 
-/// Appends what is ruled of one actor's; of one that is not known nothing is here.
+/// Appends the covered intervals of one actor. Skips an unknown actor, which has no local writes.
 fn put_actor(out: &mut Vec<u8>, actor: ActorIndex, intervals: &[Interval], actors: &ActorTable) {
     if let Some(name) = actors.actor(actor) {
         out.extend_from_slice(&name.0.to_le_bytes());
@@ -177,7 +179,7 @@ fn version((expiry, stamp): (Option<WallMs>, Hlc), seen: Bytes, dot: Dot) -> Ver
     }
 }
 
-/// Adds what a deadline rules to `ruled`. An actor that is not known here has written nothing here.
+/// Decodes a deadline's value, and adds its dots to `ruled`. Skips unknown actors, which have no local writes.
 fn take_seen(value: &[u8], actors: &ActorTable, ruled: &mut History) -> Result<(), WireError> {
     let mut reader = Reader::new(value);
     reader.byte()?;
@@ -201,7 +203,7 @@ mod tests {
 
     const ME: ActorIndex = ActorIndex(0);
 
-    /// Two members, of this actor and of another.
+    /// A set with one member from this actor and one from another.
     fn set(actors: &ActorTable) -> Collection {
         let mut set = Collection::new(History::default(), 1, [7; 16]);
         for (actor, hlc) in [(0, 5), (1, 9)] {
@@ -240,7 +242,7 @@ mod tests {
         assert!(set.is_ruled_in_part(&actors));
         let left = set.past_deadline(&actors);
         assert_eq!(left.cells().len(), 1);
-        // As earlier versions wrote it, and as later ones may.
+        // The value of an earlier release, and a possible future format.
         for value in [&b""[..], b"\x02whatever"] {
             set.put_deadline(Some(WallMs(1)), value.into(), mint, |_| {});
             assert!(!set.is_ruled_in_part(&actors));

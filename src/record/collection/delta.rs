@@ -1,15 +1,14 @@
-//! A delta: changed cells with the dots that they now have, and the history that the change adds: each
-//! new dot's interval, and exactly the dots that went. It is what one write of a collection is in the
-//! log, on the wire and in a hint, and costs what it changes, not what the key holds.
+//! Deltas: the form of a collection write in the commit log, on the wire and in a hint. A delta holds the changed cells
+//! with their current versions. Its history has each new dot's interval and exactly the dots that were removed. Its
+//! size depends on the change, not on the size of the collection.
 //!
 //! ```text
 //! | format 1 | flags 0 | history | number of cells | kind | element | number of versions | versions ...
 //! ```
 //!
-//! History and versions are written as in the general form of a record. Cells stand sorted by (kind,
-//! element), each once: a delta that named a cell twice would undo itself when it came again. Version
-//! 2 is that of deltas whose cells count (HINCRBY, ZINCRBY), and of no others. Both are frozen:
-//! `tests/fixtures/delta_v*.hex` must open for ever.
+//! History and versions are encoded as in a general record. Cells are unique and sorted by (kind, element), because a
+//! delta that listed a cell twice would undo itself when redelivered. A delta uses version 2 if and only if it has
+//! counter state (HINCRBY, ZINCRBY). Both versions are frozen: `tests/fixtures/delta_v*.hex` must always decode.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,13 +26,13 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{Dot, Floor, History};
 
-/// The format version: the first byte of every delta whose cells do not count.
+/// The format version, and first byte, of a delta without counter state.
 pub const FORMAT: u8 = 1;
 
-/// The first byte of every delta with a cell that does.
+/// The first byte of a delta with counter state.
 const COUNTING: u8 = 2;
 
-/// See the module's head.
+/// The changes that a write makes to a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     /// What it adds to the key's clock.
@@ -50,12 +49,12 @@ impl Delta {
             .flat_map(|cell| cell.versions.iter().map(|version| version.dot))
     }
 
-    /// The record that it is to a copy that has nothing: its cells under its history.
+    /// The record that results from applying the delta to an empty replica.
     pub fn record(&self) -> Record {
         Record::from_parts(self.history.clone(), self.cells.clone())
     }
 
-    /// What all are together: to take it in is to take in one after the other.
+    /// Combines deltas into one that has the same effect as merging each in turn.
     pub fn joined(all: impl IntoIterator<Item = Self>) -> Self {
         let mut history = History::default();
         let mut cells: BTreeMap<(Kind, Bytes), SmallVec<[Version; 1]>> = BTreeMap::new();
@@ -84,7 +83,7 @@ impl Delta {
         Self { history, cells }
     }
 
-    /// The same with other numbers for its actors.
+    /// Maps every actor index in the delta through `name`.
     pub fn renamed<E>(
         mut self,
         mut name: impl FnMut(ActorIndex) -> Result<ActorIndex, E>,
@@ -126,7 +125,7 @@ impl Delta {
         Some((kind, name, score.map(f64::from_le_bytes)))
     }
 
-    /// The delta that the bytes stand for. Allocates no more than a small multiple of their length.
+    /// Decodes a delta. Allocates at most a small multiple of the input's length.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let counting = match (reader.byte()?, reader.byte()?) {
@@ -152,19 +151,20 @@ impl Delta {
     }
 }
 
-/// What most deltas are, still in its bytes: one element with one plain version, which its history covers.
+/// The most common delta, read in place: one element with one plain version, which the history covers.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
     /// What it adds to the key's clock.
     pub history: History,
-    /// Which element.
+    /// The element's kind and name.
     pub cell: (Kind, &'a [u8]),
     /// Its dot and its value.
     pub version: (Dot, &'a [u8]),
 }
 
 impl<'a> Put<'a> {
-    /// Reads one, and gives its actors other numbers. `None`: whatever else it is, [`Delta::decode`] tells.
+    /// Reads a put, and maps its actor indexes through `name`. Returns `None` for other input, which needs
+    /// [`Delta::decode`].
     #[inline]
     pub fn read(bytes: &'a [u8], name: impl Fn(ActorIndex) -> Option<ActorIndex>) -> Option<Self> {
         let puts = Puts::read(bytes, name)?;
@@ -179,7 +179,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// Appends the delta of cells as `collection` now has them. The names are sorted, each once.
+/// Appends a delta with the current state of the named cells. `names` must be sorted and unique.
 pub fn encode_changed<'n>(
     collection: &Collection,
     history: &History,
@@ -223,7 +223,7 @@ pub fn encode_changed<'n>(
     }
 }
 
-/// What a delta says of the past: what its change has added, unless a rule is planted.
+/// The history to send in a delta. It is `history` unless a bug is injected.
 pub(super) fn told<'h>(collection: &'h Collection, history: &'h History) -> &'h History {
     if is_planted(Wrong::ClockBeforeCells) {
         collection.clock()
@@ -232,7 +232,7 @@ pub(super) fn told<'h>(collection: &'h Collection, history: &'h History) -> &'h 
     }
 }
 
-/// The same of one cell that is known to be plain: it is not looked up.
+/// Like [`encode_changed`] for one cell that is known to be plain, without looking it up.
 pub fn encode_put(
     collection: &Collection,
     history: &History,
@@ -245,8 +245,11 @@ pub fn encode_put(
     general::encode_put_version(dot, None, value, out);
 }
 
-/// The same of a new collection: all cells of `kind`, none of which counts, and these that are one to a kind, sorted. They
-/// stand in another order here than in a delta, and looking up each of a million would take longer than all the rest.
+/// Like [`encode_changed`] for a new collection. Encodes all cells of `kind`, which must have no counter state, and the
+/// singleton cells in `single`, which must be sorted.
+///
+/// A delta orders cells differently from a collection. This sorts the encoded cells, because looking up each of a
+/// million names would dominate the cost.
 pub fn encode_new(
     collection: &Collection,
     history: &History,

@@ -1,5 +1,5 @@
-//! The XOR of the live dots, kept as they come and go. Dots of one actor are added up under its local
-//! index; the actor's own name, which is the same on every node, comes in when the digest is asked for.
+//! An incrementally updated XOR of a collection's live dots. It keeps one sum per local actor index. The actor's ID,
+//! which is the same on every node, is mixed in when the digest is read.
 
 use smallvec::SmallVec;
 
@@ -9,7 +9,6 @@ use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{Dot, Floor, History, Interval};
 
-/// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Digest {
     sums: SmallVec<[Sum; 2]>,
@@ -19,16 +18,16 @@ pub(super) struct Digest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sum {
     actor: ActorIndex,
-    /// The XOR of their times, mixed.
+    /// The XOR of their hashed timestamps.
     times: u64,
-    /// No live dot is earlier,
+    /// A lower bound on the live dots.
     first: Hlc,
-    /// and none is later.
+    /// An upper bound on the live dots.
     last: Hlc,
 }
 
 impl Digest {
-    /// A dot comes, or goes.
+    /// Adds a dot, or removes it if it is present.
     #[inline]
     pub(super) fn toggle(&mut self, dot: Dot) {
         let mixed = mixed(dot.hlc);
@@ -52,8 +51,8 @@ impl Digest {
         });
     }
 
-    /// Does a history cover every live dot? Told without a look at any of them: of a history with gaps
-    /// it says no.
+    /// Whether `history` covers every live dot, judged from the bounds alone. Returns false if the history has a gap
+    /// between 0 and an actor's upper bound.
     pub(super) fn is_covered_by(&self, history: &History) -> bool {
         let from_birth = |sum: &Sum| {
             let (first, last) = (Dot::new(sum.actor, Hlc(0)), Dot::new(sum.actor, sum.last));
@@ -62,7 +61,7 @@ impl Digest {
         self.sums.iter().all(from_birth)
     }
 
-    /// The same of one that may begin with the first of them.
+    /// Like [`Self::is_covered_by`], but the history may start at each actor's lower bound.
     pub(super) fn is_within(&self, history: &History) -> bool {
         let mut live = self.sums.iter().filter(|sum| sum.times != 0);
         live.all(|sum| {
@@ -71,7 +70,7 @@ impl Digest {
         })
     }
 
-    /// No live dot is earlier; `None`: there never was one.
+    /// A lower bound on the live dots. `None` if there never was one.
     pub(super) fn first(&self) -> Option<Hlc> {
         self.sums.iter().map(|sum| sum.first).min()
     }
@@ -82,7 +81,7 @@ impl Digest {
         live.any(|sum| sum.actor == actor)
     }
 
-    /// Adds to a history what a floor vouches for, as far as the live dots reach.
+    /// Adds `floor` to `history`, up to each actor's upper bound.
     pub(super) fn vouched(&self, floor: &Floor, history: &mut History) {
         for sum in &self.sums {
             if let Some(end) = floor.get(sum.actor) {
@@ -91,7 +90,7 @@ impl Digest {
         }
     }
 
-    /// A floor, as far as it may concern live dots.
+    /// The part of `floor` that may cover live dots.
     pub(super) fn reached_by(&self, floor: &Floor) -> Floor {
         let live = self.sums.iter().filter(|sum| sum.times != 0);
         live.filter_map(|sum| {
@@ -113,7 +112,7 @@ impl Digest {
         !self.sums.iter().any(covers)
     }
 
-    /// Appends it: how many actors, and of each its number, the sum, the first and the last time.
+    /// Appends the number of actors, then each actor's index, sum and bounds.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.sums.len() as u64);
         for sum in &self.sums {
@@ -140,7 +139,7 @@ impl Digest {
         Ok(digest)
     }
 
-    /// The same on every node that holds the same live dots. `None`: an actor is not known.
+    /// The digest, which is equal on all nodes that hold the same live dots. `None` if an actor is unknown.
     pub(super) fn value(&self, actors: &[Actor]) -> Option<u64> {
         let live = self.sums.iter().filter(|sum| sum.times != 0);
         let mut value = 0;
@@ -158,7 +157,7 @@ fn mixed(hlc: Hlc) -> u64 {
     mix(hlc.0)
 }
 
-/// Spreads 64 bits over 64 bits. Clients choose none of them, so a mixer is enough.
+/// A 64-bit mixer. Clients cannot choose the input, so a keyed hash is unnecessary.
 fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

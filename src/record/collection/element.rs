@@ -1,4 +1,4 @@
-//! One element: the winner of its cell, its increments added up, and whatever stands behind it.
+//! One element of a collection: the value that readers see, and the versions from which it is derived.
 
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
@@ -15,20 +15,20 @@ use crate::types::{Hlc, WallMs};
 use crate::version::wire::put_varint;
 use crate::version::{ActorTable, Dot};
 
-/// What few elements have.
+/// State that most elements do not need.
 #[derive(Clone, Debug)]
 enum Extra {
     /// Its one version has overwritten a hash field that was created at this time.
     Created(Hlc),
     /// Its one version is a hash field with a TTL.
     Expiring { stamp: Hlc, at: WallMs },
-    /// Its one version is a run of increments that nobody else has a part in.
+    /// Its one version is a run of increments, without notes.
     Run(Run),
     /// Siblings, or more about its one version.
     Siblings(Box<Siblings>),
-    /// What is shown is a sum. All versions, by dot.
+    /// The visible value is a sum. Holds all versions, sorted by dot.
     Counted(Box<[Version]>),
-    /// What is shown is the join of concurrent values of a stream's element. All versions, by dot.
+    /// The visible value is the join of concurrent values of a stream's element. Holds all versions, sorted by dot.
     Joined(Box<[Version]>),
 }
 
@@ -44,7 +44,7 @@ struct Siblings {
     others: SmallVec<[Version; 1]>,
 }
 
-/// See the module's head.
+/// A cell in memory, with its visible value precomputed: the `lww` winner plus any increments.
 #[derive(Clone, Debug)]
 pub struct Element {
     prefix: u64,
@@ -68,7 +68,8 @@ impl Item for Element {
     }
 }
 
-/// Where an element stands: by its hash, in a list by its position, and in a stream by its name.
+/// The place of an element. It derives from the position in a list, the name in a stream, and otherwise the name's
+/// hash.
 #[inline]
 pub(super) fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
     if kind == Kind::Stream {
@@ -98,7 +99,7 @@ impl Element {
         }
     }
 
-    /// The same plain element, of a hash field that was created at this time.
+    /// Sets the creation time of a plain hash field.
     #[inline]
     pub(super) fn created_at(mut self, created: Hlc) -> Self {
         self.set_created(created);
@@ -123,7 +124,7 @@ impl Element {
         old
     }
 
-    /// The element that shows the winner of these versions, or their sum; none if there are none.
+    /// Builds an element that shows the winner or the sum of `versions`. Returns `None` if they are empty.
     pub(super) fn from_versions(
         kind: Kind,
         prefix: u64,
@@ -150,7 +151,7 @@ impl Element {
         Some(element.with_versions(kind, versions))
     }
 
-    /// Adds the versions to an element that has the dot and the value which they show.
+    /// Attaches `versions` to an element whose dot and value were derived from them.
     pub(super) fn with_versions(
         mut self,
         kind: Kind,
@@ -253,7 +254,7 @@ impl Element {
         }
     }
 
-    /// Does its cell say anything that only counters say?
+    /// Whether the element has counter state.
     pub fn is_counted(&self) -> bool {
         matches!(
             self.extra.as_deref(),
@@ -261,7 +262,7 @@ impl Element {
         )
     }
 
-    /// Do other versions stand beside the one that is shown?
+    /// Whether the visible version has siblings.
     pub(super) fn is_divided(&self) -> bool {
         self.siblings()
             .is_some_and(|siblings| !siblings.others.is_empty())
@@ -313,7 +314,7 @@ impl Element {
         &self.name
     }
 
-    /// Takes it apart: its name, and the value that was shown.
+    /// Splits the element into its name and visible value.
     pub fn into_parts(self) -> (Brief, Value) {
         (self.name, self.value)
     }
@@ -328,7 +329,7 @@ impl Element {
         self.dot
     }
 
-    /// Has it one version, with nothing but a dot, a value and a creation time?
+    /// Whether it has one version, with only a dot, a value and a creation time.
     #[inline]
     pub(super) fn is_plain(&self) -> bool {
         matches!(self.extra.as_deref(), None | Some(Extra::Created(_)))
@@ -347,8 +348,8 @@ impl Element {
         shown.into_iter().chain(others)
     }
 
-    /// Logical bytes: the element, its share of its leaf's slack, and what of name and value stands apart,
-    /// with what the allocator adds.
+    /// The logical size: the element, its share of the leaf's unused space, and its heap allocations with their
+    /// overhead.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         const SLOT: usize = size_of::<Element>() * 4 / 3;

@@ -1,23 +1,23 @@
-//! An excerpt of a large collection: its size, its landmarks, and the elements that somebody has asked for, without
-//! their versions. Another node holds it as the table holds a collection of the tree, in part, and runs a command or a script on it.
-//! What that lacks is asked for, and what it has changed goes back, element by element.
+//! Excerpts: subsets of a large collection that are sent to another node. An excerpt has the collection's size, its
+//! landmarks and the requested elements, without their versions. The receiver treats it as a partly loaded collection,
+//! and runs a command or script on it. It requests missing elements (*lacks*), and sends back those that it changed.
 //!
 //! ```text
 //! excerpt: | 255 | version 1 | kind | elements | landmarks | item ... |
 //! changes: | 255 | version 1 | kind | item ... |
 //! lacks:   | item ... |
-//! item:    | 0 | name |                           no such element; lacked: its cell
+//! item:    | 0 | name |                           no such element; in lacks: a request for this cell
 //!          | 1 | name | value |                   an element
-//!          | 2 | place 8 | place 8 |              all between these are among the items
-//!          | 3 | mark | mark |                    the same by score
-//!          | 4 | kind | back | cells | place 8 |  lacked: a stretch
-//!          | 5 | back | members | mark | mark |   lacked: the same by score
+//!          | 2 | place 8 | place 8 |              the items include all elements in this range
+//!          | 3 | mark | mark |                    the items include all members in this score range
+//!          | 4 | kind | back | cells | place 8 |  in lacks: a request for a range
+//!          | 5 | back | members | mark | mark |   in lacks: a request for a score range
 //!          | 6 | name | deadline | value |        a hash field with a TTL
 //!          | 7 | count | first | last |           all fields with a TTL; it is the first item
 //! ```
 //!
-//! Names and values have their lengths before them; a lacked name its kind, too. No payload of DUMP begins with 255.
-//! Frozen: `tests/fixtures/excerpt_v1.hex`.
+//! Names and values are length-prefixed, and a requested name is also preceded by its kind. No DUMP payload starts
+//! with 255. `tests/fixtures/excerpt_v1.hex` freezes the format.
 
 use super::field_index::{FieldIndex, Summary};
 use super::ranks::Landmarks;
@@ -42,10 +42,10 @@ const SPAN: u8 = 5;
 const EXPIRING: u8 = 6;
 const DEADLINES: u8 = 7;
 
-/// Elements that were put, each with its value, or removed.
+/// Changed elements with their new values. `None` means a removal.
 pub type Changes<'b> = Vec<(&'b [u8], Option<Value>)>;
 
-/// Are these bytes an excerpt, and no payload of DUMP?
+/// Whether `bytes` hold an excerpt, rather than a DUMP payload.
 pub fn is_excerpt(bytes: &[u8]) -> bool {
     bytes.starts_with(&BEGINNING)
 }
@@ -61,7 +61,7 @@ impl Lack {
         }
     }
 
-    /// Appends it. Who lacks all needs no excerpt.
+    /// Appends the request. [`Lack::All`] appends nothing, because it needs the full collection rather than an excerpt.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Cells(cells) => cells.iter().for_each(|(kind, name)| {
@@ -83,7 +83,7 @@ impl Lack {
         }
     }
 
-    /// All that were appended.
+    /// Decodes a sequence of requests written by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Vec<Self>, CodecError> {
         let (reader, mut lacks, mut names) = (&mut Reader::new(bytes), Vec::new(), Vec::new());
         while !reader.is_empty() {
@@ -110,14 +110,15 @@ impl Lack {
 }
 
 impl Collection {
-    /// The kind of an excerpt with what is lacked; `None`: it would be no less than the whole, or not say all.
+    /// The kind of an excerpt that answers `lacks`. Returns `None` if an excerpt would be no smaller than the
+    /// collection, or could not represent it.
     pub fn excerpt_kind(&self, lacks: &[Lack]) -> Option<Kind> {
         let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
         self.large_kind()
             .filter(|kind| self.has_elements_alone() && cells < self.count(*kind))
     }
 
-    /// That excerpt. What is lacked must be here (`Reach::Lacked`).
+    /// Encodes the excerpt that answers `lacks`. The requested cells must be loaded (`Reach::Lacked`).
     pub fn excerpt(&self, kind: Kind, lacks: &[Lack]) -> Vec<u8> {
         let mut out = [&BEGINNING[..], &[kind as u8]].concat();
         put_varint(&mut out, self.count(kind) as u64);
@@ -126,7 +127,7 @@ impl Collection {
             out.push(DEADLINES);
             summary.encode(&mut out);
         }
-        // The key may have had another type when something was lacked.
+        // The key may have changed type since a request was made.
         for lack in lacks {
             match lack {
                 Lack::Cells(cells) => {
@@ -183,7 +184,7 @@ impl Collection {
         to.encode(out);
     }
 
-    /// The same of hash fields by their deadlines.
+    /// Like [`Self::put_span`], for hash fields in deadline order.
     fn put_deadlines(&self, span: &Span, out: &mut Vec<u8>) {
         let (mut from, mut to) = (span.from.clone(), span.to.clone());
         let mut all = self.fields_between(&from, &to);
@@ -204,8 +205,8 @@ impl Collection {
         to.encode(out);
     }
 
-    /// The collection of an excerpt, in part: all of it as if it had been written with one dot. `serial`: a number by
-    /// chance, by which it is known again and its elements are drawn.
+    /// Builds a partly loaded collection from an excerpt, giving every element the same `dot`. `serial` is a random
+    /// number that identifies this copy and seeds its random sampling.
     pub fn from_excerpt(
         bytes: &[u8],
         (dot, actors): (Dot, &ActorTable),
@@ -226,7 +227,7 @@ impl Collection {
             landmarks: Landmarks::decode(reader, count)?,
         };
         head.clock.insert_dot(dot);
-        // It stands for what is not here: no context has seen that.
+        // This dot represents the missing elements, so that no context covers the entire collection.
         head.digest
             .get_or_insert_default()
             .toggle(Dot::new(dot.actor, Hlc(u64::MAX)));
@@ -259,7 +260,7 @@ impl Collection {
         Ok(made)
     }
 
-    /// What has changed of the collection of an excerpt.
+    /// Takes and encodes the changes to a collection that was built from an excerpt.
     pub fn take_changes(&mut self) -> Option<Vec<u8>> {
         let mut out = [&BEGINNING[..], &[self.kinds().next()? as u8]].concat();
         for changed in self.take_changed() {
@@ -274,7 +275,7 @@ impl Collection {
     }
 }
 
-/// What [`Collection::take_changes`] has written, or anybody else.
+/// Decodes and validates the output of [`Collection::take_changes`]. The input is untrusted.
 pub fn decode_changes(bytes: &[u8]) -> Result<(Kind, Changes<'_>), CodecError> {
     let ((kind, mut reader), mut changes) = (begin(bytes)?, Vec::new());
     while !reader.is_empty() {
@@ -300,7 +301,7 @@ pub fn decode_changes(bytes: &[u8]) -> Result<(Kind, Changes<'_>), CodecError> {
     Ok((kind, changes))
 }
 
-/// The last of so many among these ranks, counted forth or back; `None`: there are fewer.
+/// The `count`th rank from the front or the back. `None` if there are fewer.
 fn last_of(mut ranks: std::ops::Range<usize>, is_back: bool, count: usize) -> Option<usize> {
     if is_back {
         ranks.nth_back(count - 1)

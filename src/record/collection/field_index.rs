@@ -123,7 +123,7 @@ impl Unread {
     }
 }
 
-/// See the module's head.
+/// The deadline index of one hash.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FieldIndex {
     loaded: Ordered<Entry>,
@@ -148,7 +148,7 @@ impl FieldIndex {
         })
     }
 
-    /// A field was read from disk.
+    /// Adds a field that was read from disk.
     pub(super) fn learn(&mut self, field: Brief, at: WallMs) {
         self.loaded.insert(Entry { at, field });
         if let Some(unread) = &mut self.unread {
@@ -157,7 +157,8 @@ impl FieldIndex {
         self.unread.take_if(|unread| unread.count == 0);
     }
 
-    /// Every field between two marks was read. False: the index on disk lacks some that the header counts.
+    /// Records that every field between two marks was read. Returns false if the index on disk lacks fields that the
+    /// header counts.
     pub(super) fn learned(&mut self, from: &Mark, to: &Mark) -> bool {
         let Some(unread) = &mut self.unread else {
             return true;
@@ -170,13 +171,13 @@ impl FieldIndex {
         self.unread.take_if(|it| it.from >= it.to).is_none()
     }
 
-    /// All fields were read into a collection with this index.
+    /// Adopts the index of the fully loaded collection.
     pub(super) fn complete(&mut self, whole: Option<Box<Self>>) {
         self.loaded = whole.map(|whole| whole.loaded).unwrap_or_default();
         self.unread = None;
     }
 
-    /// The disk has the entries as they are.
+    /// Marks the index on disk as up to date.
     pub(super) fn forget_moves(&mut self) {
         self.moves.clear();
     }
@@ -191,7 +192,7 @@ impl FieldIndex {
 }
 
 impl Collection {
-    /// A field's deadline has changed. A missing field has none.
+    /// Updates the index after a field's deadline has changed. A missing field has no deadline.
     #[cold]
     pub(super) fn move_deadline(
         &mut self,
@@ -217,7 +218,7 @@ impl Collection {
         }
     }
 
-    /// The entries that the disk lacks, or must lose. Call it before [`Self::take_changed`].
+    /// Takes the entries to add to or remove from the index on disk. Call it before [`Self::take_changed`].
     pub(crate) fn take_deadline_entries(&mut self) -> Vec<Indexed> {
         let is_kept = self.is_kept();
         let Some(index) = &mut self.field_index else {
@@ -239,7 +240,7 @@ impl Collection {
         changed.filter_map(|moves| moves.last().cloned()).collect()
     }
 
-    /// `None`: no field has a TTL.
+    /// A summary of the field TTLs. `None` if no field has one.
     #[inline]
     pub(crate) fn field_deadlines(&self) -> Option<Summary> {
         let index = self.field_index.as_deref()?;
@@ -268,7 +269,7 @@ impl Collection {
         all.flat_map(move |index| index.loaded.range(0..count).map(|entry| &entry.field))
     }
 
-    /// How many those are.
+    /// The number of expired fields in memory.
     #[inline]
     pub(crate) fn expired_count(&self, now: WallMs) -> usize {
         let index = self.field_index.as_deref();

@@ -22,7 +22,7 @@ use crate::types::WallMs;
 /// The end of a packed list is found by a scan, so a longer list is faster as a tree.
 const LIST_ELEMENTS_MAX: usize = 128;
 
-/// At most what a listpack needs for its header and one more element, beside the element's bytes.
+/// An upper bound on a listpack's header plus the overhead of one element.
 const LISTPACK_OVERHEAD: usize = 16;
 
 /// Packed elements, and the tree of them if a reader has needed one.
@@ -90,7 +90,7 @@ impl Collection {
         }
     }
 
-    /// Gives a collection that was packed a generation, before the tree gets its cells.
+    /// Assigns a generation to a formerly packed collection, before its cells are flushed to the LSM tree.
     pub(crate) fn ensure_generation(&mut self, random: impl FnOnce() -> u64) {
         if self.generation == 0 {
             self.generation = random();

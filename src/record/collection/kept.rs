@@ -1,4 +1,4 @@
-//! Which cells the tree does not have as they are: what the next ingestion takes there.
+//! Tracks the changed cells that the next flush must write to the LSM tree.
 
 use super::sieve::Sieve;
 use super::stored::{Stored, encode_versions};
@@ -7,17 +7,17 @@ use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 
-/// See the module's head.
+/// The cells that have not been flushed to the LSM tree.
 #[derive(Clone, Debug, Default)]
 pub enum Unkept {
-    /// The tree has none of this generation.
+    /// No cell of this generation has been flushed.
     #[default]
     All,
-    /// These have changed since, some perhaps more than once.
+    /// These cells have changed since the last flush. The list may have duplicates.
     Some(Vec<(Kind, Brief)>),
 }
 
-/// Who is told of each element that changes.
+/// The trackers that must be notified of each changed element.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notes {
     pub(super) unkept: Unkept,
@@ -36,18 +36,18 @@ impl Notes {
     }
 }
 
-/// A cell that the tree lacks, as it stood when it was taken. Its long parts are shared with the collection, so that
-/// taking it is cheap; to write it down nobody needs the collection.
+/// A snapshot of an unflushed cell. It shares long names and values with the collection, so it is cheap to take. The
+/// flusher can encode it without access to the collection.
 #[derive(Debug)]
 pub enum Changed {
-    /// There is such an element.
+    /// The element exists.
     Here(Kind, Element),
-    /// There is none any more: where it stood, and its name.
+    /// The element with this place and name was removed.
     Gone(Kind, u64, Brief),
 }
 
 impl Changed {
-    /// What the tree is to have of it.
+    /// Encodes the cell for the LSM tree.
     pub fn stored(&self) -> Stored<'_> {
         match self {
             Self::Here(kind, element) => Stored {
@@ -67,7 +67,7 @@ impl Changed {
 }
 
 impl Collection {
-    /// What the tree lacks; from now on it counts as kept.
+    /// Returns the unflushed cells, and marks them as flushed.
     pub fn take_changed(&mut self) -> Vec<Changed> {
         match std::mem::replace(&mut self.notes.unkept, Unkept::Some(Vec::new())) {
             Unkept::All => {

@@ -7,7 +7,7 @@ use crate::record::Kind;
 use crate::version::Mint;
 
 impl Collection {
-    /// A minted push: a new element of a list, whose position is behind all others, or before them.
+    /// Pushes a new list element. Its position must follow all others if `is_last`, and otherwise precede them.
     #[inline]
     pub fn push_beyond(
         &mut self,
@@ -36,7 +36,7 @@ impl Collection {
             .push_beyond(element, is_last);
     }
 
-    /// How many elements of a list are here without a gap, from its front or from its back.
+    /// The number of consecutive elements that are loaded at the front or the back of a list.
     pub fn known_at_end(&self, is_back: bool) -> usize {
         let (kind, here) = (Kind::List, self.here(Kind::List));
         let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {

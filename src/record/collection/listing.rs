@@ -17,7 +17,7 @@ pub(crate) trait Listing: DoubleEndedIterator + ExactSizeIterator + Clone {}
 impl<I: DoubleEndedIterator + ExactSizeIterator + Clone> Listing for I {}
 
 impl Collection {
-    /// The value of a field. Of a member of a set it is empty.
+    /// The value of a field. A set member has an empty value.
     #[inline]
     pub(crate) fn value(&self, kind: Kind, name: &[u8]) -> Option<&[u8]> {
         match self.packed(kind) {
@@ -97,7 +97,7 @@ impl Collection {
         Some(if kind == Kind::Set { name } else { value })
     }
 
-    /// The position of the list element of this rank, after its first eight bytes as a number.
+    /// The place and the position of the list element at `rank`.
     #[inline]
     pub(crate) fn position_at(&self, rank: usize) -> Option<(u64, Brief)> {
         if let Some(packed) = self.packed(Kind::List) {
@@ -112,15 +112,14 @@ impl Collection {
         Some((element.prefix(), element.shared_name()))
     }
 
-    /// The same of the first or the last element that is in memory.
+    /// Like [`Self::position_at`], for the first or last element in memory.
     #[inline]
     pub(crate) fn end_position(&self, is_last: bool) -> Option<(u64, Brief)> {
         let last = self.here(Kind::List).checked_sub(1)?;
         self.position_at(if is_last { last } else { 0 })
     }
 
-    /// How many members of a sorted set stand before the first that is not `before` a bound: of
-    /// (score's prefix, member).
+    /// The number of leading sorted set members for which `before(score prefix, member)` is true.
     pub fn scored_before(&self, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         if let Some(packed) = self.packed(Kind::SortedSet) {
             let before = |item: &Item<'_>| before(score_prefix(item.score()), item.name);

@@ -1,8 +1,8 @@
-//! Elements by chance, of a collection that is here in part.
+//! Random sampling from a partly loaded collection.
 //!
-//! Their order by a keyed hash is a shuffled deck, which is cut at a place by chance. A draw falls among those that were
-//! turned over as often as these are of all; otherwise it is the next card. So every element is as likely as any other,
-//! and what is read stands side by side.
+//! Elements are ordered by a keyed hash, so they form a shuffled deck, which is cut at a random place. If k of n cards
+//! have been turned over, a draw picks one of those with probability k/n, and otherwise turns over the next card. Every
+//! element is thus equally likely, and disk reads are sequential.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,18 @@ use super::reach::{Lack, STEP_BITS};
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 
-/// Up to so many are turned over before the first draw: a cut falls more often before an element behind a wide gap.
+/// Up to this many cards are turned over before the first draw. A cut is biased towards an element that follows a wide
+/// gap.
 const PASSED_MAX: usize = 64;
 
-/// See the module's head.
+/// The sampling state of one collection.
 #[derive(Clone, Debug)]
 pub(super) struct Deck {
-    /// Where it was cut.
+    /// The place at which the deck was cut.
     cut: u64,
-    /// How far behind that elements have been turned over.
+    /// The distance from `cut` up to which elements have been turned over.
     turned: u64,
-    /// How many are passed before the first draw.
+    /// The number of elements to turn over before the first draw.
     passed: usize,
 }
 
@@ -40,19 +41,19 @@ impl Deck {
 }
 
 impl Collection {
-    /// What must be read before so many draws.
+    /// What must be loaded before `draws` elements can be sampled.
     pub(super) fn lacking_draws(&self, kind: Kind, draws: usize) -> Option<Lack> {
         let deck = &self.rest.as_ref()?.deck;
         let (next, cells) = (deck.next(), draws.saturating_add(deck.passed));
         self.lacking_from(kind, (next, false), cells).or_else(|| {
-            // Behind the last place the deck goes on with the first.
+            // The deck wraps around after the last place.
             let behind = self.here(kind) - self.elements_before(kind, |place, _| place < next);
             self.lacking_from(kind, (0, false), cells.saturating_sub(behind))
         })
     }
 
-    /// Makes of ranks by chance among all elements of a kind ranks by hash among those that are here. Equal ones stay
-    /// equal, and different ones different.
+    /// Maps random ranks among all elements of `kind` to ranks among the loaded ones, in hash order. Equal ranks stay
+    /// equal, and distinct ranks stay distinct.
     #[inline]
     pub fn draw(&mut self, kind: Kind, ranks: &mut [usize]) {
         if self.elsewhere(kind) > 0 {

@@ -1,6 +1,5 @@
-//! The merge of a collection with what another copy sends: a delta, whose cells alone are looked at, or
-//! a whole record, which also speaks of the cells that it does not have. Cell by cell it is the merge
-//! of records.
+//! Merges a delta or a full record from another replica into a collection. A delta affects only the cells that it
+//! lists. A full record can also remove cells that it omits. Each cell merges as in the merge of records.
 
 use crate::record::collection::delta::{Delta, Put};
 use crate::record::merge::{Side, merge_versions};
@@ -12,23 +11,23 @@ use super::order::Created;
 use super::puts::{PutElement, Puts};
 use super::{Brief, Collection, Value, is_single};
 
-/// Of fewer cells the order does not matter.
+/// Up to this many cells, sorting before insertion gains nothing.
 const MANY: usize = 64;
 
-/// What arrives.
+/// A delta or a full record from another replica.
 #[derive(Clone, Debug)]
 pub struct Arrival {
-    /// What the sender knows, as far as this is about it.
+    /// The causal history of the delta or record.
     pub history: History,
     /// Cells, sorted by (kind, element).
     pub cells: Vec<Cell>,
-    /// A cell that is not among these has no live dot at the sender.
+    /// This is a full record: the sender has no live dots outside `cells`.
     pub whole: bool,
 }
 
 impl Arrival {
-    /// Does it take the place of all cells here, and has nothing in common with them? So does a DEL, or
-    /// a new value over the old one. Costs what arrives, whatever is here; no is always a safe answer.
+    /// Whether the arrival supersedes all local cells and has only new versions, as after a DEL or an overwrite. The
+    /// cost depends only on the arrival's size. False negatives are safe.
     pub fn replaces(&self, ours: &Collection, floor: &Floor) -> bool {
         let known = |dot: Dot| ours.clock.covers(dot) || floor.covers(dot);
         let mut dots = self.cells.iter().flat_map(|cell| &cell.versions);
@@ -37,7 +36,7 @@ impl Arrival {
             && !dots.any(|version| known(version.dot))
     }
 
-    /// Drops what a flush has killed, as [`Collection::strip`] does.
+    /// Drops the versions that a flush marker covers, as [`Collection::strip`] does.
     pub fn strip(&mut self, marker: &Floor) {
         for cell in &mut self.cells {
             cell.versions.retain(|version| !marker.covers(version.dot));
@@ -68,7 +67,7 @@ impl From<Record> for Arrival {
 }
 
 impl Collection {
-    /// Takes in what another copy sends. Tells whether anything changed here.
+    /// Merges a delta or record from another replica. Returns whether the collection changed.
     pub fn merge(
         &mut self,
         floor: &Floor,
@@ -89,7 +88,7 @@ impl Collection {
         let there = Side::new(&history, their_floor);
         let mut implied: Vec<(Dot, Interval)> = Vec::new();
         let mut changed = whole && self.drop_covered(there, &cells, actors);
-        // Many into a new collection go in as they will stand there, one behind the other.
+        // When filling an empty collection, sort the cells so that each insertion is an append.
         let in_order = self.first_kind_here().is_none() && cells.len() > MANY;
         if in_order {
             cells.sort_by_cached_key(|cell| (cell.kind, self.prefix(cell.kind, &cell.element)));
@@ -130,8 +129,8 @@ impl Collection {
         changed
     }
 
-    /// What arrives mostly: one new value, whose sender had seen all that is here of its cell. It takes that
-    /// place, as the merge of versions would have it. False: it is not so, and nothing has changed.
+    /// The fast path of the merge: one new value whose sender had seen the local version replaces that version. In any
+    /// other case, returns false and changes nothing.
     fn take_over(&mut self, cell: &Cell, is_last: bool, (here, there): (Side, Side)) -> bool {
         let (kind, name) = (cell.kind, &*cell.element);
         let [new] = cell.versions.as_slice() else {
@@ -152,8 +151,8 @@ impl Collection {
         put.is_ok()
     }
 
-    /// [`Self::merge`] of a delta that is a put, where no floor and no marker of a flush covers its dot. False: its sender had
-    /// not seen all that is here of the cell, or it is not that simple; nothing has changed.
+    /// Like [`Self::merge`], for a put whose dot no floor or flush marker covers. Returns false and changes nothing if
+    /// the general merge is needed, for example because the sender had not seen all local versions of the cell.
     pub fn take_put(&mut self, put: &Put<'_>) -> bool {
         let ((kind, name), (dot, value)) = (put.cell, put.version);
         let element = PutElement {
@@ -169,14 +168,13 @@ impl Collection {
         })
     }
 
-    /// Drops what a flush has killed: the versions at or below its marker. Their dots stay covered.
+    /// Drops the versions at or below a flush marker. Their dots stay covered.
     pub fn strip(&mut self, marker: &Floor, actors: &ActorTable) {
         let nothing = History::default();
         self.drop_covered(Side::new(&nothing, marker), &[], actors);
     }
 
-    /// Drops the versions that the other side has heard of and does not have, of the cells that it does
-    /// not name.
+    /// Drops the versions that the other side has seen from all cells outside `named`.
     fn drop_covered(&mut self, there: Side<'_>, named: &[Cell], actors: &ActorTable) -> bool {
         let mut touched = Vec::new();
         for part in self.trees() {
@@ -187,7 +185,7 @@ impl Collection {
         self.drop_covered_of(touched, there, named, actors)
     }
 
-    /// The same where no other elements than these have such versions.
+    /// Like [`Self::drop_covered`], but checks only the `touched` elements and the singleton cells.
     pub(super) fn drop_covered_of(
         &mut self,
         mut touched: Vec<(Kind, Brief)>,
@@ -211,7 +209,7 @@ impl Collection {
     }
 }
 
-/// Is this one among cells that are sorted?
+/// Whether the sorted `cells` include this one.
 fn names(cells: &[Cell], kind: Kind, name: &[u8]) -> bool {
     let order = |cell: &Cell| (cell.kind, cell.element.as_ref()).cmp(&(kind, name));
     cells.binary_search_by(order).is_ok()

@@ -1,15 +1,14 @@
-//! A collection in memory: one clock and live cells, as every [`Record`], but each cell in a structure
-//! of its own, so that a change of one among a million costs O(log n), here and wherever the change
-//! travels.
+//! A collection in memory. Like a [`Record`], it has one clock and live cells. The cells are indexed, so changing one
+//! element costs O(log n) on every replica.
 //!
-//! - A *part* holds the cells of one kind: hash and set by their hash, a list by position; a sorted set
-//!   has an index by score beside. Cells that are one to a kind (a string's that a concurrent SET put
-//!   there, a `HyperLogLog`'s) stand apart as [`Cell`]s.
+//! - A *part* holds the cells of one kind, ordered by a 64-bit *place* (or *prefix*): the hash of a field or member, or
+//!   the start of a list position. A sorted set also has a score index. A kind that has only one cell (the expiry time,
+//!   or a concurrently written string or `HyperLogLog`) is stored separately, as a *singleton* [`Cell`].
 //! - A small collection has its elements packed into one byte string instead (`form`).
-//! - An element shows the winner of its cell under `lww`; siblings stand behind it.
+//! - An element shows the `lww` winner of its cell, and keeps the other siblings.
 //!
-//! Always: no part is empty; a live dot is covered by the clock or by the floor of its partition; the
-//! digest is that of the live dots; what [`Collection::record`] gives is what these cells mean.
+//! Invariants: no part is empty. Every live dot is covered by the clock or by the partition's floor. The digest matches
+//! the live dots. [`Collection::record`] returns an equivalent record.
 
 mod change;
 mod conflict;
@@ -73,21 +72,21 @@ pub use single::is_single;
 pub use stretch::Places;
 pub use value::Value;
 
-/// The key of the hash by which elements are ordered: the cluster's own.
+/// The cluster-wide key of the hash function that orders elements.
 pub type ElementKey = [u8; 16];
 
-/// See the module's head.
+/// A hash, set, list, sorted set or stream in memory, with its causal history.
 #[derive(Clone, Debug)]
 pub struct Collection {
     clock: History,
-    /// Names this life of the key in the tree: its cells there are found under it, and those of other
-    /// generations are of former lives.
+    /// Identifies this collection's cells in the LSM tree. Cells of other generations belong to deleted collections
+    /// with the same key.
     generation: u64,
     /// Its elements in trees. Empty while they are packed: readers use [`Self::trees`].
     parts: SmallVec<[Box<Part>; 1]>,
     /// Its elements in the packed form.
     small: Option<Small>,
-    /// What of it is in the tree alone.
+    /// Tracks the cells that are only on disk, if the collection is partly loaded.
     rest: Option<Box<Rest>>,
     single: Vec<Cell>,
     digest: Digest,
@@ -95,17 +94,17 @@ pub struct Collection {
     /// Logical bytes, without packed elements.
     bytes: usize,
     notes: Notes,
-    /// What the tree has of a sorted set's order by score.
+    /// The state of a sorted set's score index on disk.
     index: Index,
     /// The fields of a hash that have a TTL.
     field_index: Option<Box<FieldIndex>>,
-    /// Logical bytes that the table's sum has of it.
+    /// The logical size that the memtable's total currently includes.
     settled: usize,
-    /// Under which deadline its key stands in the index of its space.
+    /// The time under which the key is listed in the expiry index.
     indexed: Option<WallMs>,
-    /// Logical bytes of changes that the tree lacks.
+    /// The logical size of the changes not yet flushed to the LSM tree.
     dirty: usize,
-    /// The digest under which its key stands in the hash tree of its space.
+    /// The digest that the Merkle tree currently holds for the key.
     hashed: u64,
     miscount: Miscount,
 }
@@ -138,7 +137,7 @@ impl Collection {
         }
     }
 
-    /// The collection that a record means.
+    /// Builds a collection from a record.
     pub fn from_record(
         record: Record,
         generation: u64,
@@ -151,24 +150,24 @@ impl Collection {
         collection
     }
 
-    /// Does a record with these cells need more than its bytes?
+    /// Whether `record` has elements, and so must be held as a `Collection`.
     pub fn is_needed_for(record: &Record) -> bool {
         record.cells().iter().any(|cell| !is_single(cell.kind))
     }
 
-    /// All of it as a record: O(n).
+    /// Copies the collection into a record, in O(n).
     pub fn record(&self) -> Record {
         let parts = self.trees().iter().flat_map(|part| part.cells());
         let cells = parts.chain(self.single.iter().cloned()).collect();
         Record::from_parts(self.clock.clone(), cells)
     }
 
-    /// What is left when no part is: the clock, and cells that are one to a kind.
+    /// Converts a collection without elements into a record of its clock and singleton cells.
     pub fn into_plain(self) -> Record {
         Record::from_parts(self.clock, self.single)
     }
 
-    /// Has it no part? Then a plain record says the same.
+    /// Whether the collection has no elements, so that an ordinary record can replace it.
     pub fn is_plain(&self) -> bool {
         self.first_kind_here().is_none() && !self.is_partial()
     }
@@ -182,12 +181,12 @@ impl Collection {
         }
     }
 
-    /// The key's clock, as far as it is stored.
+    /// The stored causal history, which may omit dots that the floor covers.
     pub fn clock(&self) -> &History {
         &self.clock
     }
 
-    /// The name of this life of the key in the tree.
+    /// The generation under which the LSM tree stores the cells.
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -197,7 +196,7 @@ impl Collection {
         self.bytes
     }
 
-    /// Does any cell carry a value? The key counts until it is reaped.
+    /// Whether any cell has a value, even an expired one. The key is counted until that value is dropped.
     pub fn has_value(&self) -> bool {
         !self.is_plain()
             || self
@@ -213,12 +212,12 @@ impl Collection {
         self.here(kind) + self.elsewhere(kind)
     }
 
-    /// The same, as clients are told it.
+    /// The count that clients see. It equals [`Self::count`] unless a bug is injected.
     pub fn cardinality(&self, kind: Kind) -> usize {
         self.count(kind) + self.miscount.get()
     }
 
-    /// How many of them are in memory.
+    /// The number of cells of `kind` in memory.
     #[inline]
     fn here(&self, kind: Kind) -> usize {
         match &self.small {
@@ -227,13 +226,13 @@ impl Collection {
         }
     }
 
-    /// The kinds of which there are any, but for those that have one cell, in their order.
+    /// The kinds that have elements, in order. Singleton cells are excluded.
     pub fn kinds(&self) -> impl Iterator<Item = Kind> + '_ {
         let all = (0..).map_while(Kind::from_code);
         all.filter(|kind| self.count(*kind) > 0)
     }
 
-    /// The cells that are one to a kind.
+    /// The singleton cells (see [`is_single`]).
     pub fn single(&self) -> &[Cell] {
         &self.single
     }
@@ -266,7 +265,7 @@ impl Collection {
         }
     }
 
-    /// Where an element of a kind stands in its part.
+    /// The place of an element: the number by which its part orders it.
     #[inline]
     pub fn prefix(&self, kind: Kind, element: &[u8]) -> u64 {
         element::prefix(kind, element, &self.element_key)
@@ -293,12 +292,12 @@ impl Collection {
         versions.unwrap_or_default()
     }
 
-    /// Adds a mint to the clock.
+    /// Adds the interval of `mint` to the clock.
     pub fn cover(&mut self, mint: Mint) {
         self.clock.insert(mint.dot.actor, mint.interval());
     }
 
-    /// Makes the versions of a cell what they are now; none: the cell goes.
+    /// Replaces the versions of a cell. An empty list removes the cell.
     fn set_cell(
         &mut self,
         kind: Kind,

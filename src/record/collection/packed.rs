@@ -20,7 +20,7 @@ use crate::types::{ActorIndex, Hlc};
 use item::{Base, Items};
 pub(super) use item::{Item, Stamps, is_position};
 
-/// See the module's head.
+/// The encoded elements of a small collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Packed {
     base: Base,

@@ -7,11 +7,10 @@ use crate::datatypes::brief::Brief;
 use crate::datatypes::ordered::{Item, Ordered};
 use crate::record::{Cell, Kind};
 
-/// See the module's head.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) kind: Kind,
-    /// By hash; a list's by position.
+    /// Ordered by place, then by name.
     pub(super) elements: Ordered<Element>,
     /// A sorted set's members by score.
     pub(super) scores: Ordered<Scored>,
@@ -51,7 +50,7 @@ impl Item for Scored {
     }
 }
 
-/// Scores as numbers in the same order. Both zeros are one.
+/// Maps a score to an integer with the same order. Negative and positive zero map to the same integer.
 pub fn score_prefix(score: f64) -> u64 {
     let bits = if score == 0.0 { 0 } else { score.to_bits() };
     if bits >> 63 == 1 {
@@ -70,7 +69,7 @@ impl Part {
         }
     }
 
-    /// Puts an element in its place; `is_last`: most likely behind all others.
+    /// Inserts or replaces an element. `is_last` hints that it sorts after all others.
     #[inline]
     pub(super) fn insert(&mut self, element: Element, is_last: bool) -> Option<Element> {
         match self.kind {
@@ -98,9 +97,9 @@ impl Part {
         old
     }
 
-    /// A member of a sorted set has come to a score.
+    /// Moves a member in the score index from `before` to `score`.
     pub(super) fn score(&mut self, member: Brief, before: Option<f64>, score: f64) {
-        // Where the score is the very same, the index has it.
+        // An identical score needs no update.
         if before.map(f64::to_bits) == Some(score.to_bits()) {
             return;
         }
@@ -119,13 +118,13 @@ impl Part {
         self.unscore(old)
     }
 
-    /// The same of the element before which `rank` others stand.
+    /// Removes the element at `rank`.
     pub(super) fn remove_at(&mut self, rank: usize) -> Option<Element> {
         let old = self.elements.remove_at(rank);
         self.unscore(old)
     }
 
-    /// The same of the member of a sorted set before which `rank` others stand by their scores.
+    /// Removes the sorted set member at `rank` in score order.
     pub(super) fn remove_scored(&mut self, rank: usize, key: &ElementKey) -> Option<Element> {
         let scored = self.scores.remove_at(rank)?;
         let prefix = super::element::prefix(self.kind, &scored.member, key);

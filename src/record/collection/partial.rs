@@ -1,8 +1,8 @@
-//! A large collection of which only some cells are here: those that somebody has asked for, and those that
-//! have changed since. The others stand in the tree alone.
+//! Partly loaded collections. Memory holds only the cells that were requested or have changed. The others are only in
+//! the LSM tree.
 //!
-//! Always: what is here of a cell is as late as what the tree has, or later; what is not here has not
-//! changed since its collection came into the table. Clock, counts and digest are those of the whole.
+//! Invariants: a loaded cell is at least as new as its copy on disk. An unloaded cell has not changed since the
+//! collection entered the memtable. The clock, counts and digest describe the entire collection.
 
 use std::collections::BTreeSet;
 
@@ -19,29 +19,29 @@ use crate::record::Kind;
 use crate::record::codec::CodecError;
 use crate::version::{ActorTable, Floor, History};
 
-/// See the module's head.
+/// Tracks the unloaded part of a collection.
 #[derive(Clone, Debug)]
 pub(super) struct Rest {
-    /// Cells that only the tree has, by kind.
+    /// The number of unloaded cells of each kind.
     counts: SmallVec<[(Kind, u64); 1]>,
-    /// Names that have no cell: the tree has none, or it is gone since.
+    /// Names that are known to have no cell, because none was on disk or it has been removed.
     absent: BTreeSet<(Kind, Box<[u8]>)>,
-    /// Where no cell is that only the tree has.
+    /// The ranges of places that are fully loaded.
     pub(super) known: Known,
-    /// The same by score.
+    /// The ranges of scores that are fully loaded.
     pub(super) scores: KnownScores,
-    /// How many of them stand before which marks.
+    /// The number of unloaded cells before each landmark.
     pub(super) landmarks: Landmarks,
     /// Which elements are drawn next.
     pub(super) deck: Deck,
-    /// Which coming into the table this is: a number by chance.
+    /// A random number that identifies this load of the collection into the memtable.
     serial: u64,
-    /// A flush has killed some of the others, or they do not decode: nothing can be said before all of
-    /// them were read.
+    /// A flush marker covers some unloaded cells, or some fail to decode. The collection must be fully loaded before
+    /// use.
     is_doubtful: bool,
 }
 
-/// Logical bytes of a name that is known to be absent, beside its own.
+/// The logical size of an entry of `absent`, excluding the name.
 const ABSENT_BYTES: usize = 64;
 
 impl Rest {
@@ -50,7 +50,7 @@ impl Rest {
         found.map_or(0, |(_, count)| *count)
     }
 
-    /// A name has no cell any more.
+    /// Records that a name has no cell. Returns the logical bytes added.
     pub(super) fn gone(&mut self, kind: Kind, place: u64, name: &[u8]) -> usize {
         if self.known.around(kind, place).is_none() && self.absent.insert((kind, name.into())) {
             ABSENT_BYTES + name.len()
@@ -59,7 +59,7 @@ impl Rest {
         }
     }
 
-    /// A name has a cell again.
+    /// Records that a name has a cell again. Returns the logical bytes freed.
     pub(super) fn came(&mut self, kind: Kind, name: &[u8]) -> usize {
         if !self.absent.is_empty() && self.absent.remove(&(kind, name.into())) {
             ABSENT_BYTES + name.len()
@@ -70,9 +70,10 @@ impl Rest {
 }
 
 impl Collection {
-    /// The collection of a head, none of its cells here yet. `None`: it must be read whole, being small,
-    /// written by an earlier version, flushed in part, or in conflict with a string, as which commands
-    /// would write all of it anew.
+    /// Builds a collection from its header, with no elements loaded.
+    ///
+    /// Returns `None` if it must be loaded in full: it is small, an earlier release wrote it, `marker` may cover part
+    /// of it, or it conflicts with a string (string commands rewrite the entire record).
     pub fn from_head_alone(
         mut head: Head,
         marker: &Floor,
@@ -103,18 +104,18 @@ impl Collection {
         Some(collection)
     }
 
-    /// Are there cells that only the tree has?
+    /// Whether some cells are only on disk.
     pub fn is_partial(&self) -> bool {
         let rest = self.rest.as_ref();
         rest.is_some_and(|rest| rest.counts.iter().any(|(_, count)| *count > 0))
     }
 
-    /// How many are here.
+    /// The number of loaded elements.
     pub fn len_here(&self) -> usize {
         self.kinds().map(|kind| self.here(kind)).sum()
     }
 
-    /// Logical bytes of all of it, if the others are like these.
+    /// Estimates the logical size of the entire collection from the loaded elements.
     pub fn bytes_of_all(&self) -> usize {
         if !self.is_partial() {
             return self.bytes;
@@ -125,19 +126,20 @@ impl Collection {
         self.bytes + each * (self.len() - self.len_here())
     }
 
-    /// Has it nothing but elements, and perhaps a deadline?
+    /// Whether it has no singleton cell other than a deadline.
     pub fn has_elements_alone(&self) -> bool {
         self.single.iter().all(|cell| cell.kind == Kind::Deadline)
     }
 
-    /// Has a context seen every element of a large collection, and is there nothing else? No is always a safe answer.
+    /// Whether this is a large collection that has only elements, and `context` covers them all. False negatives are
+    /// safe.
     pub fn is_all_seen_by(&self, context: &History) -> bool {
         (self.is_partial() || self.len() >= DIGESTED_CELLS)
             && self.has_elements_alone()
             && self.digest.is_within(context)
     }
 
-    /// What the tree has is not what the head says: a flush has killed some of it. All of it is to be read.
+    /// Forces a full load because the cells on disk do not match the header, for example after FLUSHDB removed some.
     pub fn doubt(&mut self) {
         if let Some(rest) = &mut self.rest {
             rest.is_doubtful = true;
@@ -149,18 +151,18 @@ impl Collection {
         self.rest.as_ref().is_some_and(|rest| rest.is_doubtful)
     }
 
-    /// Which coming into the table this is, of a collection that came in part.
+    /// The random number that identifies this partial load. `None` if the collection was loaded in full.
     pub fn serial(&self) -> Option<u64> {
         self.rest.as_ref().map(|rest| rest.serial)
     }
 
-    /// Cells of a kind that only the tree has.
+    /// The number of cells of `kind` that are only on disk.
     #[inline]
     pub(super) fn elsewhere(&self, kind: Kind) -> usize {
         self.rest.as_ref().map_or(0, |rest| rest.count(kind)) as usize
     }
 
-    /// Is it known whether there is such a cell, and which?
+    /// Whether the cell is loaded or known to be absent.
     pub fn knows(&self, kind: Kind, name: &[u8]) -> bool {
         let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {
             return true;
@@ -171,7 +173,8 @@ impl Collection {
             || rest.known.around(kind, self.prefix(kind, name)).is_some()
     }
 
-    /// Takes in what the tree has under a name; `None`: nothing. What is known already is later.
+    /// Adds a cell that was read from disk, or records its absence if `bytes` is `None`. Ignores a cell that is already
+    /// known, because the state in memory may be newer.
     pub fn learn(
         &mut self,
         (kind, name): (Kind, &[u8]),
@@ -212,8 +215,8 @@ impl Collection {
         Ok(())
     }
 
-    /// All cells of the tree were read into `whole`: what is known here is put over them. False: there are
-    /// fewer than there should be, and the clock is cut as by [`Self::restored`].
+    /// Finishes a full load. `whole` holds all cells from disk, and the state in memory overrides them. If cells are
+    /// missing, returns false and reduces the clock as [`Self::restored`] does.
     pub fn complete(&mut self, mut whole: Self, actors: &ActorTable) -> bool {
         let counts: Vec<(Kind, u64)> = self
             .kinds()

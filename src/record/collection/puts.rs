@@ -13,7 +13,7 @@ use crate::types::{ActorIndex, Hlc};
 use crate::version::wire::Reader;
 use crate::version::{Dot, History};
 
-/// See the module's head. The history covers every dot.
+/// A delta that only puts elements. The history covers every dot.
 #[derive(Clone, Debug)]
 pub(crate) struct Puts<'a> {
     /// What it adds to the key's clock.
@@ -68,7 +68,7 @@ impl<'a> Puts<'a> {
         reader.is_empty().then_some(puts)
     }
 
-    /// Appends the delta, which `collection` has taken.
+    /// Appends the delta, which `collection` has already merged.
     pub(crate) fn encode(&self, collection: &Collection, out: &mut Vec<u8>) {
         let history = delta::told(collection, &self.history);
         delta::head(false, history, self.elements.len(), out);

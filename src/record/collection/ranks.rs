@@ -1,12 +1,12 @@
-//! Ranks in a list or a sorted set that is here in part.
+//! Ranks in a partly loaded list or sorted set.
 //!
-//! The head of a large one names *landmarks*: marks in its order, and how many elements stand before each. They cut it
-//! into sections. Between a landmark and an element that is known from there without a gap the rank is a matter of
-//! counting, so that no more than a section is read for it.
+//! The header of a large collection has a sparse rank index. Each *landmark* is a position in the order, with the
+//! number of elements before it. The landmarks divide the collection into *sections*. An element's rank is found by
+//! counting from a landmark, so at most one section must be loaded.
 //!
-//! Always: what only the tree has does not move, so its number before a landmark changes by reading alone. In each section
-//! it is taken to stand together, behind what is known from the section's beginning: that is true wherever somebody may
-//! ask, and elsewhere it keeps neighbours together.
+//! Invariant: unloaded elements never move, so only loading changes their count before a landmark. The code assumes
+//! that a section's unloaded elements are contiguous, and follow the range that is loaded from the section's start.
+//! That is exact for every rank that a caller may query, and elsewhere it keeps neighbours adjacent.
 
 use std::ops::Range;
 
@@ -17,21 +17,22 @@ use crate::record::Kind;
 use crate::record::codec::CodecError;
 use crate::version::wire::{Reader, put_varint};
 
-/// Sections at most: a head is written with each ingestion that has a change of its collection.
+/// The target number of sections in a large collection. It is small because every flush of a change rewrites the
+/// header.
 const SECTIONS: usize = 256;
 
-/// Elements of a section at least.
+/// The smallest target size of a section, in elements.
 const SECTION_CELLS: usize = 256;
 
-/// Logical bytes of a landmark, beside those of its member.
+/// The logical size of a landmark, excluding its member.
 const LANDMARK_BYTES: usize = 40;
 
-/// See the module's head. In a list a mark's score is a place.
+/// The sparse rank index. In a list, a mark's `score` holds a place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Landmarks {
-    /// In their order.
+    /// Sorted.
     marks: Vec<Mark>,
-    /// Elements before each that only the tree has: in a head, all of them.
+    /// The number of unloaded elements before each mark. In a header, this counts all elements.
     before: Vec<u64>,
 }
 
@@ -45,7 +46,7 @@ impl Landmarks {
         self.marks.iter().map(each).sum()
     }
 
-    /// An element has been read that stands at this mark.
+    /// Records that the element at this position was loaded.
     pub(super) fn read(&mut self, at: (u64, &[u8])) {
         let section = self.section_of(at);
         for before in self.before.iter_mut().skip(section) {
@@ -58,7 +59,7 @@ impl Landmarks {
         self.marks.partition_point(is_before)
     }
 
-    /// Appends them: how many, and of each its mark and the elements since the one before.
+    /// Appends the number of landmarks, then each mark with the number of elements since the previous one.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.marks.len() as u64);
         let mut last = 0;
@@ -69,7 +70,7 @@ impl Landmarks {
         }
     }
 
-    /// Those of a collection of so many elements.
+    /// Decodes the landmarks of a collection of `count` elements.
     pub(super) fn decode(reader: &mut Reader<'_>, count: u64) -> Result<Self, CodecError> {
         let (mut all, mut before) = (Self::default(), 0_u64);
         for _ in 0..reader.varint()? {
@@ -85,7 +86,7 @@ impl Landmarks {
     }
 }
 
-/// The sections of a collection, by their numbers. The one behind the last begins at the end.
+/// Access to a collection's sections by number. The section after the last one starts at [`Mark::END`].
 #[derive(Clone, Copy)]
 struct Sections<'c> {
     of: &'c Collection,
@@ -105,7 +106,7 @@ impl Sections<'_> {
         number.map_or(Mark::FIRST, |number| landmark(number).unwrap_or(Mark::END))
     }
 
-    /// Elements before a section that only the tree has.
+    /// The number of unloaded elements before a section.
     fn unread(self, section: usize) -> usize {
         let all = self.of.elsewhere(self.kind);
         let before = |number| self.landmarks.before.get(number).map(|n| *n as usize);
@@ -113,7 +114,7 @@ impl Sections<'_> {
         number.map_or(0, |number| before(number).unwrap_or(all).min(all))
     }
 
-    /// Elements before a mark that are here.
+    /// The number of loaded elements before a mark.
     fn here(self, mark: &Mark) -> usize {
         match self.kind {
             Kind::List if *mark == Mark::END => self.of.here(Kind::List),
@@ -127,7 +128,7 @@ impl Sections<'_> {
         self.here(&self.start(section)) + self.unread(section)
     }
 
-    /// The last section of which something holds that holds for the first.
+    /// Binary search for the last section that satisfies `holds`. Section 0 must satisfy it.
     fn last(self, holds: impl Fn(usize) -> bool) -> usize {
         let (mut low, mut high) = (0, self.landmarks.marks.len());
         while low < high {
@@ -145,7 +146,7 @@ impl Sections<'_> {
         self.last(|section| self.rank(section) <= rank)
     }
 
-    /// Behind how many elements that are here those of a section stand that are not.
+    /// The number of loaded elements that precede the section's unloaded ones.
     fn gap(self, section: usize) -> usize {
         let (start, rest) = (self.start(section), self.of.rest.as_ref());
         let known = rest.and_then(|rest| match self.kind {
@@ -158,7 +159,7 @@ impl Sections<'_> {
         self.here(&known.unwrap_or(start))
     }
 
-    /// What must be read for so many elements from where a section begins, or before that.
+    /// What must be loaded to have `cells` elements after the section's start, or before it if `is_back`.
     fn lacking(self, section: usize, is_back: bool, cells: usize) -> Option<Lack> {
         let start = self.start(section);
         let place = match (self.kind, is_back) {
@@ -176,7 +177,7 @@ impl Sections<'_> {
         Some(if is_all { Lack::All } else { lack })
     }
 
-    /// A mark before the element that has this rank among those here; behind all of them, if there is none.
+    /// A mark just before the loaded element at `rank`, or after the last one if there is no such element.
     fn mark_at(self, rank: usize) -> Option<Mark> {
         if self.kind == Kind::List {
             let step = |rank| Some(self.of.element_at(Kind::List, rank)?.prefix() >> STEP_BITS);
@@ -193,8 +194,9 @@ impl Sections<'_> {
         })
     }
 
-    /// Every mark whose rank is known, or one in `step` where all are. The first stands before all elements and the last
-    /// behind them, if it can: what comes at the ends is then in sections of which the tree has nothing.
+    /// Candidate landmarks with their ranks: the existing ones, plus one per `step` elements in fully loaded sections.
+    /// If possible, the first precedes all elements and the last follows them. Elements added at either end then fall
+    /// into sections that need no disk read.
     fn known_marks(self, step: usize) -> Vec<(Mark, usize)> {
         let (mut known, last) = (Vec::new(), self.landmarks.marks.len());
         for section in 0..=last {
@@ -228,7 +230,7 @@ impl Collection {
         }
     }
 
-    /// Those that its head is to have.
+    /// Computes the landmarks to store in the header.
     pub(super) fn landmarks(&self) -> Landmarks {
         let mut landmarks = Landmarks::default();
         let Some(kind @ (Kind::List | Kind::SortedSet)) = self.large_kind() else {
@@ -247,14 +249,14 @@ impl Collection {
         landmarks
     }
 
-    /// What must be read for so many elements at the front, or at the back.
+    /// What must be loaded to have `cells` elements at the front or the back.
     pub(super) fn lacking_end(&self, kind: Kind, is_back: bool, cells: usize) -> Option<Lack> {
         let sections = self.sections(kind);
         let behind = sections.landmarks.marks.len() + 1;
         sections.lacking(if is_back { behind } else { 0 }, is_back, cells)
     }
 
-    /// What must be read for the elements of these ranks: those between them and the nearest landmark.
+    /// What must be loaded to read `ranks`: those elements, and all between them and the nearest landmark.
     pub(super) fn lacking_ranks(&self, kind: Kind, ranks: Range<usize>) -> Option<Lack> {
         if ranks.is_empty() || self.elsewhere(kind) == 0 {
             return None;
@@ -271,7 +273,7 @@ impl Collection {
         Some(if forth <= back { lacks.0 } else { lacks.1 })
     }
 
-    /// What must be read for the rank of a member that is here: those between it and the landmark before it, or behind.
+    /// What must be loaded to rank a loaded member: all members between it and the previous or next landmark.
     pub(super) fn lacking_rank_of(&self, member: Span) -> Option<Lack> {
         let sections = self.sections(Kind::SortedSet);
         let section = sections.landmarks.section_of(member.from.parts());
@@ -284,7 +286,7 @@ impl Collection {
         Some(if member.is_back { lacks.1 } else { lacks.0 })
     }
 
-    /// What must be read for the members of a span to be counted: those outside of its landmarks.
+    /// What must be loaded to count a span: the members before its first landmark and after its last.
     pub(super) fn lacking_count(&self, span: Span) -> Option<Lack> {
         let sections = self.sections(Kind::SortedSet);
         let Some(within) = self.sections_within(&span) else {
@@ -296,7 +298,7 @@ impl Collection {
         first.or_else(|| self.lacking_scores(last))
     }
 
-    /// How many members a span has, once nothing lacks for that.
+    /// The number of members in a span. The members that `Reach::Count` needs must be loaded.
     pub fn count_within(&self, span: &Span) -> usize {
         let sections = self.sections(Kind::SortedSet);
         let here = sections.here(&span.to);
@@ -305,7 +307,7 @@ impl Collection {
         here + sections.unread(within.end) - sections.unread(within.start)
     }
 
-    /// No more of them are in the tree alone.
+    /// An upper bound on the number of unloaded members in a span.
     pub(super) fn unread_around(&self, span: &Span) -> usize {
         let sections = self.sections(Kind::SortedSet);
         let [first, last] =
@@ -323,8 +325,8 @@ impl Collection {
         (first <= last).then_some(first..last)
     }
 
-    /// The rank among what is here of an element that is known and has this rank among all: of a list, or of a sorted set
-    /// by score.
+    /// Converts a loaded element's rank in the entire collection to its rank among the loaded elements. Applies to a
+    /// list, or to a sorted set in score order.
     #[inline]
     pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
         if self.elsewhere(kind) == 0 {
@@ -338,7 +340,7 @@ impl Collection {
         }
     }
 
-    /// The same of a range of ranks.
+    /// Like [`Self::rank_here`], for a range of ranks.
     pub fn ranks_here(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
         if ranks.is_empty() {
             return 0..0;
@@ -346,7 +348,7 @@ impl Collection {
         self.rank_here(kind, ranks.start)..self.rank_here(kind, ranks.end - 1) + 1
     }
 
-    /// The other way round.
+    /// The inverse of [`Self::ranks_here`].
     pub fn ranks_of_all(&self, kind: Kind, here: Range<usize>) -> Range<usize> {
         if here.is_empty() {
             return 0..0;

@@ -1,5 +1,5 @@
-//! What a command needs of a collection that is here in part, and what is to be read for that. Most need a stretch:
-//! between two places all cells are known. The ends of a list are read so, and the steps of a scan.
+//! Decides what to load next ([`Lack`]) from what a command needs of a partly loaded collection ([`Reach`]). Most loads
+//! are ranges of places, such as the end of a list or one step of a scan.
 
 use std::ops::Range;
 
@@ -11,17 +11,17 @@ use crate::record::codec::CodecError;
 use crate::types::WallMs;
 use crate::version::ActorTable;
 
-/// A stretch begins and ends with places that differ in more than these bits, the last of their 64: whoever goes
-/// on behind one may leave them out.
+/// Loaded ranges are aligned to *steps* of `1 << STEP_BITS` places, so a cursor that continues after a range can omit
+/// these low bits.
 pub const STEP_BITS: u32 = 12;
 
-/// Cells that are read at least: who takes one off a list takes others after it.
+/// The minimum number of cells per range load. A client that pops one element usually pops more.
 pub const LEAST_CELLS: usize = 128;
 
-/// Cells that are read at a time at most: they are taken in under the partition's lock, in some milliseconds.
+/// The maximum number of cells per load. Inserting them holds the partition's lock for a few milliseconds.
 pub const MOST_CELLS: usize = 16_384;
 
-/// What a command needs of a collection beside its type, its size and its deadline.
+/// The part of a collection that a command needs, in addition to its type, size and expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// Nothing.
@@ -30,56 +30,56 @@ pub enum Reach {
     Len,
     /// The cells of these names.
     Named(Kind, Vec<Box<[u8]>>),
-    /// So many elements at the front and at the back: of a list, or of a sorted set by score.
+    /// This many elements at the front and at the back of a list, or of a sorted set in score order.
     Ends(Kind, usize, usize),
-    /// So many elements in the order of their places, from the first.
+    /// This many elements from the start, in place order.
     First(Kind, usize),
     /// The elements of these ranks in a list, or in a sorted set by score.
     Ranks(Kind, Range<usize>),
-    /// The rank of the member between two marks, counted forth or back.
+    /// The rank of the member between two marks, counted from the front or the back.
     RankOf(Span),
     /// How many members a span has.
     Count(Span),
-    /// Some cells from a place on; so many would be welcome.
+    /// Some cells starting at a place, preferably this many.
     From(Kind, u64, usize),
     /// Members by their scores.
     Scores(Vec<Span>),
-    /// So many elements by chance.
+    /// This many random elements.
     Draws(Kind, usize),
-    /// What an excerpt of it has lacked ([`super::excerpt`]).
+    /// The cells that the holder of an excerpt has requested ([`super::excerpt`]).
     Lacked(Vec<Lack>),
     /// All of it.
     All,
 }
 
-/// What is to be read of a collection next.
+/// The part of a collection to load next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lack {
     /// The cells of these names.
     Cells(Vec<(Kind, Box<[u8]>)>),
-    /// Cells that stand together.
+    /// A range of cells in place order.
     Stretch(Lacking),
-    /// Members that stand together in the index by score.
+    /// A range of the score index.
     Scores(Span),
-    /// All that is left.
+    /// All unloaded cells.
     All,
 }
 
-/// A stretch that is to be read.
+/// A range of cells to load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lacking {
-    /// Of these cells.
+    /// The kind of the cells.
     pub kind: Kind,
-    /// The first place of it, or the last.
+    /// The place at which the read starts.
     pub place: u64,
-    /// It goes from there towards the first place of all.
+    /// The read goes backwards from `place`.
     pub is_back: bool,
-    /// So many cells; those of its last step come whole.
+    /// The number of cells to read. The read then continues to the end of its step (see [`STEP_BITS`]).
     pub cells: usize,
 }
 
 impl Lacking {
-    /// The places that are known once cells up to `last` have been read; `None`: up to the end.
+    /// The range that is fully loaded after reading up to the place `last`, or to the end if it is `None`.
     pub fn places(&self, last: Option<u64>) -> Places {
         let step = (1 << STEP_BITS) - 1;
         match (self.is_back, last) {
@@ -89,12 +89,12 @@ impl Lacking {
     }
 }
 
-/// Stretches of which every cell is known, in order; no two touch.
+/// The fully loaded ranges, in no particular order. No two of one kind overlap or are adjacent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known(SmallVec<[(Kind, Places); 2]>);
 
 impl Known {
-    /// The stretch that a place stands in.
+    /// The loaded range that contains `place`.
     pub(super) fn around(&self, kind: Kind, place: u64) -> Option<Places> {
         let mut all = self.0.iter();
         let found = all.find(|(of, (from, to))| *of == kind && (*from..=*to).contains(&place));
@@ -119,7 +119,7 @@ impl Known {
 }
 
 impl Collection {
-    /// What must be read next before a command may run that needs this much; `None`: it may.
+    /// What must be loaded next for a command that needs `reach`. `None` if the command can run.
     pub fn lacking(&self, reach: Reach) -> Option<Lack> {
         match reach {
             Reach::Head | Reach::Len => None,
@@ -136,7 +136,7 @@ impl Collection {
             Reach::Ranks(kind, ranks) => self.lacking_ranks(kind, ranks),
             Reach::RankOf(member) => self.lacking_rank_of(member),
             Reach::Count(span) => self.lacking_count(span),
-            // Some are enough for a step.
+            // A scan step can proceed with fewer cells than it asked for.
             Reach::From(kind, place, _) if self.is_known_at(kind, place) => None,
             Reach::From(kind, place, cells) => {
                 self.lacking_from(kind, (place, false), cells.max(1))
@@ -148,7 +148,8 @@ impl Collection {
         }
     }
 
-    /// The same at a time. A command that counts or draws hash fields also needs those that have expired.
+    /// Like [`Self::lacking`], at the time `now`. A command that counts or samples hash fields also needs the expired
+    /// ones.
     pub(crate) fn lacking_at(&self, reach: Reach, now: WallMs) -> Option<Lack> {
         let expired = || {
             let lack = self.lacking_deadlines(&Span::expired(now));
@@ -163,7 +164,7 @@ impl Collection {
         }
     }
 
-    /// What is not here either of what an excerpt lacks.
+    /// The part of an excerpt's request that this node must load first.
     fn lacking_too(&self, lack: Lack) -> Option<Lack> {
         match lack {
             Lack::Cells(mut cells) => {
@@ -181,7 +182,7 @@ impl Collection {
         rest.all(|rest| rest.known.around(kind, place).is_some())
     }
 
-    /// What must be read for so many cells from a place on to be known, or all up to the end.
+    /// What must be loaded to have `cells` consecutive cells from `place`, or all up to the end.
     pub(super) fn lacking_from(
         &self,
         kind: Kind,
@@ -199,7 +200,7 @@ impl Collection {
                 } else {
                     to.checked_add(1)
                 };
-                // If all are known, and there should be more, `learn_stretch` has doubts.
+                // The range reaches the end. If cells are missing on disk, `learn_stretch` forces a full load.
                 (known, next?)
             }
         };
@@ -210,7 +211,7 @@ impl Collection {
             is_back,
             cells: more.clamp(LEAST_CELLS, MOST_CELLS),
         };
-        // All of it is put together without the lock.
+        // Prefer a full load, which builds the collection without holding the lock.
         let is_all = cells >= self.count(kind);
         Some(if is_all {
             Lack::All
@@ -219,12 +220,13 @@ impl Collection {
         })
     }
 
-    /// Does the disk give all cells of a kind in giving so many by their names? They stand by a hash, dozens to a block.
+    /// Whether looking up this many names would read nearly every disk block. Cells are ordered by hash, and a block
+    /// holds dozens.
     pub fn touches_all(&self, kind: Kind, names: usize) -> bool {
         names > self.count(kind) / 4
     }
 
-    /// Takes in all that the tree has between two places. What is known already is later.
+    /// Adds all cells that the disk has in a range of places. Ignores cells that are already known, which may be newer.
     pub fn learn_stretch(
         &mut self,
         (kind, places): (Kind, Places),
@@ -243,14 +245,14 @@ impl Collection {
         Ok(())
     }
 
-    /// The stretch around a place in which all cells are known.
+    /// The fully loaded range that contains `place`.
     #[inline]
     pub(crate) fn known_around(&self, kind: Kind, place: u64) -> Option<Places> {
         let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0);
         rest.map_or(Some((0, u64::MAX)), |rest| rest.known.around(kind, place))
     }
 
-    /// The last place up to which all cells from this one on are known.
+    /// The end of the fully loaded range that contains `place`, or `place` if there is none.
     pub fn known_until(&self, kind: Kind, place: u64) -> u64 {
         self.known_around(kind, place).map_or(place, |(_, to)| to)
     }

@@ -1,8 +1,8 @@
-//! The order by score of a sorted set that is here in part. A large one has an index in the tree beside its cells: an
-//! entry for each member, in the order of their scores. Stretches of that are read as those of cells are.
+//! Score order in a partly loaded sorted set. A large sorted set has a score index in the LSM tree, with one entry per
+//! member. Ranges of the index are loaded like ranges of cells.
 //!
-//! Always: the index names each member under the score that its cell in the tree shows. It is only asked which cells to
-//! read, so an entry too many does no harm.
+//! Invariant: the index lists each member under the score of its cell on disk. The index only selects the cells to
+//! read, so a stale extra entry is harmless.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,22 +14,22 @@ use crate::datatypes::ordered::Item as _;
 use crate::record::{CodecError, Kind};
 use crate::version::wire::{Reader, put_varint};
 
-/// Members of one score are told apart by so many bytes. Those that share them are read together.
+/// The index orders members with equal scores by this many leading bytes. Members that share them are loaded together.
 pub const MARK_BYTES: usize = 256;
 
-/// A place between members, in the order of their scores.
+/// A position between members, in score order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// See [`score_prefix`].
     pub score: u64,
-    /// It stands before the members of that score that begin with these bytes.
+    /// The mark precedes the members with that score that start with these bytes.
     pub member: Vec<u8>,
 }
 
 impl Mark {
     /// Before all members.
     pub const FIRST: Self = Self::of_score(0);
-    /// Behind all members: no score is so great.
+    /// After all members. No score has this prefix.
     pub const END: Self = Self::of_score(u64::MAX);
 
     /// Before all members of a score.
@@ -44,19 +44,19 @@ impl Mark {
         Self { score, member }
     }
 
-    /// Behind a member.
+    /// After a member.
     pub fn behind(score: u64, member: &[u8]) -> Self {
         let mut mark = Self::before(score, member);
         if member.len() < MARK_BYTES {
             mark.member.push(0);
         } else {
-            // In the index a hash of 16 bytes stands for the rest of a long one.
+            // The index replaces the rest of a long member with a 16-byte hash.
             mark.member.extend([u8::MAX; 17]);
         }
         mark
     }
 
-    /// As members are compared with it.
+    /// The mark as a tuple, for comparison with members.
     pub(super) fn parts(&self) -> (u64, &[u8]) {
         (self.score, &self.member)
     }
@@ -76,26 +76,26 @@ impl Mark {
     }
 }
 
-/// What counts of a member for its place.
+/// The prefix of a member that determines its position in the index.
 pub fn marked(member: &[u8]) -> &[u8] {
     member.get(..MARK_BYTES).unwrap_or(member)
 }
 
-/// Members that stand together by their scores.
+/// A range of members in score order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Those behind this.
+    /// The lower bound.
     pub from: Mark,
-    /// And before this.
+    /// The upper bound.
     pub to: Mark,
-    /// They are counted from the last one.
+    /// The limit counts backwards from `to`.
     pub is_back: bool,
-    /// No more than so many.
+    /// The maximum number of members.
     pub most: usize,
 }
 
 impl Span {
-    /// All between two marks.
+    /// All members between two marks.
     pub fn between(from: Mark, to: Mark) -> Self {
         Self {
             from,
@@ -105,7 +105,7 @@ impl Span {
         }
     }
 
-    /// So many of them, counted from the first or from the last.
+    /// Limits the span to its first `most` members, or its last if `is_back`.
     #[must_use]
     pub fn limited(self, is_back: bool, most: usize) -> Self {
         Self {
@@ -116,12 +116,12 @@ impl Span {
     }
 }
 
-/// Stretches of which every member is here: where each begins, and where it ends. No two touch.
+/// The fully loaded score ranges, as a map from start to end. No two overlap or are adjacent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownScores(BTreeMap<Mark, Mark>);
 
 impl KnownScores {
-    /// The stretch that a mark stands in, or at an end of.
+    /// The loaded range that contains `mark`, including its bounds.
     pub(super) fn around(&self, mark: &Mark) -> Option<(&Mark, &Mark)> {
         let mut before = self.0.range((Bound::Unbounded, Bound::Included(mark)));
         before.next_back().filter(|(_, to)| mark <= *to)
@@ -139,17 +139,18 @@ impl KnownScores {
     }
 }
 
-/// What the tree has of the order by score.
+/// The state of the score index on disk.
 #[derive(Clone, Debug)]
 pub(super) enum Index {
-    /// Nothing.
+    /// There is no index.
     None,
-    /// All but that these members have moved since, some perhaps more than once: and where each stood before.
+    /// The index is current except for these members, each listed with its previous score. A member may occur
+    /// repeatedly.
     Kept(Vec<(Brief, Option<u64>)>),
 }
 
 impl Index {
-    /// A member has come, gone, or got another score.
+    /// Records that a member was added, removed or given a new score.
     #[inline]
     pub(super) fn note(&mut self, member: &Brief, before: Option<f64>) {
         if let Self::Kept(moved) = self {
@@ -162,20 +163,20 @@ impl Index {
     }
 }
 
-/// An entry that the index is to have, or to have no more.
+/// An entry to add to the index or remove from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Indexed {
     /// See [`score_prefix`].
     pub score: u64,
     /// The member.
     pub member: Brief,
-    /// It stands there now.
+    /// True to add the entry, false to remove it.
     pub is_here: bool,
 }
 
 impl Collection {
-    /// What the tree lacks of the index, which begins when the set is large; from now on it counts as kept. Before
-    /// [`Self::head`], which says whether there is one.
+    /// Returns the unflushed index changes, and marks them as flushed. Creates the index once the set is large. Call it
+    /// before [`Self::head`], which records whether there is an index.
     pub fn take_indexed(&mut self) -> Vec<Indexed> {
         let entry = |score, member: &Brief, is_here| Indexed {
             score,
@@ -193,7 +194,7 @@ impl Collection {
             return all.collect();
         };
         let mut moved = std::mem::take(moved);
-        // The first move of each says where the tree has it.
+        // A member's first change has the score that is on disk.
         moved.sort_by(|a, b| a.0.cmp(&b.0));
         moved.dedup_by(|later, first| later.0 == first.0);
         let mut entries = Vec::with_capacity(moved.len());
@@ -208,7 +209,7 @@ impl Collection {
         entries
     }
 
-    /// What must be read for the members of a span to be here.
+    /// What must be loaded to have the members of a span.
     pub(super) fn lacking_scores(&self, span: Span) -> Option<Lack> {
         if span.is_of_deadlines() {
             return self.lacking_deadlines(&span);
@@ -243,7 +244,7 @@ impl Collection {
         Some(Lack::Scores(span.limited(is_back, most)))
     }
 
-    /// All members that the index has between two marks were given to [`Self::learn`].
+    /// Records that all indexed members between two marks have been passed to [`Self::learn`].
     pub fn learned_scores(&mut self, from: Mark, to: Mark) {
         if self
             .field_index
@@ -262,7 +263,7 @@ impl Collection {
         }
     }
 
-    /// How many of the members that are here stand before a mark.
+    /// The number of loaded members before a mark.
     pub(super) fn before_mark(&self, mark: &Mark) -> usize {
         self.scored_before(|score, member| (score, marked(member)) < mark.parts())
     }

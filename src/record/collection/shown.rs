@@ -25,7 +25,7 @@ impl Collection {
         shown_kind(&self.single, first.into_iter(), now, actors)
     }
 
-    /// When all of it expires, by the deadline that `lww` shows.
+    /// The collection's expiry time, from the deadline that wins under `lww`.
     pub fn deadline(&self, actors: impl Fn() -> ActorTable) -> Option<WallMs> {
         deadline(&self.single, actors)
     }
@@ -36,19 +36,19 @@ impl Collection {
         cell.winner(actors)
     }
 
-    /// What two copies compare: the same on every node that holds the same live dots. `None`: an actor
-    /// is not in the table.
+    /// The digest that replicas compare. It is equal on all nodes that hold the same live dots. `None` if an actor is
+    /// not in `actors`.
     pub fn digest(&self, actors: &[Actor]) -> Option<u64> {
         self.digest.value(actors)
     }
 
-    /// Has it more elements than stay in a processor's caches? If not, to look twice costs more than it saves.
+    /// Whether the collection is too large for the CPU caches. Otherwise prefetching costs more than it saves.
     pub fn is_far(&self) -> bool {
         const NEAR: usize = 1 << 18;
         self.parts.iter().any(|part| part.elements.len() > NEAR)
     }
 
-    /// Asks for the memory of the elements of these names, and for what it takes to give them these scores.
+    /// Prefetches the named elements, and the parts of the score index that setting `scores` would touch.
     pub fn glance<'n>(
         &self,
         kind: Kind,
@@ -78,13 +78,13 @@ impl Collection {
         })
     }
 
-    /// How many elements of a kind stand before the first that is not `before` a bound.
+    /// The number of leading elements of `kind` for which `before(place, name)` is true.
     pub fn elements_before(&self, kind: Kind, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         self.part(kind)
             .map_or(0, |part| part.elements.rank_where(before))
     }
 
-    /// The element of a kind before which `rank` others stand.
+    /// The element of `kind` at `rank`.
     pub fn element_at(&self, kind: Kind, rank: usize) -> Option<&Element> {
         self.part(kind)?.elements.at(rank)
     }
@@ -112,7 +112,7 @@ impl Collection {
 }
 
 impl Head {
-    /// The type that the key shows, as [`Collection::shown_kind`] has it.
+    /// The type that the key shows, as in [`Collection::shown_kind`].
     pub fn shown_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
         let len = self
             .counts
@@ -127,13 +127,13 @@ impl Head {
         shown_kind(&self.single, kinds, now, actors)
     }
 
-    /// When all of it expires, as [`Collection::deadline`] has it.
+    /// The collection's expiry time, as in [`Collection::deadline`].
     pub fn deadline(&self, actors: impl Fn() -> ActorTable) -> Option<WallMs> {
         deadline(&self.single, actors)
     }
 }
 
-/// Of the cells that are one to a kind, and of the kinds that have elements, in their order.
+/// Chooses the visible type from the singleton cells and the sorted kinds that have elements.
 fn shown_kind(
     single: &[Cell],
     mut elements: impl Iterator<Item = Kind>,

@@ -1,7 +1,7 @@
-//! A DEL that has missed some elements of a large collection has to look at each, and a million take too long for a lock.
-//! The sieve looks at [`CHUNK`] at a time and changes nothing: commands go on, and what they change is looked at again. When it is
-//! through the merge costs what arrives, and happens at one moment
-//! (`docs/internals/decisions/0011-incremental-delete.md`).
+//! Incremental delete (the *sieve*). A DEL that has not seen every element of a large collection must check each one,
+//! which takes too long under a lock. The sieve scans [`CHUNK`] elements at a time without changing the collection.
+//! Commands continue, and the sieve rechecks the elements that they change. After the scan, the merge is atomic and its
+//! cost depends on the arrival's size (`docs/internals/decisions/0011-incremental-delete.md`).
 
 use super::{Arrival, Brief, Collection, Element};
 use crate::datatypes::ordered::Item as _;
@@ -10,46 +10,47 @@ use crate::record::merge::Side;
 use crate::types::WallMs;
 use crate::version::{ActorTable, Floor, History};
 
-/// Elements that are looked at under one hold of a lock.
+/// The number of elements to scan per lock acquisition.
 pub(super) const CHUNK: usize = 1_000;
 
-/// A chunk is taken out where it stands, or one in so many: that costs less than to give all others to the tree anew.
+/// Up to one chunk, or one element in this many, is removed in place. That is cheaper than rewriting all the others to
+/// the LSM tree.
 const FEW: usize = 64;
 
-/// See the module's head.
+/// An incremental delete in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Sieve {
     /// What the DEL had seen.
     seen: History,
     next: Next,
-    /// Cells that have changed since it moved last.
+    /// The cells that have changed since the last chunk.
     changed: Vec<(Kind, Brief)>,
-    /// So many are few; those that the arrival names may be among them.
+    /// The most elements to remove in place. It includes an allowance for the cells that the arrival lists.
     few: usize,
     caught: Caught,
     moved: WallMs,
 }
 
-/// Which element is looked at next.
+/// The scan's cursor.
 #[derive(Clone, Debug)]
 enum Next {
     First,
-    /// The one that stands here, or behind.
+    /// The first element at or after this position.
     At(Kind, u64, Brief),
     None,
 }
 
-/// What the elements that were looked at have come to.
+/// The result of the scan so far.
 #[derive(Clone, Debug)]
 enum Caught {
-    /// Those that go, while they are few: they are taken out one by one.
+    /// The elements to remove one by one, while there are few.
     Going(Vec<(Kind, Brief)>),
-    /// What stays: it takes the place of all.
+    /// The surviving elements, which will replace the collection.
     Staying(Box<Collection>),
 }
 
 impl Sieve {
-    /// A cell has changed.
+    /// Records that a cell has changed.
     #[cold]
     pub(super) fn note(&mut self, kind: Kind, name: &Brief) {
         self.changed.push((kind, name.clone()));
@@ -59,7 +60,7 @@ impl Sieve {
         matches!(self.next, Next::None)
     }
 
-    /// Looks at the next chunk, and at what has changed.
+    /// Rechecks the changed cells, and scans the next chunk.
     fn sift(&mut self, ours: &Collection, actors: &ActorTable) {
         self.catch_up(ours, actors);
         let from = std::mem::replace(&mut self.next, Next::None);
@@ -105,13 +106,13 @@ impl Sieve {
 }
 
 impl Collection {
-    /// Would a plain merge look at far more than has arrived?
+    /// Whether an ordinary merge would scan far more cells than `arrival` has.
     pub fn needs_sieve(&self, arrival: &Arrival) -> bool {
         let len = self.len();
         arrival.whole && len > CHUNK && arrival.cells.len() <= len / 16 && !self.is_partial()
     }
 
-    /// Has all of it been sifted for this arrival? If not, that begins, unless there is a sieve of another one.
+    /// Whether the scan for `arrival` has finished. Starts a scan if there is none, for this or any other arrival.
     pub fn is_sifted_for(&mut self, arrival: &Arrival, now: WallMs) -> bool {
         if let Some(sieve) = &self.notes.sieve {
             return sieve.seen == arrival.history && sieve.is_through();
@@ -127,25 +128,26 @@ impl Collection {
         false
     }
 
-    /// Is it being sifted, or has been?
+    /// Whether an incremental delete is scanning or waiting for its merge.
     pub fn has_sieve(&self) -> bool {
         self.notes.sieve.is_some()
     }
 
-    /// For how many milliseconds its sieve has not moved, unless that is the one of this arrival.
+    /// Milliseconds since the scan last advanced. `None` if there is no scan, or it belongs to `unless`.
     pub fn sieve_idle_ms(&self, now: WallMs, unless: Option<&Arrival>) -> Option<u64> {
         let is_own = |sieve: &Sieve| unless.is_some_and(|own| own.history == sieve.seen);
         let sieve = self.notes.sieve.as_deref().filter(|sieve| !is_own(sieve))?;
         Some(sieve.moved.0.abs_diff(now.0))
     }
 
-    /// Whoever has begun a sieve will have to begin again. What is given back is for whoever frees it.
+    /// Cancels the incremental delete, so that its initiator must start again. Returns its state for the caller to
+    /// free.
     #[must_use]
     pub fn take_sieve(&mut self) -> Option<impl Send + use<>> {
         self.notes.sieve.take()
     }
 
-    /// Sifts one chunk. False: there was nothing to sift.
+    /// Scans one chunk. Returns false if there was nothing to scan.
     pub fn sift(&mut self, now: WallMs, actors: &ActorTable) -> bool {
         let Some(mut sieve) = self.notes.sieve.take_if(|sieve| !sieve.is_through()) else {
             return false;
@@ -156,8 +158,8 @@ impl Collection {
         true
     }
 
-    /// [`Self::merge`] of an arrival that it [is sifted for](Self::is_sifted_for). Where much goes, what stays is a new life
-    /// of the key, and the old one is given to `free`.
+    /// Like [`Self::merge`], for an arrival whose [scan has finished](Self::is_sifted_for). If many elements are
+    /// removed, the survivors form a new generation, and `free` gets the old one.
     pub fn merge_sifted(
         &mut self,
         floor: &Floor,
@@ -172,7 +174,7 @@ impl Collection {
         let (going, is_new) = match sieve.caught {
             Caught::Going(going) => (going, false),
             Caught::Staying(mut staying) => {
-                // Of these the arrival speaks by itself.
+                // Keep the cells that the arrival lists. The merge below decides on them.
                 let named = arrival.cells.iter();
                 let named = named.map(|cell| self.cell(cell.kind, &cell.element));
                 staying.keep(named.chain(self.single.clone()).collect(), actors);

@@ -1,4 +1,4 @@
-//! The cells of a collection that are one to a kind: its deadline, and a string or a `HyperLogLog` in conflict with it.
+//! The singleton cells of a collection: its deadline, and a conflicting string or `HyperLogLog`.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -10,8 +10,8 @@ use crate::version::Dot;
 use crate::version::wire::{Reader, put_varint};
 
 impl Collection {
-    /// Takes away the cells that are one to a kind: a write that has seen them. What a deleted counter notes of
-    /// increments that may go on unseen stays.
+    /// Removes the singleton cells, for a write that supersedes them. Keeps a deleted counter that has notes on runs,
+    /// because those runs may continue concurrently.
     pub fn take_single(&mut self, mut gone: impl FnMut(Kind, Dot)) {
         for cell in self.single.extract_if(.., |cell| !cell.is_note()) {
             self.bytes -= single_bytes(&cell);
@@ -45,12 +45,12 @@ impl Collection {
     }
 }
 
-/// Is a cell of this kind the only one?
+/// Whether a key has at most one cell of this kind (a *singleton*).
 pub fn is_single(kind: Kind) -> bool {
     matches!(kind, Kind::String | Kind::HyperLogLog | Kind::Deadline)
 }
 
-/// Appends such cells, as both stored forms of a collection have them.
+/// Appends singleton cells, in the encoding that both stored forms share.
 pub(super) fn encode_single(cells: &[Cell], out: &mut Vec<u8>) {
     put_varint(out, cells.len() as u64);
     for cell in cells {

@@ -1,23 +1,22 @@
-//! A collection in the ordered tree: one entry for its head, under the key's name, and one for each
-//! cell, under names behind it. What stands there always stands for one moment: head and changed cells
-//! arrive in one ingestion.
+//! The form of a collection in the LSM tree: a header ([`Head`]) under the key's name, followed by one entry per cell.
+//! They are always consistent, because one flush writes the header and the changed cells together.
 //!
 //! ```text
 //! head: | format 2 | flags | generation 8 | history | number of kinds | kind, cells ... |
-//!       | cells that are one to a kind | digest | landmarks | field TTLs |
+//!       | singleton cells | digest | landmarks | field TTLs |
 //! cell: | format 1 or 2 | number of versions | versions ... |
 //! ```
 //!
-//! History, cells and versions are written as in the general form of a record, whose own first byte is
-//! 1 or 3: a head cannot be taken for one. A cell that counts has format 2, a head with such a cell the flag 1;
-//! others have neither. The head of a large collection has the flag 2 and the digest of all its live dots,
-//! by which it serves without its cells; the flag 4 says that the tree has a sorted set's index by score (`scores`);
-//! the flag 8 that landmarks follow (`ranks`): their number, and of each `| score or place 8 | length | member | elements since the last |`.
-//! The flag 16 says that hash fields have a TTL (`field_index`): `| their number | first deadline | last deadline |`.
-//! `tests/fixtures/collection_v2_*.hex` freeze these formats. A cell of another generation than the head's belongs to
-//! an earlier collection under this key, and waits for the GC scan.
+//! History, cells and versions are encoded as in a general record. A record starts with 1 or 3, so a header cannot be
+//! mistaken for one. A cell has format 2 only if it has counter state. The header's flags are 1: a singleton cell has
+//! counter state; 2: a digest of all live dots follows, so that a large collection is usable without its cells; 4: the
+//! sorted set has a score index (`scores`); 8: landmarks follow (`ranks`), as a count and then
+//! `| score or place 8 | length | member | elements since the last |` for each; 16: hash fields have TTLs
+//! (`field_index`), as `| count | first deadline | last deadline |`.
 //!
-//! A small collection is one packed record instead (`packed/record.rs`). It is read as a head that holds all elements.
+//! `tests/fixtures/collection_v2_*.hex` freeze these formats. The GC scan removes cells of earlier generations.
+//!
+//! A small collection is one packed record instead (`packed/record.rs`). It is read as a header with all elements.
 
 use smallvec::SmallVec;
 
@@ -34,73 +33,73 @@ use crate::types::Actor;
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{ActorTable, Dot, Floor, History};
 
-/// The first byte of a head.
+/// The first byte of a header.
 pub const HEAD_FORMAT: u8 = 2;
 
-/// The flag of a head with a cell that counts.
+/// Header flag: a singleton cell has counter state.
 const COUNTING: u8 = 1;
 
-/// The flag of a head with a digest.
+/// Header flag: a digest follows.
 const DIGESTED: u8 = 2;
 
-/// The flag of a head with an index by score.
+/// Header flag: the sorted set has a score index.
 const INDEXED: u8 = 4;
 
-/// The flag of a head with landmarks.
+/// Header flag: landmarks follow.
 const RANKED: u8 = 8;
 
-/// The flag of a head of a hash with field TTLs.
+/// Header flag: the hash has field TTLs.
 const EXPIRING: u8 = 16;
 
-/// From so many cells on it has a digest, and an index: fewer are read together.
+/// A collection with this many cells stores a digest and an index. A smaller one is loaded in full.
 pub(super) const DIGESTED_CELLS: usize = 1_024;
 
-/// The first byte of a cell that does not count.
+/// The first byte of a cell without counter state.
 const CELL_FORMAT: u8 = 1;
 
-/// The first byte of a cell that does.
+/// The first byte of a cell with counter state.
 const COUNTING_CELL_FORMAT: u8 = 2;
 
-/// What stands under the key's name.
+/// The header of a collection, stored under the key's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Under which the cells are found.
+    /// The generation under which the cells are stored.
     pub generation: u64,
     /// The key's clock.
     pub clock: History,
     /// How many cells of each kind there are.
     pub counts: SmallVec<[(Kind, u64); 1]>,
-    /// Cells that are one to a kind.
+    /// The singleton cells.
     pub single: Vec<Cell>,
-    /// The tree has the members of its sorted set by score, too.
+    /// The LSM tree has a score index for the sorted set.
     pub is_indexed: bool,
-    /// Of all live dots.
+    /// The digest of all live dots.
     pub(super) digest: Option<Digest>,
-    /// Of a large list or sorted set, if it has nothing else.
+    /// The sparse rank index of a large list or sorted set that has no elements of other kinds.
     pub(super) landmarks: Landmarks,
-    /// Of a hash with field TTLs.
+    /// A summary of a hash's field TTLs.
     pub(crate) field_deadlines: Option<Summary>,
     /// The elements of a packed record, which has no cells and generation 0.
     pub(super) packed: Option<Packed>,
 }
 
 impl Head {
-    /// Are these bytes the head of a collection, and no record?
+    /// Whether `bytes` hold a collection header, rather than a record.
     pub fn is(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(HEAD_FORMAT | PACKED)))
     }
 
-    /// Whether the elements are under other names in the tree.
+    /// Whether the elements are separate entries in the LSM tree.
     pub(crate) fn has_cells(&self) -> bool {
         self.packed.is_none()
     }
 
-    /// Is nothing in the collection above the marker of a flush? Then all of it is flushed.
+    /// Whether a flush marker covers the entire collection.
     pub fn is_flushed(&self, marker: &Floor) -> bool {
         !marker.is_empty() && self.clock.is_below(marker)
     }
 
-    /// Appends the head of a collection that has cells.
+    /// Appends the header of a collection that is not packed.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let counting = self.single.iter().any(Cell::is_counted);
         let counting = if counting { COUNTING } else { 0 };
@@ -131,7 +130,7 @@ impl Head {
         }
     }
 
-    /// The head that the bytes stand for.
+    /// Decodes a header or a packed record.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         if bytes.first() == Some(&PACKED) {
             return Self::decode_packed(bytes);
@@ -198,20 +197,20 @@ impl Head {
     }
 }
 
-/// The digest of a collection of the tree, from its entries alone: [`Collection::digest`] of what they
-/// would make, without what a flush has killed.
+/// Computes [`Collection::digest`] from the entries on disk, without building the collection. Ignores the versions that
+/// a flush marker covers.
 #[derive(Clone, Debug)]
 pub struct StoredDigest<'m> {
     digest: Digest,
     marker: &'m Floor,
-    /// Some part has a live cell: without any the collection is no more.
+    /// At least one element is live. Otherwise the collection no longer exists.
     lives: bool,
-    /// What lives of the cells that are one to a kind.
+    /// The live dots of the singleton cells.
     single: SmallVec<[Dot; 1]>,
 }
 
 impl<'m> StoredDigest<'m> {
-    /// Of a collection whose cells are still to come.
+    /// Starts with the header. Pass each cell to [`Self::cell`] next.
     pub fn of(head: &Head, marker: &'m Floor) -> Self {
         let mut stored = Self {
             digest: Digest::default(),
@@ -237,7 +236,7 @@ impl<'m> StoredDigest<'m> {
         stored
     }
 
-    /// Takes in a cell of the same generation.
+    /// Adds a cell of the header's generation.
     pub fn cell(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         let versions = decode_versions(bytes)?;
         self.lives |= self.take(&versions);
@@ -254,31 +253,31 @@ impl<'m> StoredDigest<'m> {
         any
     }
 
-    /// See [`Collection::digest`]. `None`: there is no such collection any more.
+    /// See [`Collection::digest`]. `None` if no element is live.
     pub fn value(&self, actors: &[Actor]) -> Option<Option<u64>> {
         self.lives.then(|| self.digest.value(actors))
     }
 
-    /// The versions of the plain record that is left then.
+    /// The dots of the record that remains if no element is live.
     pub fn left(&self) -> &[Dot] {
         &self.single
     }
 }
 
-/// One cell for the tree: its kind, where it stands, its name, and its bytes unless it has gone.
+/// A cell to write to the LSM tree, or delete from it.
 pub struct Stored<'c> {
-    /// What it is a part of.
+    /// The data type.
     pub kind: Kind,
-    /// Where it stands in its part.
+    /// The element's place.
     pub prefix: u64,
     /// Field, member or position.
     pub element: &'c [u8],
-    /// What the tree is to hold.
+    /// The encoded versions, or `None` to delete the cell.
     pub bytes: Option<Vec<u8>>,
 }
 
 impl Collection {
-    /// The head as it is now.
+    /// Builds the current header.
     pub fn head(&self) -> Head {
         Head {
             generation: self.generation,
@@ -296,14 +295,14 @@ impl Collection {
         }
     }
 
-    /// The kind of its elements, if they are all of one and too many to be read together.
+    /// The kind of the elements, if they all have the same one and are numerous enough for partial loading.
     pub fn large_kind(&self) -> Option<Kind> {
         let mut kinds = self.kinds();
         let only = kinds.next().filter(|_| kinds.next().is_none());
         only.filter(|kind| self.count(*kind) >= DIGESTED_CELLS)
     }
 
-    /// A collection of the tree, its cells to be given to [`Self::restore`].
+    /// Starts a full load from a header. Pass each cell to [`Self::restore`] next.
     pub fn from_head(head: Head, element_key: ElementKey) -> Self {
         let mut collection = Self::new(head.clock, head.generation, element_key);
         for cell in head.single {
@@ -323,7 +322,7 @@ impl Collection {
         collection
     }
 
-    /// Takes in a cell of the tree.
+    /// Adds a cell that was read from the LSM tree.
     pub fn restore(
         &mut self,
         kind: Kind,
@@ -332,7 +331,7 @@ impl Collection {
         actors: &ActorTable,
     ) -> Result<(), CodecError> {
         let versions = decode_versions(bytes)?;
-        // The tree has it as it is.
+        // The cell is already on disk, so do not record it as a change.
         let index = std::mem::replace(&mut self.index, Index::None);
         self.set_cell(kind, element, versions, actors);
         self.index = index;
@@ -343,8 +342,8 @@ impl Collection {
         Ok(())
     }
 
-    /// All cells of the tree were given. Are there as many as the head says? If not, cells were lost,
-    /// and the clock, by which they would be removed, is cut to the dots that are there.
+    /// Finishes a full load, and returns whether the cell counts match the header. If cells were lost, reduces the
+    /// clock to the remaining dots. Otherwise a merge would treat the lost cells as removed.
     pub fn restored(&mut self, counts: &[(Kind, u64)]) -> bool {
         let all = |(kind, count): &(Kind, u64)| self.count(*kind) as u64 == *count;
         if counts.iter().all(all) {
@@ -365,7 +364,7 @@ impl Collection {
             .chain(single.map(|version| version.dot))
     }
 
-    /// Has the tree cells of this generation?
+    /// Whether cells of this generation have been flushed to the LSM tree.
     pub fn is_kept(&self) -> bool {
         matches!(self.notes.unkept, Unkept::Some(_))
     }

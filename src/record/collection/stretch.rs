@@ -1,5 +1,5 @@
-//! Stretches of a collection: the cells of one kind between two places, in the order of their part. By
-//! them two copies are compared, and what one lacks is told.
+//! Ranges (*stretches*) of a collection: the cells of one kind between two places. Replicas compare a collection range
+//! by range, and send each other the missing cells.
 
 use std::ops::Range;
 
@@ -14,22 +14,22 @@ use crate::record::{Cell, Kind};
 use crate::types::Actor;
 use crate::version::{Dot, History};
 
-/// Both places belong to it.
+/// An inclusive range of places.
 pub type Places = (u64, u64);
 
 impl Collection {
-    /// How many cells there are, of all kinds that have more than one.
+    /// The number of elements of all kinds, excluding singleton cells.
     pub fn len(&self) -> usize {
         self.kinds().map(|kind| self.count(kind)).sum()
     }
 
-    /// Has it none of these?
+    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.is_plain()
     }
 
-    /// The last place of a stretch that begins at `from` and has about so many cells: those of one place
-    /// are never apart.
+    /// The last place of a range that starts at `from` and has about `cells` cells. Cells with the same place are never
+    /// split between ranges.
     pub fn stretch_end(&self, kind: Kind, from: u64, cells: usize) -> u64 {
         let before = self.elements_before(kind, |place, _| place < from);
         let behind = before.saturating_add(cells.max(1));
@@ -39,13 +39,13 @@ impl Collection {
         }
     }
 
-    /// The ranks of the cells of a stretch, among those that are here.
+    /// The ranks of a range's cells among the loaded cells.
     pub(super) fn ranks_between(&self, kind: Kind, (from, to): Places) -> Range<usize> {
         let first = self.elements_before(kind, |place, _| place < from);
         first..self.elements_before(kind, |place, _| place <= to)
     }
 
-    /// Shows the cells of a stretch by name, each with its live dots.
+    /// Calls `show` with the name and live dots of each cell in a range.
     pub fn visit(&self, kind: Kind, places: Places, mut show: impl FnMut(&Brief, &[Dot])) {
         if is_single(kind) {
             let cells = self.single.iter();
@@ -61,7 +61,7 @@ impl Collection {
         }
     }
 
-    /// The digest of the live dots of a stretch that `within` covers: the same on every node.
+    /// The digest of a range's live dots that `within` covers. It is comparable between nodes.
     pub fn stretch_digest(
         &self,
         kind: Kind,
@@ -74,11 +74,11 @@ impl Collection {
             let covered = dots.iter().filter(|dot| within.covers(**dot));
             covered.for_each(|dot| digest.toggle(*dot));
         });
-        // Whom nobody can name differs from everybody.
+        // An unknown actor yields 0, which differs from every valid digest.
         digest.value(actors).unwrap_or_default()
     }
 
-    /// A cell as it stands; without versions, there is none.
+    /// A copy of a cell. It has no versions if the cell does not exist.
     pub fn cell(&self, kind: Kind, name: &[u8]) -> Cell {
         Cell {
             kind,

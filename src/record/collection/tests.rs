@@ -1,5 +1,5 @@
-//! Collections against records and against an oracle that knows no clocks: three replicas, deltas that
-//! come late, twice and in any order, whole records in between.
+//! Checks collections against records, and against an oracle that uses no clocks. Three replicas exchange full records,
+//! and deltas that are delayed, duplicated and reordered.
 
 mod excerpts;
 mod field_expiry;
@@ -23,7 +23,7 @@ fn actors() -> ActorTable {
     ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).expect("each once")
 }
 
-/// A small generator: the same run for the same seed.
+/// A deterministic random number generator.
 struct Chance(u64);
 
 impl Chance {
@@ -35,7 +35,7 @@ impl Chance {
     }
 }
 
-/// What an executed write did: the whole truth, without clocks.
+/// The dots that a write added and superseded, for the oracle.
 #[derive(Clone, Debug, Default)]
 struct Executed {
     minted: Vec<Dot>,
@@ -45,11 +45,11 @@ struct Executed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
-    /// The delta does not say which dots went.
+    /// The delta omits the removed dots.
     RemovalsUnsaid,
     /// One dot for all cells of a write.
     OneDot,
-    /// A removal mints nothing, and the delta says nothing of its place.
+    /// A removal gets no dot, and the delta omits the removed dots.
     RemovalUnminted,
 }
 
@@ -70,7 +70,8 @@ struct Run {
 
 const KINDS: [Kind; 4] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet];
 
-/// The name of one of few elements; of a list's one that it has, or a position between two, or at an end.
+/// Picks one of a few element names. In a list, picks an existing position or a new one, between two elements or at an
+/// end.
 fn element(
     collection: &Collection,
     kind: Kind,
@@ -211,7 +212,7 @@ impl Run {
         self.deltas.push(bytes);
     }
 
-    /// HINCRBY or ZINCRBY, by one. The delta names all of the cell.
+    /// One HINCRBY or ZINCRBY. The delta covers all dots of the cell.
     fn increment(
         &mut self,
         at: usize,
@@ -256,7 +257,7 @@ impl Run {
         replica
             .record
             .merge_into(Floor::NONE, as_record, Floor::NONE);
-        // The short way comes to the same.
+        // The fast path must give the same result.
         let put = Put::read(&self.deltas[number], Some).filter(|_| number.is_multiple_of(2));
         let collection = &mut replica.collection;
         if !put.is_some_and(|put| collection.take_put(&put)) {
@@ -416,7 +417,7 @@ fn the_last_of_many_members_costs_what_the_first_did() {
         sizes.iter().max()
     );
     let each = collection.bytes() / 100_000;
-    // Redis takes some 65 bytes for a member of 16.
+    // Redis uses about 65 bytes for a 16-byte member.
     assert!(each <= 3 * 65, "{each} bytes a member");
     assert_eq!(
         collection.clock().len(),
@@ -453,7 +454,7 @@ fn a_collection_comes_back_from_its_head_and_cells() {
     }
     assert!(back.restored(&counts));
     assert_eq!(back.record(), collection.record());
-    // A lost cell is not taken for a removed one.
+    // A lost cell must not be treated as removed.
     let mut damaged = Collection::from_head(decoded, KEY);
     for (kind, element, bytes) in cells.iter().skip(1) {
         let bytes = bytes.as_deref().expect("all of it is kept");
@@ -503,7 +504,7 @@ fn fixture(text: &str) -> Vec<u8> {
     digits.chunks(2).map(pair).collect()
 }
 
-/// The delta of a new collection is made in another way, and is the same.
+/// `encode_new` must produce the same bytes as `encode_changed`.
 #[test]
 fn a_new_collection_has_one_delta() {
     let actors = actors();
@@ -533,7 +534,7 @@ fn a_new_collection_has_one_delta() {
     let mut changed = Vec::new();
     encode_changed(&collection, &history, names.into_iter(), &mut changed);
     assert!(new == changed);
-    // And it makes the same collection.
+    // Merging the delta reproduces the collection.
     let delta = Delta::decode(&new).expect("encoded here");
     let mut other = Collection::new(History::default(), 1, KEY);
     assert!(other.merge(Floor::NONE, delta.into(), Floor::NONE, &actors));
@@ -612,7 +613,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     assert_eq!(again.collect::<Vec<_>>(), [bytes]);
 }
 
-/// The head of a large collection serves without its cells, and takes them in as they are asked for.
+/// A large collection is usable with only its header, and loads cells on demand.
 #[test]
 fn a_head_with_a_digest_still_opens_and_serves_alone() {
     let bytes = fixture(include_str!(
@@ -642,7 +643,7 @@ fn a_head_with_a_digest_still_opens_and_serves_alone() {
     assert_eq!(set.digest(actors().entries()), digest);
     assert!(set.take(Kind::Set, b"x", |_| {}).is_some());
     assert!(set.knows(Kind::Set, b"x") && set.count(Kind::Set) == 299);
-    // Cells that are missing on disk are no removals: the clock is cut to what is there.
+    // Cells that are missing on disk are not removals, so the clock shrinks to the remaining dots.
     let mut whole = Collection::from_head(head, KEY);
     whole
         .restore(Kind::Set, b"z", &cell, &actors())
@@ -653,7 +654,7 @@ fn a_head_with_a_digest_still_opens_and_serves_alone() {
     assert!(set.clock().covers(dot(9)) && !set.clock().covers(dot(5)));
 }
 
-/// Names of members that had been asked for in vain took room for as long as their set was written.
+/// Regression test: names that were once looked up and absent used memory for as long as the set received writes.
 #[test]
 fn a_member_that_comes_is_no_longer_noted_as_absent() {
     let bytes = fixture(include_str!(
@@ -674,7 +675,7 @@ fn a_member_that_comes_is_no_longer_noted_as_absent() {
     assert!(set.knows(Kind::Set, b"y") && set.bytes() > before);
 }
 
-/// There are millions of them.
+/// The size matters because a node holds millions of elements.
 #[test]
 fn an_element_takes_eighty_bytes() {
     assert_eq!(size_of::<Element>(), 80);

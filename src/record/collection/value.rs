@@ -6,9 +6,9 @@ use crate::record::Kind;
 /// The value of an element.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A hash's or a list's; empty in a set.
+    /// The value of a hash field or list element. Empty in a set.
     Bytes(Brief),
-    /// A sorted set's.
+    /// The score of a sorted set member.
     Score(f64),
 }
 
@@ -18,7 +18,7 @@ impl Value {
         Self::Bytes(Brief::default())
     }
 
-    /// The value that versions carry as these bytes. Scores that are none read as 0.
+    /// Decodes the value of a version. An invalid score reads as 0.
     pub fn from_bytes(kind: Kind, bytes: &[u8]) -> Self {
         if kind == Kind::SortedSet {
             let bits = bytes.try_into().map_or(0, u64::from_le_bytes);
@@ -31,7 +31,7 @@ impl Value {
         Self::Bytes(bytes.into())
     }
 
-    /// The bytes that versions carry.
+    /// Calls `take` with the value as a version stores it.
     pub fn with_bytes<T>(&self, take: impl FnOnce(&[u8]) -> T) -> T {
         match self {
             Self::Bytes(bytes) => take(bytes),
@@ -39,7 +39,7 @@ impl Value {
         }
     }
 
-    /// The bytes; none of a score.
+    /// The bytes of the value. Empty for a score.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -47,7 +47,7 @@ impl Value {
         }
     }
 
-    /// The score; 0 for bytes. A version may carry the zero below 0, which nobody is shown.
+    /// The score, or 0 for bytes. A stored negative zero is returned as positive zero.
     pub fn score(&self) -> f64 {
         match self {
             Self::Bytes(_) => 0.0,

@@ -1,12 +1,12 @@
-//! Numbers that cells count in.
+//! Counter arithmetic.
 
 use bytes::Bytes;
 
 use crate::datatypes::string::parse_integer;
 use crate::record::Kind;
 
-/// A number as cells count: scores as doubles, everything else as 64 bits that wrap, so that a sum is right
-/// whenever it fits, whatever the order.
+/// A double for scores, and otherwise a 64-bit integer. Integers wrap, so a sum that fits is correct in any order of
+/// addition.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(super) enum Number {
     Whole(i64),
@@ -29,7 +29,7 @@ impl Number {
         }
     }
 
-    /// The number that a version's value is; `None`: it is none.
+    /// Parses a version's value. Returns `None` if it is not a number.
     pub(super) fn read(kind: Kind, value: &[u8]) -> Option<Self> {
         if kind == Kind::SortedSet {
             let bits = u64::from_le_bytes(value.try_into().ok()?);

@@ -76,7 +76,7 @@ impl Seen {
 /// The receipts that an increment adds and keeps.
 #[derive(Clone, Copy)]
 pub(crate) struct Receipts<'a> {
-    /// The increment's own.
+    /// The receipt of this increment.
     pub(crate) new: Option<Receipt>,
     /// Could a later seat still apply this intent, which this node has applied?
     pub(crate) is_unconfirmed: &'a dyn Fn(IntentId) -> bool,
@@ -121,8 +121,8 @@ fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
     versions.iter().flat_map(|one| one.counts.seen.iter())
 }
 
-/// The amounts that `runs` count once too often. Of the increments of one intent, the one that a value has absorbed
-/// stays, or else the first.
+/// The amounts that `runs` count twice. Among the increments of one intent, the one that counts is the one already
+/// included in a value, or else the first.
 pub(super) fn duplicates(
     kind: Kind,
     runs: &[Standing<'_>],

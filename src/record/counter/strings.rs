@@ -1,4 +1,4 @@
-//! Counters that are strings: INCR and its family, and what other writes of a string make of them.
+//! String counters: the INCR family, and how other string writes interact with it.
 
 use bytes::Bytes;
 
@@ -9,26 +9,26 @@ use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, Mint};
 
 impl Cell {
-    /// Does it say anything that only counters say?
+    /// Whether any version has counter state.
     pub fn is_counted(&self) -> bool {
         self.versions
             .iter()
             .any(|version| !version.counts.is_none())
     }
 
-    /// Is it a deleted counter, of which nothing is left but how far increments of others were seen? It shows nothing,
-    /// whatever stands beside it.
+    /// Whether this is a deleted counter that holds only notes on other actors' runs. Readers never see it, whatever
+    /// other cells the key has.
     pub(in crate::record) fn is_note(&self) -> bool {
         let is_deleted = |version: &Version| version.value.is_none() && version.expiry.is_none();
         let has_seen = |version: &Version| !version.counts.seen.is_empty();
         self.versions.iter().all(is_deleted) && self.versions.iter().any(has_seen)
     }
 
-    /// A string's cell as readers see it: its increments added up. Others are read as elements.
+    /// Sums the increments of a string cell, as readers see it. Other kinds are summed when they become elements.
     #[must_use]
     pub fn into_read(mut self) -> Self {
         if self.kind == Kind::String && self.is_counted() {
-            // Whole numbers: no order, no need for actors.
+            // An integer sum does not depend on order, so no actor table is needed.
             self.versions = added_up(self.kind, &self.versions, &ActorTable::default());
         }
         self
@@ -36,12 +36,12 @@ impl Cell {
 }
 
 impl Record {
-    /// Does any cell say anything that only counters say?
+    /// Whether any cell has counter state.
     pub fn is_counted(&self) -> bool {
         self.cells.iter().any(Cell::is_counted)
     }
 
-    /// The record as readers see it. Never to be stored or sent: its increments are values now.
+    /// The record as readers see it. Never store or send the result, because its increments have become values.
     #[must_use]
     pub fn into_read(mut self) -> Self {
         if self.is_counted() {
@@ -50,8 +50,8 @@ impl Record {
         self
     }
 
-    /// INCR on a string that this record shows: it has come to `to`. Cells of other types go, as with
-    /// any write of the whole key; so does all the rest if the key `begins` anew.
+    /// INCR: applies an increment that brings the string to `to`. Like any write of the entire key, it removes cells of
+    /// other types. If the key `begins` again from zero, it also removes the string's old versions.
     pub fn increment(
         &mut self,
         mint: Mint,
@@ -63,7 +63,7 @@ impl Record {
         self.increment_with(mint, to, begins, (settled, Receipts::NONE), actors);
     }
 
-    /// The same on a node that runs transactions.
+    /// Like [`Self::increment`], with transaction receipts.
     pub(crate) fn increment_with(
         &mut self,
         mint: Mint,
@@ -93,21 +93,21 @@ impl Record {
         });
     }
 
-    /// Are there increments that a context has not seen? A write with that context has to leave them, and
-    /// cannot tell how much of them its client was shown.
+    /// Whether there are runs that `context` does not cover. A write with that context must keep them, and cannot know
+    /// how many of their increments its client saw.
     pub fn has_runs_beyond(&self, context: &History) -> bool {
         let mut runs = self.siblings().iter().filter(|v| v.counts.run.is_some());
         runs.any(|run| !context.covers(run.dot))
     }
 
-    /// Does it note how far runs of others were seen?
+    /// Whether any version has notes on runs, or receipts.
     pub(in crate::record) fn has_seen_runs(&self) -> bool {
         let mut versions = self.cells.iter().flat_map(|cell| &cell.versions);
         versions.any(|version| !version.counts.seen.is_empty())
     }
 
-    /// Makes what a counter shows a value of its own, so that a write that has not seen all of it leaves
-    /// it as a sibling.
+    /// Replaces a counter with a value that holds its sum. A write that has not seen all increments then keeps that
+    /// value as a sibling.
     pub fn settle(&mut self, mint: Mint, actors: &ActorTable) {
         self.cover(mint);
         let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
@@ -133,8 +133,8 @@ impl Record {
         cell.versions.sort_by_key(|version| version.dot);
     }
 
-    /// The deadline of a counter without a value goes with a value of nothing, ranked below all that was
-    /// ever set.
+    /// A base value of 0 that carries the expiry time of a counter that has only runs. It ranks below every other
+    /// value.
     pub(in crate::record) fn ground(mint: Mint, expiry: Option<WallMs>) -> Version {
         Version {
             dot: mint.dot,
@@ -145,8 +145,8 @@ impl Record {
         }
     }
 
-    /// Drops what is noted of runs that are over: below `floor` nothing is unknown, and nobody goes on.
-    /// That is so on a cluster of one, where all that was ever minted is here.
+    /// Drops the notes on finished runs. All writes below `floor` must be known, and no run below it may continue. That
+    /// holds on a single node, which has every write.
     pub fn forget_seen(&mut self, floor: &Floor) {
         for cell in self.cells.iter_mut().filter(|cell| cell.is_counted()) {
             let here = |seen: &Seen| {

@@ -1,25 +1,25 @@
 //! What a consumer group delivers next, and how it records deliveries and acknowledgements.
 //!
-//! Redis needs only the last delivered ID. Here an entry can merge in behind it, so a group also keeps the spans of
-//! each run that it has delivered. An entry's span reaches back to the previous entry of its run, so an entry that this
-//! copy lacks leaves a hole. A gapless copy knows that its holes are empty, and closes them.
+//! Redis needs only the last delivered ID. Here a merge can add an entry with a smaller ID, so a group also keeps the
+//! spans of each run that it has delivered. An entry's span reaches back to the previous entry of its run, so an entry
+//! that this copy lacks leaves a hole. A gapless copy knows that its holes are empty, and closes them.
 
 use super::spans::Span;
 use super::{Entry, EntryKey, Group, Header, Read, Stream};
 use crate::datatypes::stream::Id;
 use crate::types::planted::{Wrong, is_planted};
 
-/// Every read and acknowledgement rewrites the group, so it keeps only so many spans of acknowledged entries. Each
-/// stretch of pending entries separates two of them.
+/// Every read and acknowledgement rewrites the group, so the number of acknowledged spans is limited. Each range of
+/// pending entries separates two spans.
 const ACKNOWLEDGED_SPANS_MAX: usize = 256;
 
-/// The ID behind this one. The greatest has none, and stands for itself.
+/// The next ID, saturating at the maximum.
 fn behind(id: Id) -> Id {
     id.next().unwrap_or(id)
 }
 
 impl Group {
-    /// A group that delivers the entries behind `start`.
+    /// A group that delivers the entries after `start`.
     pub(crate) fn new(start: Id, entries_read: Option<u64>) -> Self {
         Self {
             start,
@@ -109,8 +109,8 @@ impl Group {
         Ok(())
     }
 
-    /// Records that an entry is no longer pending. `beside`: the pending entries before and behind it, if the copy is
-    /// gapless. All that was delivered between those has then been acknowledged too.
+    /// Records that an entry is no longer pending. If the copy is gapless, `beside` holds the previous and next pending
+    /// entries. Every entry delivered between those has then been acknowledged too.
     pub(crate) fn acknowledge(
         &mut self,
         key: EntryKey,

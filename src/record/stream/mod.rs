@@ -26,7 +26,7 @@ pub(crate) struct Writer {
     pub(crate) owner: u64,
     /// The run that it may continue.
     pub(crate) run: Option<u64>,
-    /// Its copy lacks no write that precedes one which it has.
+    /// The local replica has no gaps: it has every write that precedes one that it holds.
     pub(crate) is_gapless: bool,
 }
 

@@ -38,12 +38,12 @@ pub(crate) struct EntryKey {
 }
 
 impl EntryKey {
-    /// No key with this ID is smaller.
+    /// The smallest key with this ID.
     pub(crate) fn first(id: Id) -> Self {
         Self { id, run: 0 }
     }
 
-    /// No key with this ID is greater.
+    /// The greatest key with this ID.
     pub(super) fn last(id: Id) -> Self {
         Self { id, run: RUN_MAX }
     }
@@ -139,7 +139,8 @@ pub(super) fn place_of_tag(tag: u8) -> u64 {
 /// The leading bits of an ID whose two numbers are written without leading zeros. Timestamps, and also IDs such as
 /// `0-7` or `7-0`, thus spread over many places, and can be loaded in parts.
 pub(super) fn place_of_entry(id: Id) -> u64 {
-    /// The number of significant bits, and those behind the first. Returns them left-aligned, with their width.
+    /// Encodes the count of significant bits, then the bits after the first. Returns them left-aligned, with their
+    /// width.
     fn code(number: u64) -> (u128, u32) {
         let significant = u64::BITS - number.leading_zeros();
         let rest = significant.saturating_sub(1);

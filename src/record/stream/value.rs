@@ -79,7 +79,7 @@ impl Encoder {
     }
 }
 
-/// Keeps an empty stream in existence, and holds what its runs do not say.
+/// Keeps an empty stream in existence, and holds the totals that its runs do not record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) last: Id,
@@ -205,7 +205,7 @@ impl Group {
             joined.delivered.insert(*span);
         }
         for mut span in later.acknowledged.as_slice().iter().copied() {
-            // What only one of them has skipped is still to be delivered and acknowledged.
+            // Entries that only one version has skipped must still be delivered and acknowledged.
             if joined.start < later.start {
                 span.first = span.first.max(later.start.next().unwrap_or(Id::MAX));
             }
@@ -305,7 +305,7 @@ impl Entry {
     }
 }
 
-/// What concurrent values of an element say together, in whichever order they come. `None`: any of them will do.
+/// Joins the concurrent values of an element, independently of their order. Returns `None` if any one of them will do.
 pub(crate) fn join<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Brief> {
     Some(match *name.first()? {
         HEADER => values.map(Header::decode).reduce(Header::join)?.encode(),

@@ -220,13 +220,13 @@ impl<'c> Stream<'c> {
         Ok(self.value(&name::group(group)).map(Group::decode))
     }
 
-    /// Whether a group exists, with the same effect.
+    /// Whether a group exists. Requires the same elements as [`Self::group`].
     pub(crate) fn has_group(self, group: &[u8]) -> Read<bool> {
         self.require(PENDING)?;
         Ok(self.value(&name::group(group)).is_some())
     }
 
-    /// All groups by name, with the same effect.
+    /// All groups, sorted by name. Requires the same elements as [`Self::group`].
     pub(crate) fn groups(self) -> Read<Vec<(&'c [u8], Group)>> {
         self.require(PENDING)?;
         let named = |one: &'c Element| {
@@ -286,7 +286,7 @@ impl<'c> Stream<'c> {
         all.filter(|(key, _)| !group.has_acknowledged(*key))
     }
 
-    /// The stored pending entries just before and just behind one that was removed.
+    /// The stored pending entries just before and just after one that was removed.
     pub(crate) fn pending_beside(self, group: &[u8], key: EntryKey) -> [Option<EntryKey>; 2] {
         let within = name::within(PENDING, group);
         let rank = self.rank(&name::pending(group, key));

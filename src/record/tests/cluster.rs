@@ -1,5 +1,4 @@
-//! Replicas of one key that exchange records by hand, and the wrong rules that the scenarios and
-//! the random schedules must catch.
+//! Model replicas of one key, and the injected bugs that the scenarios and random schedules must catch.
 
 use bytes::Bytes;
 
@@ -7,7 +6,7 @@ use crate::record::{Kind, Payload, Record, codec};
 use crate::types::{Actor, ActorIndex, Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint, may_extend, mint};
 
-/// Every scenario runs under the rules as they are, and under one that is wrong.
+/// Switches for injected bugs. Every scenario runs without a bug and with one.
 #[allow(
     clippy::struct_excessive_bools,
     reason = "a list of wrong rules, each on or off"
@@ -18,17 +17,17 @@ pub(super) struct Rules {
     pub(super) flattened: bool,
     /// An interval always reaches down to its actor's top.
     pub(super) always_extend: bool,
-    /// It does so when the actor's top is present, whoever brought it.
+    /// An interval reaches down to its actor's top whenever the history has one, even if repair supplied it.
     pub(super) extend_if_top_is_present: bool,
     /// A write returns all of the record's history.
     pub(super) return_all: bool,
-    /// Nobody tells a coordinator that its write is hidden.
+    /// The coordinator is not told that its write is shadowed.
     pub(super) ignore_hidden: bool,
-    /// A hidden write is minted again over all that the replica showed.
+    /// A restamped write supersedes all versions that the replica had.
     pub(super) remint_over_all: bool,
-    /// EXPIRE takes a stamp of its own time.
+    /// EXPIRE stamps the value with the current time.
     pub(super) expire_stamps: bool,
-    /// A removal mints nothing.
+    /// A removal gets no dot.
     pub(super) removal_without_dot: bool,
     /// Merges leave the floors out.
     pub(super) no_floor: bool,
@@ -49,14 +48,14 @@ pub(super) const RIGHT: Rules = Rules {
 /// Nothing expires in these scenarios unless it says so.
 pub(super) const NOW: WallMs = WallMs(1_000);
 
-/// A record on its way, with the floor of its sender.
+/// A record in transit, with the floor of its sender.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
     pub(super) record: Record,
     pub(super) floor: Floor,
 }
 
-/// One node's copy of the key, and what it needs in order to mint.
+/// One node's copy of the key, and the state that it needs to assign dots.
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) actor: ActorIndex,
@@ -67,7 +66,7 @@ pub(super) struct Replica {
     pub(super) rules: Rules,
 }
 
-/// The table of actors; a node's index is its place here.
+/// The actor table. Node `i` has actor index `i`.
 pub(super) fn actors() -> ActorTable {
     ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).unwrap()
 }
@@ -163,7 +162,7 @@ impl Replica {
         Some(mint.dot)
     }
 
-    /// What this node sends about its whole record.
+    /// A frame with this node's full record.
     pub(super) fn frame(&self) -> Frame {
         Frame {
             record: self.record.clone(),
@@ -171,7 +170,7 @@ impl Replica {
         }
     }
 
-    /// A record arrives.
+    /// Merges an incoming record.
     pub(super) fn take(&mut self, frame: Frame) {
         if self.record.is_empty() {
             self.mine = false;
@@ -185,19 +184,19 @@ impl Replica {
         self.settle();
     }
 
-    /// The entry is dropped without being forgotten: evicted, or a hint that was delivered.
+    /// Drops the record outside garbage collection, as after an eviction or the delivery of a hint.
     pub(super) fn drop_record(&mut self, hlc: u64) {
         self.record = Record::default();
         self.mine = false;
         self.last_dropped = Some(Hlc(hlc));
     }
 
-    /// Forgetting, if the floor allows it. `mine` needs no care: nothing was dropped.
+    /// Garbage-collects the record if the floor allows it. That does not count as a drop for `last_dropped`.
     pub(super) fn forget(&mut self) {
         self.forget_if(false);
     }
 
-    /// The same where all may have heard of what is forgotten. Did it go?
+    /// Like `forget`, but `heard` says that all replicas have the tombstone. Returns whether it was collected.
     pub(super) fn forget_if(&mut self, heard: bool) -> bool {
         let goes = self.record.is_forgettable(&self.floor, heard, NOW);
         if goes {
@@ -245,7 +244,7 @@ impl Replica {
     }
 }
 
-/// Everybody hears of everything.
+/// Synchronizes all replicas.
 pub(super) fn exchange(replicas: &mut [Replica]) {
     for _ in 0..2 {
         for from in 0..replicas.len() {

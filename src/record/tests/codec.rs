@@ -1,4 +1,4 @@
-//! The record encoding: frozen bytes, one spelling per record, no panic on any bytes.
+//! The record encoding is frozen and canonical, and the decoder never panics.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn fixture(hex: &str) -> Vec<u8> {
         .collect()
 }
 
-/// The bytes of a version 1 record open as this value, and the value has these bytes, for ever.
+/// Asserts that the fixture decodes to `record`, and that `record` encodes to the fixture.
 fn assert_frozen(hex: &str, record: &Record) {
     let bytes = fixture(hex);
     assert_eq!(encoded(record), bytes, "this record's encoding has changed");
@@ -111,7 +111,7 @@ fn fixture_a_deleted_collection_is_its_clock() {
     );
 }
 
-/// What an increment has come to, of a run that began at `began` on the number `from`.
+/// A run that started at time `began` from the number `from`, and has reached `to`.
 fn run(dot: crate::version::Dot, began: u64, from: i64, to: &'static str) -> Version {
     let mut run = version(dot, to);
     run.counts.run = Some(Run {
@@ -208,7 +208,7 @@ fn no_other_spelling_of_a_counter_opens() {
     }
     let digits = [&bytes[..14], &b"042"[..]].concat();
     assert_eq!(decode(&digits), Err(CodecError::NotCanonical));
-    // A record that does not count, under the first byte of those that do, and the other way round.
+    // A plain record with a counter's format byte, and the reverse.
     let plain = encoded(&string(history(&[(7, 1, 9)]), &[version(dot(7, 9), "v")]));
     assert_eq!((plain[0], plain[1]), (1, 0));
     let with = |first: u8, bytes: &[u8]| decode(&[&[first], &bytes[1..]].concat());
@@ -354,7 +354,7 @@ fn any_version() -> impl Strategy<Value = Version> {
         })
 }
 
-/// Versions of counters, now and then: runs, and values that have seen some.
+/// Versions that sometimes have counter state: runs, and notes on runs.
 fn any_counted() -> impl Strategy<Value = Version> {
     let run = proptest::option::of((any::<u64>(), any::<u64>()));
     let seen = prop::collection::vec((0..4u32, any::<u64>(), any::<u64>()), 0..3);
@@ -399,7 +399,7 @@ fn any_record() -> impl Strategy<Value = Record> {
     })
 }
 
-/// A counter of one node, as its bytes might say it: flags and numbers by chance, most of them small.
+/// Bytes that resemble a simple counter, with random flags and numbers. Many of the numbers are small.
 fn counter_bytes() -> impl Strategy<Value = Vec<u8>> {
     let number = prop_oneof![0..6u64, any::<u64>()];
     let numbers = prop::collection::vec(number, 1..7);
@@ -478,7 +478,7 @@ proptest! {
     }
 }
 
-/// Found by the fuzzer: readers in place took for a counter what no decoder opens.
+/// Found by the fuzzer: `peek` accepted a counter that `decode` rejects.
 #[test]
 fn a_counter_whose_digits_are_none_is_refused_in_place_too() {
     let actor_and_hlc = [0xff, 0xff, 0xff, 0xe0, 1, 0, 0, 0, 0, 0, 0, 0];

@@ -1,6 +1,6 @@
-//! Counters against an oracle that keeps every increment ever made: three replicas, frames that are lost,
-//! late and repeated, values set and deleted over increments, records dropped. And the executions of
-//! `docs/internals/counterexamples.md` that are about counters, each with the wrong rule that it refutes.
+//! Checks counters against an oracle that keeps every increment. Three replicas overwrite, delete and drop records,
+//! while frames are lost, delayed and duplicated. Also runs the counter scenarios of
+//! `docs/internals/counterexamples.md`, each with the bug that it exposes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,29 +10,29 @@ use crate::types::planted::{Wrong, plant};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, Floor, History, Interval, lww_order, mint};
 
-/// What somebody did.
+/// A write, as the oracle records it.
 #[derive(Clone, Copy, Debug)]
 enum Done {
-    /// A value with its stamp; none: a delete.
+    /// A value with its stamp. `None` is a delete.
     Value(Option<i64>, u64),
     Added(i64),
 }
 
-/// What one copy has heard of, event by event.
+/// The oracle's model of a replica: every write that it has seen.
 #[derive(Clone, Debug, Default)]
 struct Naive {
     heard: BTreeMap<Dot, Done>,
-    /// Seen by somebody who wrote a value.
+    /// The writes that an overwrite has superseded.
     gone: BTreeSet<Dot>,
 }
 
-/// When the replicas forget what is dead.
+/// When the replicas garbage-collect tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Forgets {
     Never,
-    /// Each by its own floor, but for what others may not have heard.
+    /// Below the replica's own floor, but notes on runs stay until all replicas have them.
     Rightly,
-    /// By its own floor alone.
+    /// Below the replica's own floor, ignoring notes. This is a bug.
     Hastily,
 }
 
@@ -82,7 +82,7 @@ impl Naive {
         self.heard.keys().copied().collect()
     }
 
-    /// All is dead, and nobody speaks of it any more.
+    /// Marks every write as superseded, after the record was garbage-collected.
     fn forget(&mut self) {
         self.gone.extend(self.heard.keys());
     }
@@ -128,7 +128,7 @@ impl Run {
         run.check()
     }
 
-    /// All hear of everything.
+    /// Synchronizes all replicas.
     fn meet(&mut self) {
         exchange(&mut self.replicas);
         let mut all = Naive::default();
@@ -136,7 +136,7 @@ impl Run {
         self.naive = [all.clone(), all.clone(), all];
     }
 
-    /// One node forgets by its own word; or all, having met.
+    /// Runs garbage collection on one node with its own floor, or on all nodes after synchronizing them.
     fn forget(&mut self, node: usize) {
         let all = self.below(3) == 0;
         if all {
@@ -155,7 +155,7 @@ impl Run {
     }
 
     fn step(&mut self) {
-        // Every write has a time to itself, and one before it for the value it may have to write first.
+        // Reserve two timestamps, because a write may have to store a counter's sum first.
         self.hlc += 2 + self.below(3) as u64;
         let node = self.below(3);
         match self.below(20) {
@@ -187,7 +187,7 @@ impl Run {
         for to in (0..3).filter(|to| *to != node) {
             if self.below(3) > 0 {
                 let mut frame = self.replicas[node].frame();
-                // Of what is forgotten the floor alone speaks.
+                // Only the floor covers garbage-collected writes.
                 frame.record.know(&frame.floor);
                 self.sent.push((frame, self.naive[node].clone(), to));
             }
@@ -274,7 +274,7 @@ fn a_counter_is_the_sum_of_what_nobody_who_set_it_has_seen() {
     }
 }
 
-/// DEL beside INCR is the increment alone, also where the DEL is forgotten by the time the two meet.
+/// After a concurrent DEL and INCR only the increment remains, even if garbage collection runs before they merge.
 #[test]
 fn what_is_forgotten_of_a_counter_does_not_come_back_with_its_next_increment() {
     for seed in 1..1_000 {
@@ -285,7 +285,7 @@ fn what_is_forgotten_of_a_counter_does_not_come_back_with_its_next_increment() {
     assert!(hasty.is_err(), "nobody missed what was forgotten");
 }
 
-/// Does the scenario catch a wrong rule?
+/// Asserts that the scenario fails with an injected bug.
 fn catches(wrong: Wrong, scenario: impl Fn() -> Result<(), String>) {
     plant(Some(wrong));
     let found = scenario();
@@ -293,7 +293,7 @@ fn catches(wrong: Wrong, scenario: impl Fn() -> Result<(), String>) {
     assert!(found.is_err(), "{} went unnoticed", wrong.text());
 }
 
-/// The same scenario under the right rules and under a wrong one, which it has to catch.
+/// Asserts that the scenario passes normally, and fails with an injected bug.
 fn refutes(wrong: Wrong, scenario: impl Fn() -> Result<(), String>) {
     scenario().unwrap();
     catches(wrong, scenario);
@@ -319,7 +319,7 @@ fn all_show(replicas: &[Replica], value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// F1b and G3: a fallback counts five, hands them over and forgets them; then it counts one more.
+/// F1b and G3: a fallback makes five increments, hands them off and drops the record. Then it makes one more.
 fn forgotten_by_a_fallback() -> Result<(), String> {
     let [mut a, b, mut fallback] = replicas(RIGHT);
     for hlc in 5..10 {
@@ -360,12 +360,13 @@ fn f12_set_beside_an_unseen_increment_is_eight() {
     });
 }
 
-/// One node alone folds, and what all have long known: no floor says that nobody writes a value in that moment.
+/// Only a single node may fold runs. In a cluster, no floor rules out a concurrent SET, even if all nodes have the
+/// runs.
 #[test]
 fn what_is_folded_beside_a_set_counts_again() {
     refutes(Wrong::AnybodyFolds, || {
         let [mut a, mut b, mut c] = replicas(RIGHT);
-        // It stands for a former life of the first.
+        // `c` plays an earlier incarnation of `a`.
         c.add(1, 3);
         a.take(c.frame());
         b.take(c.frame());
@@ -405,7 +406,7 @@ fn a_deadline_is_that_of_the_number_and_loses_no_increment() {
     all_show(&all, "2").unwrap();
     assert_eq!(all[2].record.last_expiry(), Some(at));
     assert!(all[2].record.is_dead(at), "with all that was added");
-    // EXPIRE brings no value forward: a SET that it has not seen replaces the number that it was on.
+    // EXPIRE does not raise a value's rank, so a concurrent SET replaces the base value.
     let [mut a, mut b, c] = replicas(RIGHT);
     b.set(2, "100");
     a.add(3, 1);
@@ -415,8 +416,7 @@ fn a_deadline_is_that_of_the_number_and_loses_no_increment() {
     all_show(&all, "101").unwrap();
 }
 
-/// What restarts leave in a counter: on a cluster, a run of each life that has counted; on a node that is
-/// alone, nothing.
+/// In a cluster, a counter keeps one run for each incarnation that incremented it. On a single node it does not grow.
 #[test]
 fn a_hundred_restarts() {
     let lives = 100;
@@ -447,7 +447,7 @@ fn a_hundred_restarts() {
         );
         bytes.len()
     };
-    // 12 bytes of each life's history are there with any value.
+    // Any value, counter or not, needs 12 bytes of history per incarnation.
     assert!(size(false) <= 45 * lives as usize, "{} bytes", size(false));
     assert!(size(true) <= 14 + 8 + 3, "{} bytes", size(true));
 }

@@ -17,7 +17,7 @@ use crate::version::{ActorTable, Dot, Floor};
 const ACTORS: u32 = 3;
 const TIMES: u64 = 12;
 
-/// When versions expire, of those that do.
+/// The expiry time of the versions that have one.
 const EXPIRY: WallMs = WallMs(10);
 
 fn actors() -> ActorTable {
@@ -31,7 +31,7 @@ fn counted_once(element: u64) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
 
-/// An actor's increments, of which this is the `nth`: on a number that others began.
+/// An actor's run after its `nth` increment, starting from a number that another actor wrote.
 fn counting(kind: Kind, dot: Dot, nth: u64) -> Version {
     let began = Hlc(dot.hlc.0 + 1 - nth);
     let (from, value) = match kind {
@@ -53,7 +53,7 @@ fn counting(kind: Kind, dot: Dot, nth: u64) -> Version {
     }
 }
 
-/// What a SET wrote that had seen the first increment of another actor's.
+/// The version of a SET that had seen another actor's first increment.
 fn overwriting(dot: Dot) -> Version {
     let other = (dot.actor.0 + 1) % ACTORS;
     let began = Hlc((4 - u64::from(other)) % 4 * 3 + 1);
@@ -72,8 +72,8 @@ fn overwriting(dot: Dot) -> Version {
     }
 }
 
-/// A dot is the name of one write, so its cell and value follow from it, on every side. Three writes in a row
-/// of one actor are of one type, and each actor has all of them.
+/// The write with this dot. A dot identifies one write, so it determines the cell and value on every replica. An
+/// actor's writes cycle through all types, in groups of three.
 fn write_of(dot: Dot) -> (Kind, Bytes, Version) {
     let none = Bytes::new();
     let name = Bytes::from_static(b"m");
@@ -97,7 +97,7 @@ fn write_of(dot: Dot) -> (Kind, Bytes, Version) {
         }
         (2, nth) => (Kind::SortedSet, name, counting(Kind::SortedSet, dot, nth)),
         (_, 0) => {
-            // Pushed by one, set anew by others.
+            // One actor pushed the element, and others overwrite it.
             let position = position::after(None, (1, 1)).to_vec();
             (Kind::List, position.into(), version(dot, "element"))
         }
@@ -113,7 +113,7 @@ fn write_of(dot: Dot) -> (Kind, Bytes, Version) {
             )
         }
         _ => {
-            // As after a PERSIST: it ranks by an older time than its own.
+            // As after PERSIST, the stamp is older than the dot.
             let (value, stamp) = (Some(counted_once(dot.hlc.0)), Hlc(dot.hlc.0 - 1));
             (
                 Kind::String,
@@ -128,7 +128,7 @@ fn write_of(dot: Dot) -> (Kind, Bytes, Version) {
     }
 }
 
-/// Which dots are unknown, superseded or live, and of which an expired value was dropped.
+/// Random records. Each dot is unknown, superseded, live, or live with its expired value dropped.
 fn record() -> impl Strategy<Value = Record> {
     let states = (ACTORS as usize) * (TIMES as usize);
     prop::collection::vec(0..6u8, states).prop_map(|states| {
@@ -195,7 +195,7 @@ proptest! {
         for dot in all_dots() {
             let live = |record: &Record| record.version(dot).is_some();
             let gone = |record: &Record| record.history().covers(dot) && !live(record);
-            // Superseded anywhere is superseded for good; live stays live unless a side knows better.
+            // A dot that either side has superseded stays superseded. Any other live dot stays live.
             prop_assert_eq!(gone(&both), gone(&a) || gone(&b));
             prop_assert_eq!(live(&both), (live(&a) || live(&b)) && !gone(&a) && !gone(&b));
         }
@@ -210,7 +210,7 @@ proptest! {
         prop_assert_eq!(changed, join(&a, &b) != a);
     }
 
-    /// What readers see is a join too where values add up: nothing that counts is lost, or counted twice.
+    /// After a merge, counters and `HyperLogLogs` include every addition exactly once.
     #[test]
     fn what_is_shown_has_all_that_was_added(a in record(), b in record()) {
         let both = join(&a, &b);
@@ -219,7 +219,7 @@ proptest! {
             string.filter(|cell| cell.versions.iter().all(|version| version.counts.run.is_some()))
         };
         if let Some(cell) = runs(&both) {
-            // Each actor has one run, of one or two.
+            // Each actor has one run of one or two increments.
             let last = |actor| {
                 let own = cell.versions.iter().filter(|version| version.dot.actor == ActorIndex(actor));
                 own.map(|version| version.dot.hlc.0 % 3).max().unwrap_or(0)
@@ -271,7 +271,7 @@ proptest! {
 
     #[test]
     fn a_trimmed_record_merges_as_the_whole_one(a in record(), b in record(), floor in floor()) {
-        // `a` is a whole owner's: the floor says nothing that its history does not say.
+        // Make `a` the record of a complete owner, whose history includes its floor.
         let mut whole = a.history().clone();
         for (actor, end) in floor.iter() {
             whole.insert(actor, interval(0, end.0));

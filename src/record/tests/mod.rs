@@ -1,4 +1,4 @@
-//! Tests of records: the laws of the merge, the codec and its fixtures, scenarios by name.
+//! Tests of records: merge laws, the codec and its fixtures, and named scenarios.
 
 mod cluster;
 mod codec;

@@ -1,12 +1,10 @@
-//! Random schedules of three replicas against an oracle that keeps every dot ever heard of and
-//! every write ever executed: writes with contexts of any age, frames that are lost, repeated or
-//! late, evictions, floors and forgetting.
+//! Checks random schedules of three replicas against an oracle that keeps every dot and every write. Schedules include
+//! stale contexts, lost, duplicated and delayed frames, evictions, floors and garbage collection.
 //!
-//! After each step, at the replica it touched: it covers exactly the dots that it has heard of (no
-//! other dot is covered, or an unseen write would die), it shows exactly the live ones, and what it
-//! has lost was superseded by an executed write. At the end, when everybody has heard of everything:
-//! replicas agree, and hold exactly the writes that nobody superseded. (Tombstones and expired
-//! versions at or below the floor may be held or forgotten.)
+//! After each step, the affected replica must cover exactly the dots that it has seen (covering another would delete an
+//! unseen write). It must show exactly the live ones, and a write must have superseded each of the others. After a
+//! final sync, the replicas must agree and hold exactly the writes that were never superseded. Tombstones and expired
+//! versions at or below the floor are optional.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +14,7 @@ use crate::version::{Dot, Floor, History};
 
 type Dots = BTreeSet<Dot>;
 
-/// What a copy knows, dot by dot.
+/// The oracle's model of a replica, as explicit sets of dots.
 #[derive(Clone, Debug, Default)]
 struct Naive {
     heard: Dots,
@@ -55,7 +53,7 @@ struct Schedule {
     sent: Vec<Sent>,
     minted: Dots,
     superseded: Dots,
-    /// Minted as tombstones, or expired since.
+    /// Tombstones and expired versions.
     dead: Dots,
     hlc: u64,
     evicting: bool,
@@ -74,7 +72,7 @@ impl Schedule {
             superseded: Dots::new(),
             dead: Dots::new(),
             hlc: 0,
-            // A floor vouches for what its owners hold; a cache that evicts has none.
+            // A floor guarantees that its owners hold all writes below it, so a cache that evicts has none.
             evicting: seed.is_multiple_of(3),
             forgetting: seed % 3 == 1,
         }
@@ -191,7 +189,7 @@ impl Schedule {
         self.contexts[client] = self.said(context, heard);
     }
 
-    /// Below the floor a context may be silent about what is dead everywhere.
+    /// Below the floor, a context may omit dots that are dead on all replicas.
     fn said(&self, context: History, mut dots: Dots) -> (History, Dots) {
         if self.forgetting {
             dots.retain(|&dot| context.covers(dot));
@@ -229,8 +227,7 @@ impl Schedule {
         self.check(to)
     }
 
-    /// A round that all owners took part in: they exchange, then adopt. Frames sent before are
-    /// still on their way.
+    /// A GC round: all owners synchronize, then adopt the new floor. Earlier frames are still in transit.
     fn raise_floor(&mut self) {
         exchange(&mut self.replicas);
         let mut all = Naive::default();
@@ -249,7 +246,7 @@ impl Schedule {
         self.remembered(node, self.replicas[node].record.dots().collect())
     }
 
-    /// Dead versions at or below the floor may be kept or forgotten, as it happens.
+    /// Filters out dead versions at or below the floor, which a replica may or may not have collected.
     fn remembered(&self, node: usize, mut dots: Dots) -> Dots {
         let floor = &self.replicas[node].floor;
         dots.retain(|&dot| !(self.dead.contains(&dot) && floor.covers(dot)));

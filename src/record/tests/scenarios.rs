@@ -1,6 +1,5 @@
-//! The scenarios of `docs/internals/counterexamples.md` that concern one key, and the paper's own example.
-//! A, B, C are nodes 0, 1, 2. Each scenario is run under the rules as they are and, as a negative
-//! control, under the rule that it refutes: the same check has to catch that.
+//! The single-key scenarios of `docs/internals/counterexamples.md`, and the Dynamo paper's example. A, B and C are
+//! nodes 0, 1 and 2. As a negative control, each scenario also runs with the bug that it exposes, and must then fail.
 
 use bytes::Bytes;
 
@@ -251,8 +250,8 @@ fn an_expired_or_deleted_winner_never_uncovers_a_sibling() {
     );
 }
 
-/// A string with a TTL beside a set with a deadline, whose members were deleted. Reaped, the string took along what the
-/// deadline rules, and with it members that the deadline had not seen.
+/// A string with a TTL conflicts with an emptied set that has a deadline. Regression test: dropping the expired string
+/// also dropped the deadline's list of covered dots, so concurrently added members expired too.
 #[test]
 fn a_string_that_is_reaped_leaves_what_a_deadline_rules() {
     let past = |dot, value| Version {
@@ -286,7 +285,7 @@ fn g1(rules: Rules, with_floors: bool) -> Result<(), String> {
     if rules.removal_without_dot {
         a.record = Record::from_parts(history(&[(1, 0, 7)]), Vec::new());
     }
-    // Whoever holds nothing but a dead record below the floor forgets it at once.
+    // A replica immediately collects a tombstone that is below its floor.
     a.forget();
     if !with_floors {
         (a.floor, b.floor) = (Floor::default(), Floor::default());
@@ -306,7 +305,7 @@ fn g1(rules: Rules, with_floors: bool) -> Result<(), String> {
 
 #[test]
 fn g1_a_removal_mints_so_that_nobody_forgets_it_before_others_know() {
-    // By the record alone, as for a copy whose floor is not to be trusted.
+    // Without floors, as for a replica whose floor cannot be trusted.
     g1(RIGHT, false).unwrap();
     g1(
         Rules {
@@ -316,7 +315,7 @@ fn g1_a_removal_mints_so_that_nobody_forgets_it_before_others_know() {
         false,
     )
     .unwrap_err();
-    // The floor on the frame is a second wall.
+    // The floor in the frame is a second safeguard.
     g1(RIGHT, true).unwrap();
 }
 
@@ -346,7 +345,7 @@ fn g9_a_top_that_repair_brought_back_is_no_proof_of_having_held_the_record() {
     .unwrap_err();
 }
 
-/// A, B and C agree on a delete and forget it; a frame from before it arrives late.
+/// A, B and C agree on a delete and collect its tombstone. Then a frame from before the delete arrives.
 fn f3(rules: Rules) -> Result<(), String> {
     let mut all = replicas(rules);
     all[0].set(5, "v");

@@ -64,7 +64,8 @@ impl Base {
 pub(in crate::record::collection) struct Stamps {
     /// The dot of the value that is shown.
     pub(in crate::record::collection) dot: Dot,
-    /// Of a hash field, see [`order`](crate::record::collection::order). Otherwise the time of the dot.
+    /// The creation time of a hash field (see [`order`](crate::record::collection::order)), or else the time of the
+    /// dot.
     pub(in crate::record::collection) created: Hlc,
 }
 
@@ -74,7 +75,7 @@ pub(in crate::record::collection) struct Item<'a> {
     base: &'a Base,
     pub(super) start: usize,
     end: usize,
-    /// A field or a member. Of a list element, only the beginning of the position.
+    /// A field, a member, or the start of a list element's position.
     pub(in crate::record::collection) name: &'a [u8],
     /// The value of a field or of a list element.
     pub(in crate::record::collection) value: &'a [u8],
@@ -89,7 +90,7 @@ struct Trailer<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// The bytes that it takes.
+    /// The element's byte range.
     #[inline]
     pub(in crate::record::collection) fn at(&self) -> Range<usize> {
         self.start..self.end

@@ -5,9 +5,9 @@
 //! | 0xC3 | kind | flags | [deadline] | clock | count | base hlc | base actor | [origin 8] | [cells] | [digest] | elements |
 //! ```
 //!
-//! The clock and the cells that are one to a kind are written as in the general form of a record. `deadline` is the
-//! expiry time that those cells show. The base hlc is a zigzag difference from the end of the clock, and only a list
-//! has an origin. [`item`] describes the elements. Frozen: `tests/fixtures/collection_v3_*.hex` must always open.
+//! The clock and the singleton cells are encoded as in a general record. `deadline` is the expiry time that those cells
+//! show. The base hlc is a zigzag difference from the end of the clock, and only a list has an origin. [`item`]
+//! describes the elements. The format is frozen: `tests/fixtures/collection_v3_*.hex` must always decode.
 
 use super::Packed;
 use super::item::{self, Base, Items};
@@ -35,7 +35,7 @@ pub(in crate::record::collection) struct Header<'a> {
     pub(in crate::record::collection) digest: &'a Digest,
 }
 
-/// A record whose elements are still in its bytes.
+/// A packed record with a decoded header and borrowed elements.
 #[derive(Debug)]
 pub(in crate::record::collection) struct Opened<'a> {
     pub(in crate::record::collection) clock: History,

@@ -15,7 +15,7 @@ fn add(collection: &mut Collection, of: (Kind, &[u8]), value: Value, hlc: u64) {
     collection.put(of, value, mint, Floor::default, |_| {});
 }
 
-/// So many members have each score.
+/// A large list or sorted set. In a sorted set, `alike` members share each score.
 fn large(kind: Kind, len: usize, alike: usize) -> Collection {
     let mut collection = Collection::new(History::default(), 1, KEY);
     for number in 0..len {
@@ -48,7 +48,7 @@ fn names(of: &Collection, kind: Kind, ranks: std::ops::Range<usize>) -> Vec<&[u8
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever was read before. What stood behind a landmark was counted as if it stood before it.
+    /// Ranks must not depend on earlier loads. Regression test: elements after a landmark were counted as before it.
     #[test]
     fn an_element_has_its_rank_once_nothing_lacks_for_that(
         kind in prop_oneof![Just(Kind::List), Just(Kind::SortedSet)],
@@ -58,7 +58,7 @@ proptest! {
     ) {
         let (whole, mut lacks) = (large(kind, len, alike), Vec::new());
         for (from, count, is_back) in asked {
-            // Near one another, as often as not.
+            // Half of the ranges are close together.
             let from = if is_back { len - count - from / 4 } else { from.min(len - count) };
             let ranks = from..from + count;
             let part = loop {

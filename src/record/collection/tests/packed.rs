@@ -7,10 +7,10 @@ use super::*;
 use crate::record::collection::stored::StoredDigest;
 use crate::types::{WallMs, hex};
 
-/// A time of today, so that differences from the base have their real sizes.
+/// A realistic timestamp, so that differences from the base have their real sizes.
 const START: u64 = 1_700_000_000_000 << 16;
 
-/// Stores a collection as a table does, and reads it back from memory or from the disk.
+/// Stores a collection as the memtable does, and reads it back from memory or from disk.
 fn stored(mut collection: Collection, from_disk: bool) -> Collection {
     if !collection.pack() {
         collection.unpack();
@@ -46,7 +46,7 @@ fn seen(collection: &Collection) -> impl PartialEq + std::fmt::Debug {
     (listed, digest, collection.is_small(), collection.record())
 }
 
-/// Three replicas of one key. Each is held twice: as a tree, and in the form that a table would give it.
+/// Three replicas of one key. Each is held twice: as a tree, and in the form that the memtable would choose.
 struct Twins {
     kind: Kind,
     /// How many names there are.

@@ -1,4 +1,4 @@
-//! A merge through the sieve is the plain merge at the moment at which it ends, whatever was written meanwhile.
+//! An incremental delete must equal an ordinary merge at the moment when it finishes, despite writes during the scan.
 
 use super::*;
 use crate::record::collection::sieve::CHUNK;
@@ -13,7 +13,7 @@ struct Writers {
 }
 
 impl Writers {
-    /// A put, or a removal, of one of some thousand elements.
+    /// Puts or removes one of a few thousand elements.
     fn write(&mut self, collection: &mut Collection, actor: u32) {
         self.hlc += 1;
         let mint = mint(collection.clock(), ActorIndex(actor), Hlc(self.hlc), true);
@@ -37,15 +37,15 @@ impl Writers {
     }
 }
 
-/// Our copy has what the deleter had seen, and others' writes beside and over it. Is the sifted merge the plain one, and has
-/// it begun a new life?
+/// Deletes from a replica that has both writes that the deleter saw and concurrent ones. Returns whether the result
+/// equals the ordinary merge, and whether it started a new generation.
 fn sifted(seed: u64, (seen, unseen): (usize, usize), is_told: bool) -> (bool, bool) {
     let (chance, table) = (Chance(seed), actors());
     let mut writers = Writers { chance, hlc: 0 };
     let mut theirs = writers.written(0, seen);
     let mut ours = writers.written(1, unseen);
     ours.merge(Floor::NONE, theirs.record().into(), Floor::NONE, &table);
-    // These come late, though the deleter has seen them.
+    // The deleter has seen these writes, but they reach our replica during the scan.
     let late = writers.written(2, 20);
     theirs.merge(Floor::NONE, late.record().into(), Floor::NONE, &table);
     let kept = theirs
@@ -133,7 +133,7 @@ fn a_sieve_is_its_own_arrivals_until_nobody_has_come_for_it() {
     assert!(ours.is_sifted_for(&second, later));
 }
 
-/// An old copy that came again, a backup's, made a new life of all of it.
+/// Regression test: merging an old copy, such as a backup, started a new generation of the entire collection.
 #[test]
 fn what_has_nothing_to_take_changes_nothing() {
     let chance = Chance(1);
