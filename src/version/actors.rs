@@ -1,6 +1,5 @@
-//! The table of actors: 4-byte indexes for the 64-bit ids that contexts and handshakes carry.
-//! Append-only, since records on disk hold indexes for ever; the store persists new entries before
-//! a record that uses them.
+//! The actor table maps the 64-bit actor IDs in contexts and handshakes to 4-byte local indexes. It is append-only,
+//! because records on disk keep their indexes for ever. The store persists a new entry before any record that uses it.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +7,20 @@ use thiserror::Error;
 
 use crate::types::{Actor, ActorIndex};
 
-/// Index ↔ actor, in the order of first meeting.
+/// A two-way map between actors and indexes, which are assigned in order of first use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActorTable {
     entries: Vec<Actor>,
     indexes: BTreeMap<Actor, ActorIndex>,
 }
 
-/// A persisted table that names one actor twice: it was damaged, and its indexes mean nothing.
+/// A persisted table lists an actor twice. It is corrupt, and its indexes cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("actor {0} appears twice in the actor table")]
 pub struct DuplicateActor(pub Actor);
 
 impl ActorTable {
-    /// The table that [`Self::entries`] was taken from.
+    /// Rebuilds a table from its [`Self::entries`].
     pub fn from_entries(entries: impl IntoIterator<Item = Actor>) -> Result<Self, DuplicateActor> {
         let mut table = Self::default();
         for actor in entries {
@@ -32,12 +31,12 @@ impl ActorTable {
         Ok(table)
     }
 
-    /// All actors; the place of each is its index.
+    /// All actors, in index order.
     pub fn entries(&self) -> &[Actor] {
         &self.entries
     }
 
-    /// The index of `actor`, and whether it was given just now.
+    /// Returns the index of `actor`, and whether this call assigned it.
     pub fn intern(&mut self, actor: Actor) -> (ActorIndex, bool) {
         if let Some(&index) = self.indexes.get(&actor) {
             return (index, false);

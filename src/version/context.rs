@@ -1,14 +1,13 @@
-//! Contexts: a history as a client carries it, an opaque string.
+//! Contexts: histories encoded as opaque strings for clients.
 //!
 //! ```text
 //!   base64url, no padding, of
 //!   version 1 | fingerprint 4 | count, then per actor: id 8, intervals ... | tag 8
 //! ```
 //!
-//! Actors are written with their full 64 bits, so an honest context is good on every node, whatever
-//! its table and its clock. The fingerprint binds it to one key of one database, the tag to the
-//! cluster: a context that anybody could forge would poison a key for ever. The empty string is the
-//! context that has seen nothing.
+//! Actors are written as full 64-bit IDs, so a context is valid on every node, regardless of its actor table and clock.
+//! The fingerprint binds the context to one key in one database. The tag authenticates it, because a forged context
+//! could corrupt a key's history permanently. The empty string is the empty history.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -22,19 +21,18 @@ use super::wire::{Reader, WireError, put_intervals, put_varint};
 use super::{ActorTable, History, Interval};
 use crate::types::{Actor, ActorIndex, Database};
 
-/// No longer token is looked at: room for some 2,700 actors, where a key has about as many as it
-/// has owners.
+/// The longest token accepted. It holds about 2,700 actors, while a typical key has about one per owner.
 pub const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
 const FORMAT: u8 = 1;
 const FINGERPRINT_BYTES: usize = 4;
 const TAG_BYTES: usize = 8;
 
-/// The key under which a cluster tags its contexts; derived apart from all its other keys.
+/// The key that authenticates a cluster's contexts. It is derived separately from the cluster's other keys.
 #[derive(Clone, Copy)]
 pub struct ContextKey(pub [u8; 16]);
 
-/// A token that this cluster did not make for this key. Nothing was changed.
+/// Why a token was rejected. A rejected token changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadContext {
     /// Longer than [`MAX_TOKEN_BYTES`].
@@ -49,7 +47,7 @@ pub enum BadContext {
     /// Damaged, forged, or another cluster's.
     #[error("the context was not issued by this cluster")]
     BadTag,
-    /// Honest, but of another key or database.
+    /// Authentic, but issued for another key or database.
     #[error("the context belongs to another key")]
     OtherKey,
 }
@@ -60,8 +58,8 @@ impl From<WireError> for BadContext {
     }
 }
 
-/// The token of a history. An index that the table does not have is left out: it names a dot that
-/// no other node could know either, and claiming less is always safe.
+/// Encodes a history as a token. Omits any index that `actors` lacks: no other node could know its dots, and a context
+/// that covers less is always safe.
 pub fn encode_context(
     history: &History,
     database: Database,
@@ -90,8 +88,7 @@ pub fn encode_context(
     URL_SAFE_NO_PAD.encode(token)
 }
 
-/// The history that a token stands for. Actors that are new here are handed to `intern`, and only
-/// after the whole token has proved to be honest.
+/// Decodes a token. Calls `intern` for its actors only after the entire token has been validated.
 pub fn decode_context(
     token: &[u8],
     database: Database,

@@ -1,20 +1,20 @@
-//! The name of one write of one cell, and the order in which `lww` ranks two of them.
+//! Dots, which identify writes, and their order under `lww`.
 
 use std::cmp::Ordering;
 
 use super::ActorTable;
 use crate::types::{ActorIndex, Hlc};
 
-/// The name of one write of one cell. Never minted twice: an actor is one life of one process, and
-/// its hlc only rises.
+/// The unique ID of one write to one cell. It is never reused, because each run of a process has its own actor, whose
+/// hlc only increases.
 ///
-/// The derived order (hlc, then the place in this node's table) sorts versions inside a cell. It is
-/// local: ask [`Dot::lww_order`] who wins, since another node has another table.
+/// The derived order (hlc, then actor index) sorts the versions in a cell. Indexes differ between nodes, so use
+/// [`Dot::lww_order`] to choose a winner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// When it was minted. Stands first, so that the derived order goes by time.
+    /// The time of the write. This field comes first so that the derived order is by time.
     pub hlc: Hlc,
-    /// Who minted it.
+    /// The actor that made the write.
     pub actor: ActorIndex,
 }
 
@@ -24,8 +24,8 @@ impl Dot {
         Self { hlc, actor }
     }
 
-    /// Which of two dots is later under `lww`: by hlc, then by the full actor, so that every node
-    /// gives the same answer whatever indexes it has handed out.
+    /// Compares two dots under `lww`: by hlc, then by full actor ID, so that all nodes agree regardless of their
+    /// indexes.
     pub fn lww_order(self, other: Self, actors: &ActorTable) -> Ordering {
         self.hlc.cmp(&other.hlc).then_with(|| {
             if self.actor == other.actor {
@@ -36,8 +36,8 @@ impl Dot {
     }
 }
 
-/// Ranks two versions under `lww`: by stamp, then by dot. The stamp is the time of the *value*; a
-/// version minted by EXPIRE keeps it, so that it never hides a later value that it has not seen.
+/// Compares two versions under `lww`: by stamp, then by dot. The stamp is the time of the *value*. EXPIRE keeps it, and
+/// so never shadows a later value that it has not seen.
 pub fn lww_order(a: (Hlc, Dot), b: (Hlc, Dot), actors: &ActorTable) -> Ordering {
     a.0.cmp(&b.0).then_with(|| a.1.lww_order(b.1, actors))
 }

@@ -1,6 +1,6 @@
-//! The floor: a vector actor → hlc that is an implicit part of every history of a whole owner. Each
-//! dot at or below it is live or superseded at every owner that took part in the round that set it,
-//! so no record needs to say so. FLUSHALL's marker has the same shape.
+//! The floor (GC watermark): a version vector that is an implicit part of every history on a complete owner. Every
+//! owner that took part in setting it has seen all dots at or below it, so records need not list them. FLUSHALL's
+//! marker uses the same type.
 
 use smallvec::SmallVec;
 
@@ -15,7 +15,7 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The floor that covers nothing: that of repairing, transferring and hint records.
+    /// The empty floor. It applies to hints, and to records that are being rebuilt or transferred.
     pub const NONE: &'static Self = &Self {
         entries: SmallVec::new_const(),
     };
@@ -37,7 +37,7 @@ impl Floor {
             .map(|entry| entry.1)
     }
 
-    /// Lifts the entry of one actor; an entry never falls.
+    /// Raises an actor's entry to at least `to`.
     pub fn raise(&mut self, actor: ActorIndex, to: Hlc) {
         match self.entries.binary_search_by_key(&actor, |entry| entry.0) {
             Err(place) => self.entries.insert(place, (actor, to)),

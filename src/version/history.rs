@@ -1,13 +1,12 @@
-//! Histories: per actor, a set of disjoint closed intervals of hlc. A dot inside one is *covered*:
-//! live here, or superseded by something known here.
+//! Causal histories: a set of disjoint closed hlc intervals per actor. A dot inside an interval is *covered*: the
+//! replica holds that write, or knows that it is superseded.
 //!
-//! Why intervals and not a version vector: a client may write on a lagging owner with a context of
-//! one late dot. A vector would have to claim everything before it, and so kill a write that this
-//! owner has never seen (counterexample F1a). Histories are only ever joined and subtracted,
-//! exactly; nothing is inferred from a gap, since hlc dots are not consecutive.
+//! A version vector would not suffice. A client may write to a lagging owner with a context of one recent dot. A vector
+//! would also cover all earlier dots, and so delete a write that this owner has never seen (counterexample F1a). Union
+//! and subtraction are exact. A gap is never filled by inference, because an actor's dots are not consecutive.
 //!
-//! Always: intervals are sorted by (actor, from), never empty, never overlap and never touch, so
-//! that equal sets of dots are equal values. The common interval starts at 0, one per actor.
+//! Invariant: intervals are sorted by (actor, from), non-empty, disjoint and non-adjacent, so equal sets of dots
+//! compare equal. Usually each actor has one interval, which starts at 0.
 
 use smallvec::SmallVec;
 
@@ -30,7 +29,7 @@ impl Interval {
         Self { from: at, to: at }
     }
 
-    /// The interval from the actor's birth: the entry of an ordinary version vector.
+    /// The interval from 0, which equals an entry of an ordinary version vector.
     pub fn up_to(to: Hlc) -> Self {
         Self { from: Hlc(0), to }
     }
@@ -43,7 +42,7 @@ struct Span {
     to: Hlc,
 }
 
-/// A set of dots, exact.
+/// An exact set of dots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// Inline for the common record: one interval for each of three owners.
@@ -51,7 +50,7 @@ pub struct History {
 }
 
 impl History {
-    /// The history of a record written by one actor alone, without a break.
+    /// The gapless history of a record that only one actor has written.
     pub fn up_to(dot: Dot) -> Self {
         let mut history = Self::default();
         history.insert(dot.actor, Interval::up_to(dot.hlc));
@@ -68,7 +67,7 @@ impl History {
             .is_some_and(|span| span.actor == dot.actor && span.from <= dot.hlc)
     }
 
-    /// Whether both dots are one actor's, and all that it minted between them is covered too.
+    /// Whether one interval covers both dots, and thus all their actor's writes between them.
     pub fn spans(&self, from: Dot, to: Dot) -> bool {
         let holds =
             |span: &Span| span.actor == from.actor && span.from <= from.hlc && to.hlc <= span.to;
@@ -101,7 +100,7 @@ impl History {
             .is_some_and(|span| span.actor == wanted.actor && span.from <= wanted.from)
     }
 
-    /// Adds an interval. Costs a search when it lengthens the actor's last one, as a mint does.
+    /// Adds an interval. Extending the actor's last interval, as a new write does, costs only one search.
     #[inline]
     pub fn insert(&mut self, actor: ActorIndex, interval: Interval) {
         let Interval { mut from, to } = interval;
@@ -117,10 +116,10 @@ impl History {
     fn insert_among(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) {
         let is_behind = |last: &Span| (last.actor, above(last.to)) < (actor, from);
         if self.spans.last().is_none_or(is_behind) {
-            // So a history is read.
+            // Decoding a history takes this path.
             return self.spans.push(Span { actor, from, to });
         }
-        // The spans from `start` to `end` overlap the new one or touch it: they become one.
+        // Merge the new span with those in `start..end`, which overlap it or are adjacent.
         let start = self
             .spans
             .partition_point(|span| (span.actor, above(span.to)) < (actor, from));
@@ -141,7 +140,8 @@ impl History {
         }
     }
 
-    /// Adds an interval that the actor's last one takes in, or goes on with.
+    /// Extends the actor's last interval, if the new one starts inside it or directly after it. Otherwise returns
+    /// false.
     #[inline]
     fn lengthen(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) -> bool {
         let after = self.spans.partition_point(|span| span.actor <= actor);
@@ -185,7 +185,7 @@ impl History {
         }
     }
 
-    /// What both cover.
+    /// The intersection of two histories.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         let mut common = Self::default();
@@ -196,7 +196,7 @@ impl History {
                 let actor = a.actor;
                 common.spans.push(Span { actor, from, to });
             }
-            // Whichever ends first has met all that it can.
+            // The span that ends first cannot intersect any later one.
             if (a.actor, a.to) < (b.actor, b.to) {
                 ours.next();
             } else {
@@ -206,7 +206,7 @@ impl History {
         common
     }
 
-    /// The part of it up to a time, whoever minted.
+    /// The part of the history up to and including the time `last`, for all actors.
     #[must_use]
     pub fn through(&self, last: Hlc) -> Self {
         let begun = self.spans.iter().filter(|span| span.from <= last);
@@ -219,7 +219,7 @@ impl History {
         }
     }
 
-    /// Takes single dots out, splitting the intervals that hold them.
+    /// Removes individual dots, splitting intervals as needed.
     pub fn subtract(&mut self, dots: impl IntoIterator<Item = Dot>) {
         for dot in dots {
             let place = self
@@ -248,8 +248,8 @@ impl History {
         }
     }
 
-    /// What must be stored beside `floor`: intervals that it implies are dropped, and one that
-    /// reaches above it is let start at 0 again, which claims nothing that the floor does not.
+    /// The history to store alongside `floor`. Intervals that the floor covers are dropped. An interval that continues
+    /// from the floor is extended down to 0, which adds only dots that the floor covers.
     #[must_use]
     pub fn without_floor(&self, floor: &Floor) -> Self {
         let mut kept = Self::default();
@@ -274,7 +274,7 @@ impl History {
         ends.max().unwrap_or_default()
     }
 
-    /// Whether the floor implies all of it.
+    /// Whether `floor` covers the entire history.
     pub fn is_below(&self, floor: &Floor) -> bool {
         self.spans
             .iter()
@@ -330,7 +330,7 @@ impl FromIterator<(ActorIndex, Interval)> for History {
     }
 }
 
-/// Appending spans in order of (actor, from), joined where they overlap or touch.
+/// Appends spans in (actor, from) order, merging those that overlap or are adjacent.
 trait ExtendTouching {
     fn extend_touching(&mut self, span: Option<Span>);
 }
@@ -347,7 +347,7 @@ impl ExtendTouching for SmallVec<[Span; 3]> {
     }
 }
 
-/// The next hlc, or the last one there is.
+/// The next hlc, saturating at the maximum.
 fn above(hlc: Hlc) -> Hlc {
     Hlc(hlc.0.saturating_add(1))
 }

@@ -1,19 +1,19 @@
-//! The hybrid logical clock of a node: monotone, also across restarts, and never behind what it has
-//! heard. Pure: the wall clock is an argument. The decisions are free functions, so that a hot path
-//! may keep `last` in an atomic and apply the same rules.
+//! A node's hybrid logical clock (HLC). It is monotonic, even across restarts, and never behind a timestamp that it has
+//! accepted. The rules are pure functions that take the wall clock as an argument, so a hot path can keep `last` in an
+//! atomic.
 //!
-//! Across restarts: times up to a *ceiling* are leased, that is, the ceiling is durable before any
-//! time up to it is given out, and a start begins at the ceiling that it finds.
+//! To survive restarts, the node leases timestamps up to a *ceiling*. It persists the ceiling before issuing any
+//! timestamp from that lease, and resumes from the stored ceiling after a restart.
 
 use thiserror::Error;
 
 use crate::types::{Hlc, WallMs};
 
-/// How far ahead of now a lease reaches. The next one is asked for when half of it is left, so a
-/// disk may stall for this long before minting stops.
+/// How far ahead of the current time a lease reaches. It is renewed when half is left, so the disk can stall for at
+/// least half this time before the lease runs out.
 pub const LEASE_MS: u64 = 60_000;
 
-/// A peer's time is further ahead of our wall clock than the limit; it was not taken over.
+/// A peer's timestamp was rejected because it is too far ahead of the local wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the peer's clock is {ahead_ms} ms ahead, the limit is {limit_ms} ms")]
 pub struct SkewTooLarge {
@@ -23,19 +23,18 @@ pub struct SkewTooLarge {
     pub limit_ms: u64,
 }
 
-/// The next time to give out: above the last one, and with the wall clock as far as the lease
-/// allows.
+/// The next timestamp to issue. It is greater than `last`, and follows the wall clock up to `ceiling`.
 #[inline]
 pub fn next_hlc(last: Hlc, wall: WallMs, ceiling: Hlc) -> Hlc {
     let above = last.0.saturating_add(1);
     Hlc(above.max(from_wall(wall).0.min(ceiling.0)))
 }
 
-/// What `last` becomes after hearing `remote`: at least that, without regard to our own wall clock.
-/// Only a peer more than `max_skew_ms` ahead of it is refused.
+/// The new value of `last` after receiving `remote`: the greater of the two. Fails only if `remote` is more than
+/// `max_skew_ms` ahead of the wall clock.
 ///
-/// Where all clocks were once ahead by more than that, hybrid time stands still until they have caught up. A peer
-/// that was started anew begins a lease above it: it is measured by that time.
+/// If all wall clocks were once ahead by more than that, hybrid time stalls until they catch up, and a restarted peer
+/// resumes one lease above it. In that case, skew is measured against `last` instead.
 pub fn observed(
     last: Hlc,
     remote: Hlc,
@@ -64,12 +63,12 @@ pub fn lease_needed(last: Hlc, wall: WallMs, ceiling: Hlc) -> Option<Hlc> {
     (ceiling < ahead(now, LEASE_MS / 2)).then(|| lease_above(now))
 }
 
-/// The ceiling to lease for a clock that stands here.
+/// The ceiling to lease when the clock reads `now`.
 pub fn lease_above(now: Hlc) -> Hlc {
     ahead(now, LEASE_MS)
 }
 
-/// [`Hlc::from_wall`] for a wall clock that may be absurd: 48 bits of milliseconds at most.
+/// Like [`Hlc::from_wall`], but clamps an out-of-range wall clock to 48 bits of milliseconds.
 fn from_wall(wall: WallMs) -> Hlc {
     Hlc::from_wall(WallMs(wall.0.min(u64::MAX >> 16)))
 }

@@ -1,8 +1,8 @@
-//! Minting: the dot of a new write and the interval that it adds to its record's history.
+//! Assigns (*mints*) the dot of a new write, and the interval that the write adds to its record's history.
 //!
-//! An interval may reach down to the actor's previous one only if this node has held the record
-//! without a break in between. Otherwise an own earlier write, acknowledged and living elsewhere by
-//! now, would look superseded (counterexamples F1b, F1c, G9).
+//! The interval may extend down to the actor's previous one only if this node has held the record continuously since
+//! then. Otherwise it could cover an earlier write by this actor that was acknowledged and now exists only on other
+//! nodes. That write would appear superseded (counterexamples F1b, F1c, G9).
 
 use super::{Dot, History, Interval};
 use crate::types::{ActorIndex, Hlc};
@@ -10,7 +10,7 @@ use crate::types::{ActorIndex, Hlc};
 /// A new dot and where its interval starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mint {
-    /// The name of the write.
+    /// The unique ID of the write.
     pub dot: Dot,
     /// The first hlc that the write adds to the history; the last is the dot's.
     pub interval_from: Hlc,
@@ -26,15 +26,14 @@ impl Mint {
     }
 }
 
-/// The mint of a write on a record with this history: `[top + 1, hlc]` when the record was held
-/// without a break (see [`may_extend`]), `[hlc, hlc]` otherwise.
+/// Assigns the dot and interval of a write to a record with this history. The interval is `[top + 1, hlc]` if `extend`
+/// is set (see [`may_extend`]), and otherwise `[hlc, hlc]`.
 pub fn mint(history: &History, actor: ActorIndex, hlc: Hlc, extend: bool) -> Mint {
     let start = match history.top(actor) {
         None => Hlc(0),
         Some(top) => Hlc(top.0.saturating_add(1)),
     };
-    // A clock at or behind its own top would be a broken promise: then nothing is claimed but the
-    // dot itself.
+    // The clock should always be ahead of the actor's top. If it is not, cover only the dot itself.
     let interval_from = if extend && start <= hlc { start } else { hlc };
     Mint {
         dot: Dot::new(actor, hlc),
@@ -42,11 +41,11 @@ pub fn mint(history: &History, actor: ActorIndex, hlc: Hlc, extend: bool) -> Min
     }
 }
 
-/// Whether this node has held the key's record without a break since its actor last minted on it.
+/// Whether this node has held the record continuously since its actor last wrote to it.
 ///
-/// `mine`: the record's bit, set by this actor's mint and clear when the entry came from outside.
-/// `last_dropped`: the hlc at which this partition last dropped a record (evicted, hint removed,
-/// partition given up). `floor`: the floor's entry for this actor, below which nothing is unknown.
+/// `mine` is the record's flag, which a write by this actor sets. It is clear in an entry that came from elsewhere.
+/// `last_dropped` is when the partition last dropped a record (by eviction, hint removal or release of the partition).
+/// `floor` is the floor's entry for this actor, below which all writes are known.
 pub fn may_extend(mine: bool, last_dropped: Option<Hlc>, floor: Option<Hlc>) -> bool {
     mine || match last_dropped {
         None => true,

@@ -1,10 +1,10 @@
-//! Causality: which writes a copy knows of, and in which order `lww` shows them. Pure values; no
-//! clock is asked and nothing is stored here.
+//! Causality: which writes a replica has seen, and how `lww` (last writer wins) orders them. This module is pure data:
+//! it reads no clock and does no I/O.
 //!
-//! A *dot* (actor, hlc) names one write of one cell. A *history* is the set of dots that are live or
-//! superseded here, kept as exact intervals per actor. A *floor* is the part of every history that a
-//! whole owner need not store. A *context* is a history as a client carries it. What happens to the
-//! values under these clocks is told in [`record`](crate::record).
+//! A *dot* (actor, hlc) identifies one write to one cell. A *history* is the set of dots that a replica has seen, live
+//! or superseded, stored as exact intervals per actor. A *floor* is a GC watermark: the part of every history that a
+//! complete owner need not store. A *context* is a history encoded for a client. [`record`](crate::record) applies
+//! these to values.
 
 mod actors;
 mod context;

@@ -1,15 +1,14 @@
-//! The small change of encoded histories: LEB128 numbers and delta-coded intervals, shared by the
-//! record codec and by contexts. Reading is total and accepts one spelling of each value only.
+//! Encoding primitives shared by the record codec and contexts: LEB128 numbers and delta-coded intervals. Decoding
+//! never panics, and accepts only the canonical encoding of each value.
 
 use thiserror::Error;
 
 use super::Interval;
 use crate::types::Hlc;
 
-/// Of the longest number.
+/// The length of the longest varint.
 const VARINT_BYTES: usize = 10;
 
-/// Why bytes are no encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum WireError {
     #[error("unexpected end of data")]
@@ -18,7 +17,7 @@ pub(crate) enum WireError {
     NotCanonical,
 }
 
-/// A cursor over bytes that may be anything.
+/// A cursor over untrusted bytes.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -85,7 +84,7 @@ impl<'a> Reader<'a> {
             value |= u64::from(byte & 0x7f) << (7 * place);
             if byte < 0x80 {
                 self.rest = self.rest.get(place + 1..).unwrap_or_default();
-                // The tenth byte has room for one bit; a last byte of zero is a longer spelling.
+                // The tenth byte can hold only one bit. A final zero byte is an overlong encoding.
                 let is_canonical = byte > 0 && (place < VARINT_BYTES - 1 || byte == 1);
                 return is_canonical.then_some(value).ok_or(WireError::NotCanonical);
             }
@@ -93,7 +92,7 @@ impl<'a> Reader<'a> {
         Err(WireError::NotCanonical)
     }
 
-    /// Passes over the intervals of one actor, which are not checked.
+    /// Skips the intervals of one actor without validating them.
     #[inline]
     pub(crate) fn skip_intervals(&mut self) -> Result<(), WireError> {
         let header = self.varint()?;
@@ -104,7 +103,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The intervals of one actor, as [`put_intervals`] wrote them, each given to `take`.
+    /// Decodes the output of [`put_intervals`], and calls `take` with each interval.
     pub(crate) fn intervals(&mut self, mut take: impl FnMut(Interval)) -> Result<(), WireError> {
         let header = self.varint()?;
         let (count, from_zero) = (header >> 1, header & 1 == 1);
@@ -117,7 +116,7 @@ impl<'a> Reader<'a> {
         }
         for place in 0..count {
             if place > 0 {
-                // `from` is the end of the previous interval here; touching ones would be one.
+                // Here `from` is the end of the previous interval. Intervals are never adjacent, hence the 2.
                 let gap = self.varint()?;
                 from = from
                     .checked_add(2)
@@ -175,8 +174,8 @@ fn gather(word: u64) -> u64 {
     halves & 0x0fff_ffff | (halves & 0x0fff_ffff_0000_0000) >> 4
 }
 
-/// The intervals of one actor, sorted, disjoint and not touching: twice their count, plus one if
-/// the first starts at 0; its start, unless 0; then lengths and gaps in turn.
+/// Appends one actor's intervals, which must be sorted, disjoint and non-adjacent. The encoding is twice their count
+/// (plus one if the first starts at 0), the first start (unless it is 0), and then alternating lengths and gaps.
 pub(crate) fn put_intervals(out: &mut Vec<u8>, intervals: impl ExactSizeIterator<Item = Interval>) {
     let mut intervals = intervals.peekable();
     let from_zero = intervals.peek().is_some_and(|first| first.from.0 == 0);

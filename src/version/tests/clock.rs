@@ -1,4 +1,4 @@
-//! The hybrid clock, minting, and the order of `lww`.
+//! The hybrid clock, dot assignment, and the order of `lww`.
 
 use std::cmp::Ordering;
 
@@ -24,8 +24,8 @@ fn a_time_that_is_heard_is_taken_over_unless_it_is_absurd() {
     assert_eq!(heard(at(2_000 + DAY_MS + 1)), Err(refused));
 }
 
-/// All clocks had been a year ahead, and were right again: whoever was started anew was refused by the others, for
-/// the rest of that year.
+/// Regression test: after all clocks had been a year ahead and were corrected, the other nodes rejected a restarted
+/// node for the rest of that year.
 #[test]
 fn a_peer_is_measured_by_the_time_that_all_have_come_to() {
     let (now, year) = (1_000, 365 * DAY_MS);
@@ -33,7 +33,7 @@ fn a_peer_is_measured_by_the_time_that_all_have_come_to() {
     let restarted = year + 60_000;
     assert_eq!(heard(year, restarted), Ok(at(now + restarted)));
     assert!(heard(year, year + DAY_MS + 1).is_err());
-    // A clock that is set ahead again and again takes nobody along beyond a day.
+    // A peer that repeatedly advances its clock cannot pull others more than a day ahead.
     assert!(heard(DAY_MS, DAY_MS + 60_000).is_err());
 }
 

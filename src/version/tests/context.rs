@@ -1,4 +1,4 @@
-//! Contexts: honest ones are good everywhere, all others nowhere.
+//! Every node accepts an authentic context, and rejects any other.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,7 +16,7 @@ fn actors() -> ActorTable {
 }
 
 fn usual() -> History {
-    // Times of 2026: the size of a real context.
+    // Timestamps from 2026 give the context a realistic size.
     let hlc = 1_790_000_000_000 << 16;
     (0..3)
         .map(|actor| (ActorIndex(actor), interval(0, hlc + u64::from(actor))))

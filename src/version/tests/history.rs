@@ -1,4 +1,4 @@
-//! A history is a set of dots: every operation against a `BTreeSet` that holds each one.
+//! Checks every history operation against a `BTreeSet` of dots.
 
 use std::collections::BTreeSet;
 

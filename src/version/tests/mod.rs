@@ -1,4 +1,4 @@
-//! Tests of causality: histories against a naive set of dots, clocks, minting, contexts.
+//! Tests of causality: histories against a naive set of dots, clocks, dot assignment and contexts.
 
 mod clock;
 mod context;
