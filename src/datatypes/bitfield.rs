@@ -1,6 +1,6 @@
 //! BITFIELD: integers of any width, at any bit, in a string.
 //!
-//! [`parse`] reads the subcommands once, refusing all if one is wrong; [`run`] then cannot fail.
+//! [`parse`] validates all subcommands first, so [`run`] cannot fail.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use super::string::{StringError, parse_integer};
 /// The widest integer.
 const MAX_WIDTH: u8 = 64;
 
-/// Why a BITFIELD is refused. Nothing of it has been done.
+/// Why a BITFIELD command was rejected. No subcommand has run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BitfieldError {
     /// A subcommand that is unknown or has too few arguments.
@@ -25,10 +25,10 @@ pub enum BitfieldError {
          Note that u64 is not supported but i64 is."
     )]
     Type,
-    /// An offset that is no number, or outside of the longest string.
+    /// An offset that is not a number, or exceeds the maximum string length.
     #[error(transparent)]
     Offset(#[from] BitError),
-    /// A value or increment that is no `i64`.
+    /// A value or increment that is not an `i64`.
     #[error(transparent)]
     Value(#[from] StringError),
     /// `BITFIELD_RO` with SET or INCRBY.
@@ -43,7 +43,7 @@ pub struct FieldType {
     width: u8,
 }
 
-/// What becomes of a number that does not fit its type.
+/// How to handle a number that does not fit its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Overflow {
     /// Its low bits are kept.
@@ -51,18 +51,18 @@ pub enum Overflow {
     Wrap,
     /// It becomes the nearest that fits.
     Saturate,
-    /// It is not stored, and the answer is nil.
+    /// It is not stored, and the reply is nil.
     Fail,
 }
 
 /// What to do with one field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Answer it.
+    /// Return its value.
     Get,
-    /// Store a number, answer what was there.
+    /// Store a number, and return the old value.
     Set(i64, Overflow),
-    /// Add a number, answer the sum.
+    /// Add a number, and return the sum.
     Increment(i64, Overflow),
 }
 
@@ -84,7 +84,7 @@ impl Operation {
     }
 }
 
-/// Reads the arguments that follow the key, on a string of `longest` bytes.
+/// Parses the arguments after the key. `longest` is the maximum string length in bytes.
 pub fn parse<'a>(
     arguments: impl IntoIterator<Item = &'a [u8]>,
     read_only: bool,
@@ -131,17 +131,16 @@ pub fn parse<'a>(
             action,
         });
     }
-    // Redis looks at the whole command before it minds a write in BITFIELD_RO.
+    // Redis parses the entire command before it rejects a write in BITFIELD_RO.
     if read_only && operations.iter().any(Operation::writes) {
         return Err(BitfieldError::ReadOnly);
     }
     Ok(operations)
 }
 
-/// Runs the operations in order; one answer for each, `None` being nil.
+/// Runs the operations in order, and returns one reply for each. `None` is nil.
 ///
-/// If any of them writes, the string first grows to hold them all, also where an overflow then
-/// keeps a number from being stored.
+/// The string first grows to hold all written fields, even those whose write then fails on overflow.
 pub fn run(value: &mut Vec<u8>, operations: &[Operation]) -> Vec<Option<i64>> {
     let length = written(operations).end;
     if value.len() < length {
@@ -153,7 +152,7 @@ pub fn run(value: &mut Vec<u8>, operations: &[Operation]) -> Vec<Option<i64>> {
         .collect()
 }
 
-/// The bytes among which writes change something; none if there is no write.
+/// The byte range that the operations may change. Empty if none writes.
 pub fn written(operations: &[Operation]) -> Range<usize> {
     let writes = operations.iter().filter(|operation| operation.writes());
     let bytes = writes.map(|write| {
@@ -164,7 +163,7 @@ pub fn written(operations: &[Operation]) -> Range<usize> {
     all.unwrap_or(0..0)
 }
 
-/// Runs the operations of a command that only reads, on a string that stays as it is.
+/// Runs the operations of a read-only command.
 pub fn run_reads(value: &[u8], operations: &[Operation]) -> Vec<Option<i64>> {
     let read = |operation: &Operation| Some(operation.field.read(value, operation.offset));
     operations.iter().map(read).collect()
@@ -180,8 +179,8 @@ fn run_one(value: &mut [u8], operation: &Operation) -> Option<i64> {
     let (stored, answer) = match action {
         Action::Get => return Some(old),
         Action::Set(number, overflow) => {
-            // As in Redis a negative number counts as a huge one: for an unsigned field, and for a narrow signed one
-            // where its distance from the greatest is too much for 64 bits.
+            // As in Redis, a negative number is treated as a huge positive one if the field is unsigned, or if it is
+            // signed, narrower than 64 bits, and `maximum - number` overflows an `i64`.
             let is_near = |width: u8| {
                 width == 64 || ((1_i64 << (width - 1)) - 1).checked_sub(number).is_some()
             };
@@ -238,7 +237,7 @@ impl FieldType {
         check_offset(index.checked_mul(unit).ok_or(BitError::Offset)?, longest)
     }
 
-    /// The number at a bit; bits behind the end are zero.
+    /// Reads the field at a bit offset. Bits past the end are zero.
     fn read(self, value: &[u8], offset: u64) -> i64 {
         let start = (offset >> 3) as usize;
         let mut window = [0_u8; 16];
@@ -256,7 +255,7 @@ impl FieldType {
         }
     }
 
-    /// Stores the low bits of a number; the string is long enough.
+    /// Stores the low bits of a number. The string must be long enough.
     fn write(self, value: &mut [u8], offset: u64, number: i64) {
         let start = (offset >> 3) as usize;
         let shift = 128 - u32::from(self.width) - (offset & 7) as u32;
@@ -269,7 +268,7 @@ impl FieldType {
         }
     }
 
-    /// A number as this type can hold it; `None` if it must not be stored.
+    /// Fits a number into this type according to `overflow`. `None` if it must not be stored.
     fn fit(self, exact: i128, overflow: Overflow) -> Option<i64> {
         let (least, greatest) = if self.signed {
             (

@@ -1,19 +1,19 @@
-//! Strings as rows of bits: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP.
+//! Strings as bitmaps: GETBIT, SETBIT, BITCOUNT, BITPOS and BITOP.
 //!
-//! Bit 0 is the most significant bit of byte 0. What lies behind the end is zero.
+//! Bit 0 is the most significant bit of byte 0. Bits past the end are zero.
 
 use super::string::{clamp_range, parse_integer};
 
-/// Why a bit command is refused. The value is as it was.
+/// Why a bit command was rejected. The value is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BitError {
-    /// An offset that is no number, or outside of the longest string.
+    /// An offset that is not a number, or exceeds the maximum string length.
     #[error("ERR bit offset is not an integer or out of range")]
     Offset,
     /// SETBIT to something other than 0 or 1.
     #[error("ERR bit is not an integer or out of range")]
     Bit,
-    /// BITPOS of something that is no number.
+    /// The bit argument of BITPOS is not a number.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
     /// BITPOS of a number other than 0 or 1.
@@ -24,7 +24,7 @@ pub enum BitError {
     NotOfMany,
 }
 
-/// What the indexes of a range count.
+/// The unit of a range's indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Unit {
     /// Bytes, the default.
@@ -45,15 +45,14 @@ impl Unit {
     }
 }
 
-/// The part of a string that BITCOUNT and BITPOS look at; both ends included, negative from the
-/// end.
+/// An inclusive range for BITCOUNT and BITPOS. Negative indexes count from the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     /// The first index.
     pub start: i64,
-    /// The last index; only BITPOS may leave it out, and then sees zeroes behind the end.
+    /// The last index. Only BITPOS may omit it, and then treats the string as padded with zeros.
     pub end: Option<i64>,
-    /// What is counted.
+    /// The unit of both indexes.
     pub unit: Unit,
 }
 
@@ -83,7 +82,7 @@ impl Operator {
     }
 }
 
-/// Reads what SETBIT sets a bit to.
+/// Parses the value argument of SETBIT.
 pub fn parse_bit(argument: &[u8]) -> Result<bool, BitError> {
     match argument {
         b"0" => Ok(false),
@@ -92,7 +91,7 @@ pub fn parse_bit(argument: &[u8]) -> Result<bool, BitError> {
     }
 }
 
-/// Reads which bit BITPOS looks for; worded otherwise than [`parse_bit`] when it is refused.
+/// Parses the bit argument of BITPOS. Its errors differ from those of [`parse_bit`].
 pub fn parse_wanted(argument: &[u8]) -> Result<bool, BitError> {
     match parse_integer(argument) {
         Ok(0) => Ok(false),
@@ -102,13 +101,13 @@ pub fn parse_wanted(argument: &[u8]) -> Result<bool, BitError> {
     }
 }
 
-/// Reads an offset argument of GETBIT, SETBIT: of a string of `longest` bytes.
+/// Parses the offset of GETBIT or SETBIT. `longest` is the maximum string length in bytes.
 pub fn parse_offset(argument: &[u8], longest: usize) -> Result<u64, BitError> {
     let offset = parse_integer(argument).map_err(|_| BitError::Offset)?;
     check_offset(offset, longest)
 }
 
-/// An offset must lie inside the longest string there may be.
+/// Checks that a bit offset lies within the maximum string length.
 pub(super) fn check_offset(offset: i64, longest: usize) -> Result<u64, BitError> {
     let offset = u64::try_from(offset).map_err(|_| BitError::Offset)?;
     if offset >> 3 < longest as u64 {
@@ -126,7 +125,7 @@ pub fn get(value: &[u8], offset: u64) -> bool {
     byte.is_some_and(|byte| byte & mask(offset) != 0)
 }
 
-/// The byte that has this bit once it is set or cleared, and what the bit was.
+/// Sets or clears a bit in its byte. Returns the new byte and the old bit.
 pub fn set(byte: u8, offset: u64, on: bool) -> (u8, bool) {
     let mask = mask(offset);
     let after = if on { byte | mask } else { byte & !mask };
@@ -146,9 +145,8 @@ pub fn count(value: &[u8], range: Option<Range>) -> u64 {
 
 /// The offset of the first bit that is `wanted`, or -1.
 ///
-/// A clear bit not found is found right behind the end, if the range has no end of its own. The
-/// empty string that exists has no bit at all; of a missing key, which is all zeroes, the caller
-/// answers 0 for a clear bit.
+/// If a range without an end has no clear bit, the result is the first offset past the string. An empty string has no
+/// bits at all. A missing key counts as all zeros, so the caller must reply 0 for a clear bit.
 pub fn position(value: &[u8], wanted: bool, range: Option<Range>) -> i64 {
     let whole = Range {
         start: 0,
@@ -156,8 +154,8 @@ pub fn position(value: &[u8], wanted: bool, range: Option<Range>) -> i64 {
         unit: Unit::Byte,
     };
     let range = range.unwrap_or(whole);
-    // Unlike BITCOUNT, BITPOS has no rule of its own for two negative ends in the wrong order:
-    // clamped to the start of a short string they become one.
+    // Unlike BITCOUNT, BITPOS has no special case for two negative indexes in reverse order. In a short string, both
+    // are clamped to the start and become equal.
     let Some((first, last)) = clamp_each(value, range) else {
         return -1;
     };
@@ -168,7 +166,7 @@ pub fn position(value: &[u8], wanted: bool, range: Option<Range>) -> i64 {
     }
 }
 
-/// Combines strings, each being zero behind its end; the result is as long as the longest.
+/// BITOP: combines strings after padding them with zeros to the longest one.
 pub fn combine(operator: Operator, sources: &[&[u8]]) -> Result<Vec<u8>, BitError> {
     let Some((first, others)) = sources.split_first() else {
         return Ok(Vec::new());
@@ -201,7 +199,7 @@ pub fn combine(operator: Operator, sources: &[&[u8]]) -> Result<Vec<u8>, BitErro
     Ok(result)
 }
 
-/// The one bit of its byte that an offset means.
+/// The mask that selects a bit within its byte.
 fn mask(offset: u64) -> u8 {
     0x80 >> (offset & 7)
 }
@@ -219,7 +217,7 @@ fn clamp(value: &[u8], range: Range) -> Option<(u64, u64)> {
     })
 }
 
-/// [`clamp`] without the rule that two negative ends in the wrong order are empty at once.
+/// Like [`clamp`], without the rule that two negative indexes in reverse order give an empty range.
 fn clamp_each(value: &[u8], range: Range) -> Option<(u64, u64)> {
     let first = Range { end: None, ..range };
     let end = range.end.unwrap_or(-1);
@@ -255,7 +253,7 @@ fn count_word(word: u64) -> u64 {
     u64::from(word.count_ones())
 }
 
-/// The set bits from `first` to `last`: all of their bytes, less what is outside at both ends.
+/// Counts the set bits from `first` to `last`: counts entire bytes, then subtracts the excess at both ends.
 fn count_between(value: &[u8], first: u64, last: u64) -> u64 {
     let (first_byte, last_byte) = ((first >> 3) as usize, (last >> 3) as usize);
     let bytes = value.get(first_byte..=last_byte).unwrap_or_default();
@@ -270,7 +268,7 @@ fn count_between(value: &[u8], first: u64, last: u64) -> u64 {
 /// The first bit from `first` to `last` that is `wanted`.
 fn find(value: &[u8], wanted: bool, first: u64, last: u64) -> Option<u64> {
     let (first_byte, last_byte) = ((first >> 3) as usize, (last >> 3) as usize);
-    // Turned so that a set bit is always what is looked for.
+    // Invert the bytes if needed, so that the search is always for a set bit.
     let turn = if wanted { 0 } else { 0xff };
     let bytes = value.get(first_byte..=last_byte)?;
     let (head, rest) = bytes.split_first()?;
@@ -286,7 +284,7 @@ fn find(value: &[u8], wanted: bool, first: u64, last: u64) -> Option<u64> {
     (found <= last).then_some(found)
 }
 
-/// How many bytes at the start are `plain`, compared by words while they are.
+/// The number of leading bytes that equal `plain`. Compares eight at a time.
 fn skip_plain(bytes: &[u8], plain: u8) -> usize {
     let (words, _) = bytes.as_chunks::<8>();
     let words = words.iter().take_while(|word| **word == [plain; 8]).count() * 8;

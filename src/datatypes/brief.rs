@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::types::fetch_all;
 
-/// So many bytes need no allocation.
+/// The longest string that is stored inline.
 const WITHIN: usize = 22;
 
 /// Up to this length, a copy is cheap, and the two reference counts of a shared string are a large part of it.
@@ -20,7 +20,7 @@ pub struct Brief(Form);
 
 #[derive(Clone)]
 enum Form {
-    /// The length, and the bytes with zeros behind them.
+    /// The length, and the zero-padded bytes.
     Within(u8, [u8; WITHIN]),
     /// Shared between clones.
     Apart(Arc<[u8]>),
@@ -38,7 +38,8 @@ impl Brief {
         }
     }
 
-    /// The first bytes of some words, each with its greatest byte first: 22 at most, and the others are zeros.
+    /// Builds an inline string from the first `len` bytes of big-endian words. `len` must be at most 22, and the
+    /// remaining bytes must be zero.
     #[inline]
     pub(super) fn of_words(words: [u64; 3], len: usize) -> Self {
         let (bytes, mut within) = (words.map(u64::to_be_bytes), [0; WITHIN]);
@@ -58,7 +59,7 @@ impl Brief {
     pub fn apart_bytes(&self) -> usize {
         match &self.0 {
             Form::Within(..) => 0,
-            // Two counts stand before the bytes.
+            // Two reference counts precede the bytes.
             Form::Apart(bytes) => bytes.len() + 2 * size_of::<usize>(),
             Form::Unshared(bytes) => bytes.len(),
         }

@@ -6,7 +6,7 @@ use crate::resp::number::parse_i64;
 /// A form, as OBJECT ENCODING names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// A string that is the one text of an integer.
+    /// A string that is the canonical decimal form of an integer.
     Int,
     /// A string in one allocation with its object.
     Embstr,
@@ -32,7 +32,7 @@ const EMBEDDED_MAX: usize = 44;
 pub(crate) const PACKED_FIELDS_MAX: usize = 512;
 pub(crate) const PACKED_MEMBERS_MAX: usize = 128;
 
-/// `list-max-listpack-size`, the second of its steps.
+/// `list-max-listpack-size` at its default of -2.
 pub(crate) const PACKED_LIST_BYTES_MAX: usize = 8 * 1024;
 
 /// `hash-max-listpack-value`, and `set-` and `zset-`.
@@ -57,7 +57,7 @@ impl Encoding {
         }
     }
 
-    /// Of a string.
+    /// The encoding of a string.
     pub fn of_string(value: &[u8]) -> Self {
         if parse_i64(value).is_some() {
             Self::Int
@@ -68,9 +68,9 @@ impl Encoding {
         }
     }
 
-    /// Of a list.
+    /// The encoding of a list.
     pub fn of_list<'v>(elements: impl Iterator<Item = &'v [u8]>) -> Self {
-        // Those of the string itself.
+        // The listpack's header and terminator.
         let mut bytes = 7;
         for element in elements {
             bytes += packed_bytes(element);
@@ -81,7 +81,7 @@ impl Encoding {
         Self::Listpack
     }
 
-    /// Of a set.
+    /// The encoding of a set.
     pub fn of_set<'v>(mut members: impl ExactSizeIterator<Item = &'v [u8]> + Clone) -> Self {
         let len = members.len();
         if len <= INTEGERS_MAX && members.clone().all(is_integer) {
@@ -93,7 +93,7 @@ impl Encoding {
         }
     }
 
-    /// Of a hash.
+    /// The encoding of a hash.
     pub fn of_hash<'v>(mut fields: impl ExactSizeIterator<Item = (&'v [u8], &'v [u8])>) -> Self {
         let is_short = |text: &[u8]| text.len() <= PACKED_BYTES_MAX;
         if fields.len() <= PACKED_FIELDS_MAX
@@ -105,7 +105,7 @@ impl Encoding {
         }
     }
 
-    /// Of a sorted set.
+    /// The encoding of a sorted set.
     pub fn of_sorted_set<'v>(mut members: impl ExactSizeIterator<Item = (&'v [u8], f64)>) -> Self {
         if members.len() <= PACKED_MEMBERS_MAX
             && members.all(|(member, _)| member.len() <= PACKED_BYTES_MAX)
@@ -122,7 +122,7 @@ pub(crate) fn is_integer(member: &[u8]) -> bool {
     parse_i64(member).is_some()
 }
 
-/// What an element takes in a listpack (`rdb/listpack.rs` writes them).
+/// The size of an element in a listpack (see `rdb/listpack.rs`).
 pub fn packed_bytes(element: &[u8]) -> usize {
     let (len, integer) = (element.len(), parse_i64(element));
     let bytes = match (integer, len) {
@@ -136,7 +136,7 @@ pub fn packed_bytes(element: &[u8]) -> usize {
         (None, 0x40..=0xfff) => len + 2,
         (None, _) => len + 5,
     };
-    // Its size stands behind it once more, seven bits a byte.
+    // Each entry ends with its own length, at seven bits per byte.
     bytes
         + match bytes {
             0..=127 => 1,

@@ -1,16 +1,15 @@
-//! INCRBYFLOAT: decimal text plus decimal text, as Redis adds them.
+//! INCRBYFLOAT: adds two decimal strings exactly as Redis does.
 //!
-//! Redis computes in the x87 `long double` (a mantissa of 64 bits, exponents to ±16384) and prints
-//! 17 decimals without trailing zeroes. So 0.1 + 0.2 is 0.3, and 1e15 + 0.1 is
-//! 1000000000000000.0999755859375. Clients see such answers and compare them, so the same
-//! arithmetic is done here with whole numbers: read exactly and round once, add exactly and round once, print exactly and
-//! round once, ties to even each time.
+//! Redis computes with the x87 `long double` (a 64-bit mantissa, exponents up to ±16384) and prints 17 decimals without
+//! trailing zeros. So 0.1 + 0.2 is 0.3, and 1e15 + 0.1 is 1000000000000000.0999755859375. Clients compare such results,
+//! so this module emulates that arithmetic with big integers. Parsing, adding and printing each compute exactly and
+//! then round once, with ties to even.
 
 mod natural;
 
 use natural::Natural;
 
-/// Redis reads a number from at most so many bytes.
+/// The longest number that Redis parses, in bytes.
 const LONGEST_TEXT: usize = 5119;
 
 /// Bits of the mantissa.
@@ -22,20 +21,20 @@ const MAX_EXPONENT: i64 = 16_384;
 /// The value of the lowest bit of the smallest number, as a power of two.
 const MIN_EXPONENT: i64 = -16_445;
 
-/// No number of this many digits before the point is finite, and none with as many zeroes
-/// behind it is other than zero.
+/// A number with this many digits before the point overflows. One with this many leading zeros after the point rounds
+/// to zero.
 const EXTREME_DIGITS: i64 = 5000;
 
 /// The decimals printed.
 const DECIMALS: usize = 17;
 
-/// Why INCRBYFLOAT is refused. The value is as it was.
+/// Why INCRBYFLOAT was rejected. The value is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FloatError {
-    /// The value, or the increment, is no number.
+    /// The value or the increment is not a number.
     #[error("ERR value is not a valid float")]
     NotAFloat,
-    /// The sum is too great, or was asked of infinities.
+    /// The sum overflows, or an operand is infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
 }
@@ -53,7 +52,7 @@ pub fn increment_by_float(current: &[u8], by: &[u8]) -> Result<Vec<u8>, FloatErr
     }
 }
 
-/// A number as text has it. (NaN is no number to Redis.)
+/// A parsed number. Redis rejects NaN.
 #[derive(Debug, PartialEq, Eq)]
 enum Number {
     Finite(Extended),
@@ -68,7 +67,7 @@ struct Extended {
     exponent: i64,
 }
 
-/// Reads a number as `strtold` does, which must take the whole text.
+/// Parses a number as `strtold` does. Trailing text is an error.
 fn parse(text: &[u8]) -> Result<Number, FloatError> {
     if text.is_empty() || text.len() > LONGEST_TEXT {
         return Err(FloatError::NotAFloat);
@@ -83,7 +82,7 @@ fn parse(text: &[u8]) -> Result<Number, FloatError> {
     }
     let parsed = if let [b'0', b'x' | b'X', hexadecimal @ ..] = digits {
         let scanned = scan(hexadecimal, 16, b'p').ok_or(FloatError::NotAFloat)?;
-        // Four bits for each digit behind the point.
+        // Each digit after the point is four bits.
         from_binary(&scanned.digits, scanned.exponent - 4 * scanned.behind_point)
     } else {
         let scanned = scan(digits, 10, b'e').ok_or(FloatError::NotAFloat)?;
@@ -99,14 +98,14 @@ fn parse(text: &[u8]) -> Result<Number, FloatError> {
     }
 }
 
-/// Digits without their point, and what the exponent said.
+/// The digits without the point, the number of fractional digits, and the exponent.
 struct Scanned {
     digits: Natural,
     behind_point: i64,
     exponent: i64,
 }
 
-/// Reads `digits[.digits][e[sign]digits]`; `None` if that is not all there is.
+/// Parses `digits[.digits][e[sign]digits]`. Returns `None` unless the entire text matches.
 fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     let mut scanned = Scanned {
         digits: Natural::default(),
@@ -142,7 +141,7 @@ fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
         }
         for byte in digits {
             let digit = char::from(*byte).to_digit(10)?;
-            // Beyond any exponent that matters it may stay what it is.
+            // Saturate far beyond the largest meaningful exponent.
             scanned.exponent = (scanned.exponent * 10 + i64::from(digit)).min(1_000_000);
         }
         if negative {
@@ -153,7 +152,7 @@ fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     rest.is_empty().then_some(scanned)
 }
 
-/// digits × 2^exponent; `None` if it is infinite, or rounds to zero without being it.
+/// digits × 2^exponent. `None` if it overflows, or underflows to zero.
 fn from_binary(digits: &Natural, exponent: i64) -> Option<(u64, i64)> {
     if digits.is_zero() {
         return Some((0, 0));
@@ -166,8 +165,7 @@ fn from_decimal(digits: &Natural, exponent: i64) -> Option<(u64, i64)> {
     if digits.is_zero() {
         return Some((0, 0));
     }
-    // There are at most as many digits as the text has bytes, so whatever they are, these are far
-    // outside of what is finite and above zero.
+    // The text's length bounds the number of digits, so any number with such an exponent overflows or underflows.
     if !(-EXTREME_DIGITS - LONGEST_TEXT as i64..EXTREME_DIGITS).contains(&exponent) {
         return None;
     }
@@ -178,8 +176,7 @@ fn from_decimal(digits: &Natural, exponent: i64) -> Option<(u64, i64)> {
             false,
         );
     }
-    // Enough bits in front that the quotient has more than a mantissa of them: a factor of ten is
-    // less than four bits.
+    // Shift left so that the quotient has more bits than a mantissa. Each division by ten removes fewer than four.
     let power = exponent.unsigned_abs();
     let shift = power * 4 + MANTISSA + 2;
     let (quotient, inexact) = digits.shifted_left(shift).over_power_of_ten(power);
@@ -229,7 +226,7 @@ fn add(one: &Extended, other: &Extended) -> Number {
     }
 }
 
-/// 17 decimals, without the zeroes at their end.
+/// Prints 17 decimals, without trailing zeros.
 fn format(number: &Extended) -> Vec<u8> {
     let scaled = Natural::from(number.mantissa).times_power_of_ten(DECIMALS as u64);
     let mut digits = if number.exponent >= 0 {

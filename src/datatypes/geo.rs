@@ -1,18 +1,18 @@
-//! Places on the globe as scores of a sorted set: longitude and latitude interleaved into 52 bits, which
-//! a double holds exactly, so that what is near by score is near on the globe.
+//! Geographic positions as sorted set scores. Longitude and latitude are interleaved into 52 bits, which a double holds
+//! exactly, so positions with close scores tend to be close on the globe.
 //!
 //! ```text
 //! 26 bits of latitude   y25 ... y1 y0      score   x25 y25 x24 y24 ... x0 y0
 //! 26 bits of longitude  x25 ... x1 x0      a cell of `step` bits each is one interval of scores
 //! ```
 //!
-//! All numbers are Redis's, to the last digit: the radius of the earth, the order of operations, the
-//! nine cells that a search looks at and their order, which shows when a reply is not sorted.
+//! Results match Redis to the last digit. The code uses the same Earth radius and order of operations. A search visits
+//! the same nine cells in the same order, which is visible in unsorted replies.
 
 use std::f64::consts::PI;
 use std::ops::Range;
 
-/// Latitudes beyond are not on the map (EPSG:900913).
+/// The greatest latitude on the map (EPSG:900913).
 pub const LATITUDE_MAX: f64 = 85.051_128_78;
 /// Longitudes go from −180 to 180.
 pub const LONGITUDE_MAX: f64 = 180.0;
@@ -24,7 +24,7 @@ const MERCATOR_MAX: f64 = 20_037_726.37;
 /// Bits per axis in a score.
 const STEP_MAX: u32 = 26;
 
-/// A place.
+/// A geographic position.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Place {
     /// East of Greenwich, in degrees.
@@ -39,14 +39,14 @@ impl Place {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The score that stands for it: the cell of about 60 cm that it is in.
+    /// The position's score, which identifies a cell about 60 cm wide.
     pub fn score(self) -> f64 {
         Cell::of(self, STEP_MAX, LATITUDE_MAX).bits() as f64
     }
 
     /// The middle of a score's cell.
     pub fn from_score(score: f64) -> Self {
-        // Scores that ZADD put here may be anything. C leaves their cast open; this is what it does on x86-64.
+        // ZADD can store any score. The cast is then undefined in C, so this mimics x86-64.
         let bits = match score {
             ..0.0 => (score as i64).cast_unsigned(),
             _ if score >= u64::MAX as f64 => 0,
@@ -99,15 +99,15 @@ fn latitude_distance(one: f64, other: f64) -> f64 {
     EARTH_RADIUS * (radians(other) - radians(one)).abs()
 }
 
-/// What a search is about, in metres.
+/// A search area, in metres.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Shape {
-    /// No farther away than this.
+    /// A circle around the centre.
     Circle {
         /// The radius.
         radius: f64,
     },
-    /// No farther away than half of each side, along it.
+    /// An axis-aligned rectangle around the centre.
     Box {
         /// From west to east.
         width: f64,
@@ -117,7 +117,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// The distance of a place from the centre, if the shape around the centre holds it.
+    /// The distance from `centre` to `place`, if `place` is inside the shape.
     pub fn holds(self, centre: Place, place: Place) -> Option<f64> {
         match self {
             Self::Circle { radius } => {
@@ -149,7 +149,7 @@ impl Shape {
         }
     }
 
-    /// The smallest box of degrees around it. Near a pole it may be infinite.
+    /// The bounding box in degrees. Near a pole it may be infinite.
     fn bounds(self, centre: Place) -> Area {
         let (width, height, _) = self.halves();
         let up = degrees(height / EARTH_RADIUS);
@@ -162,7 +162,7 @@ impl Shape {
         }
     }
 
-    /// The intervals of scores that hold all places in it, in the order that Redis looks at them.
+    /// The score ranges that cover the shape, in the order in which Redis searches them.
     pub fn cover(self, centre: Place) -> Vec<Range<f64>> {
         let bounds = self.bounds(centre);
         let mut step = steps(self.halves().2, centre.latitude);
@@ -172,7 +172,7 @@ impl Shape {
             cell = Cell::of(centre, step, LATITUDE_MAX);
         }
         let area = cell.area();
-        // On the coarsest map all cells are looked at.
+        // On the coarsest grid, no cell is skipped.
         let fine = step >= 2;
         let skips = |east: i8, north: i8| {
             fine && (north < 0 && area.latitude.start < bounds.latitude.start
@@ -186,8 +186,8 @@ impl Shape {
                 continue;
             }
             let scores = cell.beside(*east, *north).scores();
-            // On a coarse map the neighbours on both sides are one cell. The centre's own is compared
-            // with none, as in Redis.
+            // On a coarse grid, opposite neighbours can be the same cell. As in Redis, the check for duplicates ignores
+            // the centre cell.
             if cover.len() < 2 || cover.last() != Some(&scores) {
                 cover.push(scores);
             }
@@ -209,7 +209,7 @@ const NEIGHBOURS: [(i8, i8); 9] = [
     (-1, -1),
 ];
 
-/// How fine a map is needed so that nine cells cover a radius.
+/// The grid precision, in bits per axis, at which nine cells cover a radius.
 fn steps(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEP_MAX;
@@ -225,7 +225,7 @@ fn steps(radius: f64, latitude: f64) -> u32 {
     step.clamp(1, STEP_MAX as i32).unsigned_abs()
 }
 
-/// Degrees from edge to edge.
+/// A rectangle in degrees.
 #[derive(Clone, Debug, PartialEq)]
 struct Area {
     longitude: Range<f64>,
@@ -281,8 +281,8 @@ impl Cell {
         }
     }
 
-    /// The cell so many steps away, around the map. What lies on its very edge, at longitude 180, is in a column
-    /// beyond the last, and stays there.
+    /// The cell at an offset, wrapping around the map. Longitude 180 falls one column past the last, so an offset of 0
+    /// must not wrap.
     fn beside(self, east: i8, north: i8) -> Self {
         let mask = (1u32 << self.step) - 1;
         let moved = |at: u32, by: i8| match by {

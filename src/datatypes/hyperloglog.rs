@@ -1,23 +1,22 @@
-//! `HyperLogLogs`: how many distinct elements were added, told from 16,384 registers with an error of 0.81 %.
-//! The bytes, the hash and the estimate are Redis's own, so that values can be moved either way and
-//! answer the same number there.
+//! `HyperLogLogs` estimate the number of distinct elements from 16,384 registers, with a standard error of 0.81 %. The
+//! encoding, hash and estimator match Redis, so a value can be moved in either direction and gives the same count.
 //!
 //! ```text
-//! | "HYLL" | form, 1 | 0, 3 | the last estimate, 8; its highest bit: it holds no more | registers |
+//! | "HYLL" | form, 1 | 0, 3 | cached estimate, 8; its highest bit marks it as stale | registers |
 //!
 //! form 0, dense              registers of 6 bits, the lowest bits first
-//! form 1, sparse             runs of registers that are alike
+//! form 1, sparse             runs of equal registers
 //!   00xxxxxx                   x + 1 zeros
 //!   01xxxxxx + 1 byte          x + 1 zeros, x of 14 bits
 //!   1vvvvvxx                   x + 1 times the value v + 1
 //! ```
 //!
-//! A union takes the greater of each two registers: commutative, associative and idempotent, which is all
-//! that replicas need ([`united`]). The last estimate is never written here, nor trusted.
+//! A union takes the maximum of each register. It is commutative, associative and idempotent, as replication requires
+//! ([`united`]). This module neither writes nor trusts the cached estimate.
 
 mod sparse;
 
-/// Of a hash the low bits choose the register, the others are counted.
+/// The low bits of a hash select the register. The trailing zeros of the other bits determine its value.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 
@@ -33,28 +32,27 @@ const FORM: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 
-/// Where the bit stands that says that the last estimate holds no more.
+/// The offset of the byte whose top bit marks the cached estimate as stale.
 const STALE: usize = HEADER - 1;
 
 /// Why a value is refused. The text is the whole error reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SketchError {
-    /// A string that is no `HyperLogLog`.
+    /// The string is not a `HyperLogLog`.
     #[error("WRONGTYPE Key is not a valid HyperLogLog string value.")]
     NotOne,
-    /// One whose registers do not add up.
+    /// The sparse runs do not add up to the number of registers.
     #[error("INVALIDOBJ Corrupted HLL object detected")]
     Corrupt,
 }
 
-/// A `HyperLogLog` to add to.
+/// A mutable, encoded `HyperLogLog`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HyperLogLog {
     bytes: Vec<u8>,
 }
 
 impl Default for HyperLogLog {
-    /// The empty one.
     fn default() -> Self {
         let mut bytes = vec![0; HEADER];
         bytes.splice(..=MAGIC.len(), MAGIC.iter().copied().chain([SPARSE]));
@@ -65,7 +63,7 @@ impl Default for HyperLogLog {
     }
 }
 
-/// Is it one, as far as its head tells? Its form, then.
+/// Validates the header, and returns the form.
 fn form(value: &[u8]) -> Result<u8, SketchError> {
     let form = value.get(FORM).copied();
     match form.filter(|_| value.starts_with(MAGIC) && value.len() >= HEADER) {
@@ -76,19 +74,19 @@ fn form(value: &[u8]) -> Result<u8, SketchError> {
 }
 
 impl HyperLogLog {
-    /// The one that a string holds.
+    /// Copies a string value, after validating its header.
     pub fn read(value: &[u8]) -> Result<Self, SketchError> {
         form(value)?;
         let bytes = value.to_vec();
         Ok(Self { bytes })
     }
 
-    /// The string that holds it.
+    /// The encoded value.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Adds an element. True: some register has grown, and with it, likely, the estimate.
+    /// Adds an element. Returns whether a register increased, which probably changes the estimate.
     pub fn add(&mut self, element: &[u8]) -> Result<bool, SketchError> {
         let hash = hash(element);
         let index = hash as usize & (REGISTERS - 1);
@@ -96,7 +94,7 @@ impl HyperLogLog {
         self.raise(index, counted.trailing_zeros() as u8 + 1)
     }
 
-    /// Makes a register at least this value. True: it was less.
+    /// Raises a register to at least `value`. Returns whether it changed.
     fn raise(&mut self, index: usize, value: u8) -> Result<bool, SketchError> {
         let grown = if form(&self.bytes)? == DENSE {
             self.raise_dense(index, value)
@@ -139,7 +137,7 @@ impl HyperLogLog {
         Ok(())
     }
 
-    /// Makes these its registers.
+    /// Replaces the contents with `registers`, in the dense form.
     fn write_dense(&mut self, registers: &Registers) {
         self.bytes.truncate(HEADER);
         self.bytes.resize(DENSE_BYTES, 0);
@@ -151,7 +149,7 @@ impl HyperLogLog {
         }
     }
 
-    /// The last estimate holds no more.
+    /// Marks the cached estimate as stale.
     fn outdate(&mut self) {
         if let Some(byte) = self.bytes.get_mut(STALE) {
             *byte |= 0x80;
@@ -159,7 +157,7 @@ impl HyperLogLog {
     }
 }
 
-/// Two bytes from here on, the first the lower.
+/// The little-endian `u16` at offset `byte`.
 fn word(registers: &[u8], byte: usize) -> u16 {
     let at = |byte: usize| registers.get(byte).copied().unwrap_or(0);
     u16::from_le_bytes([at(byte), at(byte + 1)])
@@ -173,7 +171,6 @@ pub struct Registers {
 }
 
 impl Default for Registers {
-    /// Of the empty one.
     fn default() -> Self {
         Self {
             values: vec![0; REGISTERS].into(),
@@ -183,7 +180,7 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// Takes in the `HyperLogLog` that a string holds.
+    /// Merges an encoded `HyperLogLog` into the union.
     pub fn unite(&mut self, value: &[u8]) -> Result<(), SketchError> {
         let form = form(value)?;
         let packed = value.get(HEADER..).unwrap_or_default();
@@ -221,7 +218,7 @@ impl Registers {
         (ALPHA * all * all / sum).round() as u64
     }
 
-    /// A new one with these registers: always the same bytes.
+    /// Encodes the registers deterministically.
     fn packed(&self) -> HyperLogLog {
         let mut new = HyperLogLog::default();
         new.bytes.truncate(HEADER);
@@ -231,7 +228,7 @@ impl Registers {
         new
     }
 
-    /// Writes the union over `onto`, one of those that were taken in, or the empty one.
+    /// Writes the union into `onto`, which must be empty or one of the merged values.
     pub fn write(&self, onto: &mut HyperLogLog) -> Result<(), SketchError> {
         if self.is_any_dense {
             onto.make_dense()?;
@@ -261,7 +258,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// The correction for registers that can grow no more.
+/// The correction for saturated registers.
 fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;
@@ -278,8 +275,7 @@ fn tau(mut x: f64) -> f64 {
     }
 }
 
-/// The union of what these strings hold, the same bytes in whatever order they come. `None`: one of them
-/// is no `HyperLogLog`.
+/// The union of encoded values. Its bytes do not depend on their order. `None` if one is not a valid `HyperLogLog`.
 pub fn united(values: &[&[u8]]) -> Option<Vec<u8>> {
     if !values.iter().all(|value| form(value).is_ok()) {
         return None;

@@ -1,9 +1,9 @@
 //! LCS: the longest common subsequence of two strings, found as Redis finds it.
 //!
-//! Of several longest ones Redis's walk from the ends of both strings picks one: equal bytes are
-//! always taken, otherwise it steps back in the second string unless the first promises strictly
-//! more. That one bit per pair of positions is all the table needs to hold; Redis holds the
-//! lengths, 32 times as much, and its limit on them is kept, since it also bounds the work.
+//! Redis chooses among equally long subsequences by backtracking from the ends of both strings. It always takes equal
+//! bytes. Otherwise it steps back in the second string, unless stepping back in the first gives a strictly longer
+//! result. So the table needs only one bit per pair of positions, where Redis stores a 32-bit length. Redis's limit on
+//! the table size still applies, because it also bounds the work.
 
 use super::string::MAX_LENGTH;
 
@@ -135,9 +135,9 @@ impl Table {
     }
 }
 
-/// Turns the lengths of one row, `row[j]` being that for the first `j` bytes of `second`, into
-/// those of the next, which has one more `byte`. Calls `above_greater` with each position whose
-/// bytes differ and whose length comes from the row above alone.
+/// Advances the dynamic programming table by one row, for the next `byte` of the first string. `row[j]` is the LCS
+/// length for the first `j` bytes of `second`. Calls `above_greater` for each position where the bytes differ and the
+/// length above exceeds the one to the left.
 fn next_row(row: &mut [u32], byte: u8, second: &[u8], mut above_greater: impl FnMut(usize)) {
     let Some((first, rest)) = row.split_first_mut() else {
         return;
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The definition, by all subsequences of the shorter text.
+    /// The LCS length by brute force over all subsequences of `first`.
     fn model_length(first: &[u8], second: &[u8]) -> usize {
         let subsets = 0..1_u32 << first.len();
         let contained = |chosen: &u32| {

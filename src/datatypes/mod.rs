@@ -1,9 +1,9 @@
 //! What commands do to values: pure functions over bytes, without keys, replies or time.
 //!
-//! One file per type, or per way of seeing a type: a Redis string is bytes ([`string`]), an
-//! integer ([`string::increment`]), a decimal number ([`float`]), a row of bits ([`bits`]), a row
-//! of small integers ([`bitfield`]), a text to compare with another ([`lcs`]). A missing key is
-//! the empty string to all of them, save where a function says otherwise.
+//! There is one file per type, or per interpretation of a type. A Redis string can be bytes ([`string`]), an integer
+//! ([`string::increment`]), a decimal number ([`float`]), a bitmap ([`bits`]), an array of small integers
+//! ([`bitfield`]) or a text to compare ([`lcs`]). A missing key counts as the empty string, unless a function says
+//! otherwise.
 //!
 //! An error's text is the whole error reply, as Redis words it.
 

@@ -1,12 +1,11 @@
-//! An ordered set that counts: a B+ tree whose inner nodes know how many items are below them, so that
-//! an item's rank and the item of a rank cost O(log n), as insertion and removal do.
+//! A counted B+ tree. Each inner node stores the number of items below it, so rank queries cost O(log n), like
+//! insertion and removal.
 //!
-//! Items are ordered by a prefix of eight bytes, which stands in the leaf itself, and then by name:
-//! searching a leaf touches the names of equal prefixes only. What the prefix is, the item decides: a
-//! hash, a score, the first bytes of a position.
+//! Items are ordered by an eight-byte prefix, then by name. The prefix is stored in the leaf, so a search reads names
+//! only when prefixes are equal. The item chooses its prefix: a hash, a score or the start of a list position.
 //!
-//! Always: leaves are at the same depth; no node but the root is empty; a node that shrank is joined
-//! with its neighbour when both fit into one, so that two neighbours are never both less than half full.
+//! Invariants: all leaves have the same depth, and only the root may be empty. A node that shrinks below a quarter of
+//! its capacity is merged with a neighbour if both fit into one node.
 
 mod glance;
 mod leaf;
@@ -27,11 +26,11 @@ pub trait Item {
     fn prefix(&self) -> u64;
     /// Compared second.
     fn name(&self) -> &[u8];
-    /// The name for inner nodes.
+    /// An owned copy of the name, for use as a separator in inner nodes.
     fn shared_name(&self) -> Brief;
 }
 
-/// See the module's head.
+/// An ordered set with access by name and by rank.
 #[derive(Clone, Debug)]
 pub struct Ordered<T> {
     root: Node<T>,
@@ -51,7 +50,7 @@ impl<T: Item> Ordered<T> {
         self.root.len()
     }
 
-    /// Is there none?
+    /// Whether the set has no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -69,8 +68,8 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// Asks for the memory that a search for items of these prefixes will read, and that their coming will move;
-    /// `is_going`: and their going. Those that are there are `found`.
+    /// Prefetches the memory needed to find or insert items with these prefixes, and to remove them if `is_going`.
+    /// Calls `found` with the items that exist.
     pub fn glance(
         &self,
         prefixes: impl Iterator<Item = u64>,
@@ -80,40 +79,40 @@ impl<T: Item> Ordered<T> {
         glance::glance(&self.root, prefixes, is_going, found);
     }
 
-    /// Puts an item in its place; gives back the one of the same name that stood there.
+    /// Inserts an item, and returns the one that it replaces.
     #[inline]
     pub fn insert(&mut self, item: T) -> Option<T> {
         let spot = self.spot(item.prefix(), item.name());
         self.put(&spot, item)
     }
 
-    /// Where the item of this name stands, or would stand, until the next one comes or goes.
+    /// Finds the position of an item, or where to insert it. The result is valid until the next insertion or removal.
     #[inline]
     pub fn spot(&self, prefix: u64, name: &[u8]) -> Spot {
         Sought::new(prefix, name).spot(&self.root)
     }
 
-    /// The same of one that is most likely the last one, or the first.
+    /// Like [`Self::spot`], for an item that is probably the first or the last.
     #[inline]
     pub fn spot_at_end(&self, prefix: u64, name: &[u8]) -> Spot {
         Sought::at_end(prefix, name).spot(&self.root)
     }
 
-    /// The item that stands there. Its prefix and its name are to stay.
+    /// The item at `spot`. The caller must not change its prefix or name.
     #[inline]
     pub fn at_spot(&mut self, spot: &Spot) -> Option<&mut T> {
         let at = spot.at.ok()?;
         self.root.leaf_mut(&spot.path, 0)?.get_mut(at)
     }
 
-    /// The same of an item that is most likely the last one, or the first.
+    /// Like [`Self::insert`], for an item that is probably the first or the last.
     #[inline]
     pub fn push(&mut self, item: T) -> Option<T> {
         let spot = self.spot_at_end(item.prefix(), item.name());
         self.put(&spot, item)
     }
 
-    /// The same of a new one that surely is the last, or the first.
+    /// Inserts a new item that is known to sort last, or first if `is_last` is false.
     #[inline]
     pub fn push_beyond(&mut self, item: T, is_last: bool) {
         match self.root.end_with_room(is_last) {
@@ -122,7 +121,8 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// Puts an item where it was looked for. It is moved once, to where it stays; only a full leaf has anything to tell those above it.
+    /// Inserts or replaces the item at `spot`. The item is moved only once, and the inner nodes are restructured only
+    /// if the leaf is full.
     #[inline]
     pub fn put(&mut self, spot: &Spot, item: T) -> Option<T> {
         match spot.at {
@@ -136,21 +136,21 @@ impl<T: Item> Ordered<T> {
         None
     }
 
-    /// Takes an item out.
+    /// Removes an item.
     pub fn remove(&mut self, prefix: u64, name: &[u8]) -> Option<T> {
         let removed = self.root.remove(Sought::new(prefix, name))?;
         self.root.lower();
         Some(removed)
     }
 
-    /// Takes out the item before which `rank` others stand.
+    /// Removes the item at `rank`.
     pub fn remove_at(&mut self, rank: usize) -> Option<T> {
         let removed = self.root.remove_at(rank)?;
         self.root.lower();
         Some(removed)
     }
 
-    /// How many items stand before this name, and whether there is one of it.
+    /// The number of items before this name, and whether an item has the name.
     pub fn rank(&self, prefix: u64, name: &[u8]) -> (usize, bool) {
         let before = self.rank_where(|p, n| (p, n) < (prefix, name));
         let there = self
@@ -159,8 +159,7 @@ impl<T: Item> Ordered<T> {
         (before, there)
     }
 
-    /// How many items stand before the first that is not `before` some bound. `before` holds for a
-    /// beginning of the order and for nothing behind it.
+    /// The number of leading items that satisfy `before`. As with `partition_point`, no later item may satisfy it.
     pub fn rank_where(&self, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -181,7 +180,7 @@ impl<T: Item> Ordered<T> {
         }
     }
 
-    /// The item before which `rank` others stand.
+    /// The item at `rank`, counted from 0.
     pub fn at(&self, mut rank: usize) -> Option<&T> {
         let mut node = &self.root;
         loop {

@@ -1,35 +1,35 @@
-//! Positions of list elements: byte strings, dense in their order, that every replica sorts alike.
+//! Positions of list elements: byte strings that sort the same on every replica, with room between any two.
 //!
 //! ```text
 //! | number: 1 to 9 bytes | digits ... | 0 | hlc 8 | actor 8 |
 //! ```
 //!
-//! A push at an end counts the number up or down, so that a position stays short however long the list
-//! lives. An insertion between two neighbours takes digits between theirs. What makes a position one
-//! of its kind is the dot of its element at the end: of two that were inserted at one place unseen of
-//! each other, the earlier stands first, on every replica.
+//! A push increments or decrements the number, so positions stay short however long the list is in use. An insertion
+//! picks digits between those of its neighbours. The element's dot at the end makes the position unique. Among
+//! concurrent insertions at one place, the earlier sorts first on every replica.
 
 use smallvec::SmallVec;
 
 use super::brief::Brief;
 
-/// A position; most are this short.
+/// A list position. Most fit inline.
 pub type Position = SmallVec<[u8; 32]>;
 
-/// The head of the number 0. A head above says how many bytes follow; one below, the same of negatives.
+/// The first byte (*head*) of the number 0. Greater heads encode the length of a positive number, and smaller ones that
+/// of a negative number.
 const ZERO: u8 = 0x80;
 
-/// The position of a first element, or of one behind `last`.
+/// The position after `last`, or the first position of an empty list.
 pub fn after(last: Option<&[u8]>, dot: (u64, u64)) -> Position {
     beside(last, true, dot)
 }
 
-/// The position of a first element, or of one before `first`.
+/// The position before `first`, or the first position of an empty list.
 pub fn before(first: Option<&[u8]>, dot: (u64, u64)) -> Position {
     beside(first, false, dot)
 }
 
-/// The one, or the other.
+/// [`after`] if `up` is set, and otherwise [`before`].
 pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
     let mut number = Position::new();
     match end {
@@ -39,9 +39,10 @@ pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
     finished(number, dot)
 }
 
-/// What [`after`] and [`before`] give, from the first eight bytes of the end alone: the first eight of the position, and all
-/// of it. Reckoned in words, for a read of what was just written byte by byte has to wait. `None`: the number is long, or
-/// gets another length.
+/// The fast path of [`beside`], which needs only the first eight bytes of the end position. Returns the new position's
+/// first eight bytes, and the position. Returns `None` if the number is long or changes its length.
+///
+/// It computes in words, because reading a word that was just written byte by byte stalls the CPU.
 #[inline]
 pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
     let head = (end >> 56) as u8;
@@ -52,7 +53,7 @@ pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Bri
     if (number >> 56) as u8 != head {
         return None;
     }
-    // A zero stands between the number and the dot.
+    // A zero byte separates the number from the dot.
     let before = 8 * (length + 1);
     let words = [
         number | hlc >> before,
@@ -66,11 +67,11 @@ pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Bri
 pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
     let mut middle = Position::new();
     let mut at = 0;
-    // What both share; where `left` has ended it counts as zeros.
+    // Copy the common prefix, padding `left` with zeros.
     loop {
         let low = left.get(at).copied().unwrap_or(0);
         let Some(&high) = right.get(at) else {
-            // No position is another with zeros behind it: it ends in a dot.
+            // Valid input never gets here: a position ends in a dot, so it is not another one padded with zeros.
             middle.push(0x80);
             return finished(middle, dot);
         };
@@ -84,7 +85,7 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
             break;
         }
     }
-    // Below `right` from here on; now above the rest of `left`.
+    // The result is now less than `right`. Make it greater than the rest of `left`.
     loop {
         let low = left.get(at).copied().unwrap_or(0);
         at += 1;
@@ -118,7 +119,7 @@ fn bytes_behind(head: u8) -> usize {
     usize::from(head.checked_sub(ZERO).unwrap_or_else(|| ZERO - 1 - head))
 }
 
-/// Writes the number of a position, one up or down.
+/// Writes the number of `position`, plus or minus one.
 fn step(position: &[u8], up: bool, number: &mut Position) {
     let head = position.first().copied().unwrap_or(ZERO);
     number.extend_from_slice(position.get(..=bytes_behind(head)).unwrap_or(&[ZERO]));
@@ -130,7 +131,7 @@ fn step(position: &[u8], up: bool, number: &mut Position) {
         }
         *byte = next;
     }
-    // Every byte has turned over: the next head, whose bytes are more by one, or less.
+    // Every byte wrapped around, so move to the next head, which has a different length.
     let head = if up {
         head.saturating_add(1)
     } else {
@@ -189,7 +190,7 @@ mod tests {
     }
 
     proptest! {
-        /// Lists grown by pushes and insertions at any place, several of them unseen of each other.
+        /// Grows lists by pushes and insertions at random places, some of them concurrent.
         #[test]
         fn insertions_stay_in_their_places(steps in prop::collection::vec(
             (any::<prop::sample::Index>(), 1usize..4), 1..300)) {

@@ -48,7 +48,7 @@ impl Id {
         })
     }
 
-    /// The text in replies. That of a usual ID needs no allocation.
+    /// Formats the ID for replies. A typical ID needs no allocation.
     pub(crate) fn text(self) -> Brief {
         let mut text = smallvec::SmallVec::<[u8; 64]>::new();
         let mut digits = itoa::Buffer::new();

@@ -2,10 +2,10 @@
 
 use crate::resp::number::parse_i64;
 
-/// The longest string there may be: Redis's default for `proto-max-bulk-len`.
+/// The maximum string length: Redis's default for `proto-max-bulk-len`.
 pub const MAX_LENGTH: usize = 512 * 1024 * 1024;
 
-/// Why a string command is refused. The value is as it was.
+/// Why a string command was rejected. The value is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StringError {
     /// SETRANGE before the start.
@@ -14,21 +14,21 @@ pub enum StringError {
     /// The result would be longer than a string may be.
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     TooLong,
-    /// The value, or the increment, is no decimal `i64`.
+    /// The value or the increment is not a decimal `i64`.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
     /// The sum is outside of `i64`.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// DECRBY by a number that has no negative.
+    /// DECRBY by `i64::MIN`, which cannot be negated.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
 }
 
 /// The bytes from `start` to `end`, both included; negative indexes count from the end.
 ///
-/// As in Redis, an `end` before the start of the string is its first byte, unless `start` is
-/// negative too and behind it.
+/// As in Redis, an `end` before the start of the string is clamped to the first byte, unless `start` is also negative
+/// and greater than `end`.
 pub fn get_range(value: &[u8], start: i64, end: i64) -> &[u8] {
     let Some((start, end)) = clamp_range(value.len(), start, end) else {
         return &[];
@@ -36,7 +36,7 @@ pub fn get_range(value: &[u8], start: i64, end: i64) -> &[u8] {
     value.get(start..=end).unwrap_or_default()
 }
 
-/// Redis's reading of a range of indexes over `length` items: both ends included and inside.
+/// Clamps an inclusive range of indexes to `length` items, as Redis does. `None` if the result is empty.
 pub(super) fn clamp_range(length: usize, start: i64, end: i64) -> Option<(usize, usize)> {
     if start < 0 && end < 0 && start > end {
         return None;
@@ -57,14 +57,13 @@ pub(super) fn clamp_range(length: usize, start: i64, end: i64) -> Option<(usize,
     Some((usize::try_from(start).ok()?, usize::try_from(end).ok()?))
 }
 
-/// Where `more` bytes end that are written `at` a place in a string, which may be as long as `longest`.
+/// The end offset of `more` bytes written at `at`. Fails if it exceeds `longest`.
 pub fn end(at: usize, more: usize, longest: usize) -> Result<usize, StringError> {
     let end = at.checked_add(more).filter(|end| *end <= longest);
     end.ok_or(StringError::TooLong)
 }
 
-/// The integer of which `value` is the one decimal form Redis takes: no plus sign, no space, no
-/// leading zero, no `-0`.
+/// Parses an integer in the only form that Redis accepts: no plus sign, space, leading zero or `-0`.
 pub fn parse_integer(value: &[u8]) -> Result<i64, StringError> {
     parse_i64(value).ok_or(StringError::NotAnInteger)
 }
@@ -76,7 +75,7 @@ pub fn increment(value: &[u8], by: i64) -> Result<i64, StringError> {
         .ok_or(StringError::Overflow)
 }
 
-/// The increment that a DECRBY by `by` stands for.
+/// The increment that is equivalent to a DECRBY of `by`.
 pub fn negate(by: i64) -> Result<i64, StringError> {
     by.checked_neg().ok_or(StringError::DecrementOverflow)
 }

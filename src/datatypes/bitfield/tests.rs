@@ -1,4 +1,4 @@
-//! BITFIELD against answers of Redis, and fields against their neighbours.
+//! Checks BITFIELD against replies from Redis, and that a write leaves neighbouring bits alone.
 
 use proptest::prelude::*;
 
@@ -17,7 +17,7 @@ fn bitfield(value: &mut Vec<u8>, command: &str) -> Result<Vec<Option<i64>>, Bitf
 
 #[test]
 fn answers_are_those_of_redis() {
-    // One string, command after command, with the answers of redis-server 7.0.15.
+    // Successive commands on one string, with the replies of redis-server 7.0.15.
     let mut value = Vec::new();
     for (command, answers) in [
         ("INCRBY i5 100 1 GET u4 0", vec![Some(1), Some(0)]),

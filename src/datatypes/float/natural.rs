@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-/// Ten to the ninth: the greatest power of ten in a digit.
+/// The greatest power of ten that fits in a limb.
 const BILLION: u32 = 1_000_000_000;
 
-/// A natural number: digits to the base 2^32, the lowest first, the highest not zero.
+/// A natural number as little-endian base 2^32 limbs. The highest limb is never zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Natural {
     limbs: Vec<u32>,
@@ -38,7 +38,7 @@ impl Natural {
         self.limbs.is_empty()
     }
 
-    /// How many bits it has, from the highest that is set.
+    /// The number of significant bits.
     pub(super) fn bits(&self) -> u64 {
         let highest = self
             .limbs
@@ -60,7 +60,7 @@ impl Natural {
         }
     }
 
-    /// Divides by `divisor`; the remainder.
+    /// Divides by `divisor` in place, and returns the remainder.
     pub(super) fn divide(&mut self, divisor: u32) -> u32 {
         let mut remainder = 0_u64;
         for limb in self.limbs.iter_mut().rev() {
@@ -100,7 +100,7 @@ impl Natural {
         sum.trimmed()
     }
 
-    /// The difference; `other` is not greater.
+    /// Subtracts `other`, which must not be greater.
     pub(super) fn minus(&self, other: &Natural) -> Natural {
         debug_assert!(self >= other, "a natural number has no negative");
         let mut difference = Natural::default();
@@ -114,8 +114,8 @@ impl Natural {
         difference.trimmed()
     }
 
-    /// The lowest 128 bits of what is left without the lowest `drop` bits; with the highest bit
-    /// dropped, and whether any below that was set.
+    /// Shifts right by `drop` bits. Returns the low 128 bits of the result, the highest dropped bit, and whether any
+    /// other dropped bit was set.
     pub(super) fn split_bits(&self, drop: u64) -> (u128, bool, bool) {
         let kept = (0..128).filter(|bit| self.bit(drop + bit));
         let kept = kept.fold(0_u128, |kept, bit| kept | 1 << bit);
@@ -132,7 +132,6 @@ impl Natural {
         )
     }
 
-    /// Itself times 10^`power`.
     pub(super) fn times_power_of_ten(&self, power: u64) -> Natural {
         let mut product = self.clone();
         (0..power / 9).for_each(|_| product.multiply_add(BILLION, 0));
@@ -140,7 +139,7 @@ impl Natural {
         product
     }
 
-    /// Itself over 10^`power`, rounded down, and whether that lost anything.
+    /// Divides by 10^`power`, rounding down. Also returns whether there was a remainder.
     pub(super) fn over_power_of_ten(&self, power: u64) -> (Natural, bool) {
         let mut quotient = self.clone();
         let mut inexact = false;

@@ -104,7 +104,7 @@ fn infinite_sums_are_refused() {
 #[test]
 fn the_greatest_numbers_are_printed_whole() {
     let text = sum("1e4932", "0").unwrap();
-    // 64 bits are right in some 19 digits; the rest is what the mantissa stands for.
+    // A 64-bit mantissa gives about 19 correct digits. The rest is the exact expansion of the rounded value.
     assert!(text.starts_with("10000000000000000000") || text.starts_with("9999999999999999999"));
     assert!(text.len() >= 4932, "{}", text.len());
 }

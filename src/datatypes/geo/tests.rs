@@ -1,4 +1,4 @@
-//! Redis's own examples, and laws.
+//! Examples from the Redis manual, and property tests.
 
 use proptest::prelude::*;
 
@@ -67,7 +67,7 @@ proptest! {
         prop_assert!(place.distance(Place::from_score(place.score())) < 1.0);
     }
 
-    /// Away from the poles and the edge of the map, where Redis itself gives up.
+    /// Excludes the poles and the edge of the map, where Redis also misses results.
     #[test]
     fn a_cover_misses_nothing(
         longitude in -120.0..120.0f64, latitude in -60.0..60.0f64,

@@ -1,26 +1,25 @@
-//! The sparse form: runs of registers that are alike. Which of the possible rows of runs stands for the
-//! same registers depends on how they came to be; here it comes to be as in Redis, so that the bytes
-//! are the same.
+//! The sparse form: a run-length encoding of the registers. The same registers have several encodings, depending on the
+//! order of updates. This code updates runs as Redis does, so the bytes are identical.
 
 use super::{HEADER, REGISTERS, SketchError};
 
-/// The most zeros that a run of one byte stands for.
+/// The longest run of zeros that one byte encodes.
 const SHORT_ZEROS: usize = 64;
 
-/// The greatest value of a register, and the longest run of one, that the form can tell.
+/// The greatest register value, and the longest non-zero run, that the sparse form can encode.
 const VALUE_MAX: u8 = 32;
 const VALUES_MAX: usize = 4;
 
-/// A longer one is made dense: `hll-sparse-max-bytes`.
+/// A longer value is converted to the dense form (`hll-sparse-max-bytes`).
 const BYTES_MAX: usize = 3_000;
 
-/// Runs that are looked at, from the one before a change on, for some that have become alike.
+/// The number of runs to check for merging, starting with the run before a change.
 const JOINED_WITHIN: usize = 5;
 
 struct Run {
     value: u8,
     len: usize,
-    /// Its own length in bytes.
+    /// The encoded length.
     bytes: usize,
 }
 
@@ -35,7 +34,7 @@ fn run(packed: &[u8], at: usize) -> Option<Run> {
     Some(Run { value, len, bytes })
 }
 
-/// Appends a run, if it has any register.
+/// Appends a run, unless it is empty.
 pub(super) fn write_run(out: &mut Vec<u8>, value: u8, len: usize) {
     let Some(more) = len.checked_sub(1) else {
         return;
@@ -49,7 +48,7 @@ pub(super) fn write_run(out: &mut Vec<u8>, value: u8, len: usize) {
     }
 }
 
-/// Appends all registers. False: the form does not hold them.
+/// Appends all registers. Returns false if they do not fit the sparse form.
 pub(super) fn write(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
     while let Some(value) = registers.first() {
         let len = registers.iter().take_while(|next| *next == value).count();
@@ -64,7 +63,7 @@ pub(super) fn write(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
     out.len() <= BYTES_MAX
 }
 
-/// Takes the runs in: of each two registers the greater stays.
+/// Merges the runs into `registers`, keeping the maximum of each.
 pub(super) fn unite(packed: &[u8], registers: &mut [u8]) -> Result<(), SketchError> {
     let (mut at, mut index) = (0, 0);
     while at < packed.len() {
@@ -83,13 +82,13 @@ pub(super) fn unite(packed: &[u8], registers: &mut [u8]) -> Result<(), SketchErr
 }
 
 pub(super) enum Raised {
-    /// True: the register was less.
+    /// Holds whether the register changed.
     Done(bool),
-    /// The form does not hold that; nothing was changed.
+    /// The result does not fit the sparse form. Nothing was changed.
     TooLong,
 }
 
-/// Makes a register at least this value. `bytes` are all of the string.
+/// Raises a register to at least `value`. `bytes` includes the header.
 pub(super) fn raise(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<Raised, SketchError> {
     if value > VALUE_MAX {
         return Ok(Raised::TooLong);
@@ -117,7 +116,7 @@ pub(super) fn raise(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<Rais
     Ok(Raised::Done(true))
 }
 
-/// Makes one run of neighbours that are alike, as far as it can be told in one.
+/// Merges adjacent runs of the same value, if the result fits one run.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOINED_WITHIN {
         let Some(one) = run(bytes, at) else {

@@ -1,4 +1,4 @@
-//! Against redis-server 7.0.15: the same adds, the same bytes and estimates.
+//! The same additions must give the same bytes and estimates as redis-server 7.0.15.
 
 use proptest::prelude::*;
 
@@ -19,7 +19,7 @@ fn estimate(sketch: &HyperLogLog) -> u64 {
     registers.estimate()
 }
 
-/// How many of `e0`, `e1`, ... were added; GET's length and checksum, and PFCOUNT.
+/// The number of elements added (`e0`, `e1`, ...), the value's length, PFCOUNT, and the value's checksum.
 const ADDED: &[(usize, usize, u64, u64)] = &[
     (0, 18, 0, 0x9bd9_1be8_6807_a6dd),
     (1, 21, 1, 0xf843_b6af_9452_1c0f),
@@ -61,7 +61,7 @@ fn a_union_is_written_as_redis_merges() {
         (498, 0x6bc0_2b61_2d00_8da1)
     );
     assert_eq!(estimate(&HyperLogLog::read(&union).expect("one")), 198);
-    // A sparse one that takes in a dense one is dense.
+    // Merging a dense value into a sparse one gives a dense value.
     let mut registers = Registers::default();
     let mut onto = parts[0].clone();
     let dense = of((0..2_000).map(|n| format!("e{n}")));
@@ -98,7 +98,7 @@ fn strings_that_are_none_and_damaged_ones_are_told_apart() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// What replicas need of a merge.
+    /// Replicas need these laws to converge.
     #[test]
     fn unions_commute_associate_and_repeat(sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800))) {
         let [a, b, c] = sets.map(|set| of(set.iter().map(u16::to_string)).bytes);

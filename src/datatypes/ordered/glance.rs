@@ -1,5 +1,5 @@
-//! The way down to several items, gone with all of them step by step. Each step asks for what the next one reads, so that
-//! they wait for memory together: once for each step, where each would by itself.
+//! Batched prefetching. Descends towards several items together, one level at a time, and prefetches what the next step
+//! reads. The cache misses of all items then overlap.
 
 use std::ops::Range;
 
@@ -21,7 +21,7 @@ pub(super) fn glance<T: Item>(
     let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
     let mut all: SmallVec<[_; 32]> = all.collect();
     while let Some((_, Node::Inner(first))) = all.first() {
-        // Nodes further up are few, and near.
+        // Higher nodes are few, and probably cached.
         if matches!(first.children.first(), Some(Node::Leaf(_))) {
             fetch_inner(&all);
         }

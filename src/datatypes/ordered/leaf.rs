@@ -1,19 +1,19 @@
-//! The leaves of an ordered set. Each is a ring: at either end nothing is moved, and in between the
-//! shorter half.
+//! The leaves of an ordered set. Each is a ring buffer, so a change at either end moves no items, and any other moves
+//! the shorter side.
 
 use std::collections::VecDeque;
 
-/// Items in their order.
+/// Sorted items.
 pub(super) type Leaf<T> = VecDeque<T>;
 
-/// Items of a leaf: an insertion moves at most about 1 KiB, which is seldom near.
+/// The capacity of a leaf. An insertion moves at most about 1 KiB, which is seldom in the CPU cache.
 pub(super) const LEAF_MAX: usize = 32;
 
 /// Puts an item into a leaf that is not full.
 #[inline]
 pub(super) fn put<T>(items: &mut Leaf<T>, at: usize, item: T) {
     if items.capacity() == items.len() {
-        // Small collections are most of all: they grow by half, not twofold.
+        // Most collections are small, so grow by half instead of doubling.
         items.reserve_exact((items.len() / 2).clamp(1, LEAF_MAX - items.len()));
     }
     if at == items.len() {
@@ -25,8 +25,8 @@ pub(super) fn put<T>(items: &mut Leaf<T>, at: usize, item: T) {
     }
 }
 
-/// Puts an item into a full leaf, which is split first, so that none ever outgrows its room; its new right neighbour.
-/// At the ends the leaf is left full: pushes and loads in order fill leaves to the brim.
+/// Splits a full leaf and then inserts an item, so that no leaf exceeds its capacity. Returns the new right neighbour.
+/// An insertion at either end keeps the old items together, so pushes and sorted loads produce full leaves.
 pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
     const MIDDLE: usize = LEAF_MAX / 2;
     if at == items.len() {
@@ -35,7 +35,7 @@ pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
     if at == 0 {
         return std::mem::replace(items, begun(item));
     }
-    // With all its room: among many leaves it would seldom be near when it has to grow.
+    // Allocate the full capacity now. In a large tree, the leaf would seldom be cached when it had to grow.
     let mut right = Leaf::with_capacity(LEAF_MAX);
     right.extend(items.drain(MIDDLE..));
     match at.checked_sub(MIDDLE) {
@@ -45,14 +45,14 @@ pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
     right
 }
 
-/// A leaf at an end of many: it will be full soon.
+/// Starts a leaf with full capacity, since further pushes will probably fill it.
 fn begun<T>(item: T) -> Leaf<T> {
     let mut items = Leaf::with_capacity(LEAF_MAX);
     items.push_back(item);
     items
 }
 
-/// Takes out the item of this place.
+/// Removes the item at index `at`.
 #[inline]
 pub(super) fn take<T>(items: &mut Leaf<T>, at: usize) -> Option<T> {
     let removed = items.remove(at);

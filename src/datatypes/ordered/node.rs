@@ -5,7 +5,7 @@ use super::leaf::{self, LEAF_MAX, Leaf};
 use super::search::Sought;
 use super::separators::{Separator, Separators};
 
-/// Children of an inner node: a million items are four levels deep.
+/// The most children of an inner node. A million items need four levels.
 pub(super) const CHILDREN_MAX: usize = 64;
 
 /// A node that has shrunk below a quarter looks for a neighbour to join.
@@ -26,7 +26,7 @@ impl<T> Default for Node<T> {
     }
 }
 
-/// Children, and between two of them a separator.
+/// An inner node: children, with a separator between each pair.
 #[derive(Clone, Debug)]
 pub(super) struct Inner<T> {
     pub(super) len: usize,
@@ -42,8 +42,8 @@ fn separator<T: Item>(item: &T) -> Separator {
 }
 
 impl<T> Inner<T> {
-    /// The child that has the item before which `rank` others stand, and how many of these are its own;
-    /// behind the last item, the last child. Looked for from the nearer end.
+    /// The index of the child that holds `rank`, and the rank within that child. A rank past the end maps to the last
+    /// child. Searches from the nearer end.
     pub(super) fn child_at(&self, mut rank: usize) -> Option<(usize, usize)> {
         let mut children = self.children.iter().enumerate();
         if rank < self.len / 2 {
@@ -64,7 +64,7 @@ impl<T> Inner<T> {
 }
 
 impl<T> Node<T> {
-    /// Items below.
+    /// The number of items in the subtree.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Leaf(items) => items.len(),
@@ -72,7 +72,7 @@ impl<T> Node<T> {
         }
     }
 
-    /// Is there room to spare for a neighbour's?
+    /// Whether the node should be merged with a neighbour.
     fn is_small(&self) -> bool {
         match self {
             Self::Leaf(items) => is_small(items.len(), LEAF_MAX),
@@ -82,7 +82,7 @@ impl<T> Node<T> {
 }
 
 impl<T: Item> Node<T> {
-    /// The leaf at the end of a path, which is about to have so many items more.
+    /// Returns the leaf at the end of `path`, and adds `more` to the counts along the way.
     #[inline]
     pub(super) fn leaf_mut(&mut self, path: &[u8], more: usize) -> Option<&mut Leaf<T>> {
         let (mut node, mut path) = (self, path.iter());
@@ -97,7 +97,8 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// The last leaf or the first, which is about to have one item more; `None`: it is full.
+    /// Returns the last or first leaf, and counts one more item along the way. Returns `None` and changes nothing if
+    /// the leaf is full.
     #[inline]
     pub(super) fn end_with_room(&mut self, is_last: bool) -> Option<&mut Leaf<T>> {
         let end = |children: &[Self]| if is_last { children.len() - 1 } else { 0 };
@@ -121,8 +122,8 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Puts an item into the full leaf at the end of a path. If this node is split by that: what separates it from its new
-    /// right neighbour, and that one.
+    /// Inserts an item into the full leaf at the end of `path`. If this node splits, returns the separator and the new
+    /// right neighbour.
     pub(super) fn split(&mut self, path: &[u8], at: usize, item: T) -> Option<(Separator, Self)> {
         match self {
             Self::Leaf(items) => {
@@ -139,7 +140,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// A root that was split gets a new one above it.
+    /// Adds a new root above a root that has split.
     pub(super) fn grow(&mut self, separator: Separator, right: Self) {
         let (left, mut separators) = (std::mem::take(self), Separators::default());
         separators.insert(0, separator);
@@ -165,7 +166,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// The same of the item before which `rank` others stand.
+    /// Removes the item at `rank`.
     pub(super) fn remove_at(&mut self, rank: usize) -> Option<T> {
         match self {
             Self::Leaf(items) => leaf::take(items, rank),
@@ -178,7 +179,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// A root with one child gives way to it.
+    /// Replaces a root that has one child with that child.
     pub(super) fn lower(&mut self) {
         while let Self::Inner(inner) = self
             && inner.children.len() == 1
@@ -190,7 +191,7 @@ impl<T: Item> Node<T> {
 }
 
 impl<T: Item> Inner<T> {
-    /// A child has been split. The same as [`Node::split`].
+    /// Inserts the right half of a child that has split. The result is as for [`Node::split`].
     fn adopt(
         &mut self,
         at: usize,
@@ -218,7 +219,7 @@ impl<T: Item> Inner<T> {
         Some((between, Node::Inner(Box::new(right))))
     }
 
-    /// A child has lost an item.
+    /// Updates the count and rebalances, after a child has lost an item.
     fn shrunk(&mut self, at: usize) {
         self.len -= 1;
         if self.children.get(at).is_some_and(Node::is_small) {

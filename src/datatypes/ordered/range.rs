@@ -1,11 +1,11 @@
-//! Walking over an ordered set, from either end.
+//! Double-ended iteration over an ordered set.
 
 use smallvec::SmallVec;
 
 use super::leaf::Leaf;
 use super::node::{Inner, Node};
 
-/// A place between two items: the way down to a leaf.
+/// A position between two items, with the path from the root to its leaf.
 #[derive(Clone, Debug)]
 struct Cursor<'a, T> {
     path: SmallVec<[(&'a Inner<T>, usize); 4]>,
@@ -14,7 +14,7 @@ struct Cursor<'a, T> {
 }
 
 impl<'a, T> Cursor<'a, T> {
-    /// Before the item of this rank.
+    /// A cursor just before the item at `rank`.
     fn seek(root: &'a Node<T>, mut rank: usize) -> Option<Self> {
         let mut path = SmallVec::new();
         let mut node = root;
@@ -54,7 +54,7 @@ impl<'a, T> Cursor<'a, T> {
         self.leaf.get(self.at)
     }
 
-    /// Goes over to the next leaf, or to the one before.
+    /// Moves to the next or previous leaf. Returns false if there is none.
     fn turn(&mut self, forward: bool) -> bool {
         while let Some((inner, at)) = self.path.pop() {
             let next = if forward {

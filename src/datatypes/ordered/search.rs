@@ -1,6 +1,6 @@
-//! Where an item stands, or would stand. Prefixes are mostly hashes, spread evenly: where one of them is
-//! among its neighbours can be told from its size, and the few that stand there are looked at together. So a
-//! search waits for memory once in a leaf, where halving it would wait five times.
+//! Interpolation search. Most prefixes are uniformly distributed hashes, so a prefix predicts its index in a leaf. The
+//! search reads a few items around that index together. It thus waits for memory once per leaf, where a binary search
+//! would wait five times.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -12,36 +12,36 @@ use super::leaf::{LEAF_MAX, Leaf};
 use super::node::Node;
 use super::separators::Separators;
 
-/// So many items around where one should be are looked at together: eight times of ten it is among them.
+/// The number of items to read around the predicted index. They include the target about 80 % of the time.
 const NEAR: usize = 6;
 
-/// So many items of one prefix are looked at one after the other.
+/// The number of items with equal prefixes to scan linearly before using binary search.
 const SHARED: usize = 4;
 
-/// Where an item stands, or would stand.
+/// The position of an item, or where to insert it.
 #[derive(Debug)]
 pub struct Spot {
-    /// Which child, from the root down.
+    /// The child index at each level, from the root down.
     pub(super) path: SmallVec<[u8; 8]>,
-    /// In that leaf.
+    /// The index in the leaf: `Ok` if the item exists, and `Err` for an insertion point.
     pub(super) at: Result<usize, usize>,
-    /// It takes one more.
+    /// The leaf is not full.
     pub(super) has_room: bool,
 }
 
-/// What is looked for, and between which prefixes all stands that it is looked for among.
+/// A search target, with the prefix bounds of the subtree being searched.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sought<'n> {
     prefix: u64,
     name: &'n [u8],
     from: u64,
     to: u64,
-    /// It mostly stands behind all others, or before them.
+    /// The target probably sorts first or last.
     at_end: bool,
 }
 
 impl<'n> Sought<'n> {
-    /// In the whole of a set.
+    /// Starts a search of an entire set.
     pub(super) fn new(prefix: u64, name: &'n [u8]) -> Self {
         Self {
             prefix,
@@ -52,7 +52,7 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// The same of what is pushed: the ends are looked at first.
+    /// Starts a search that checks both ends first, for a push.
     pub(super) fn at_end(prefix: u64, name: &'n [u8]) -> Self {
         Self {
             at_end: true,
@@ -60,7 +60,7 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// Where it is, below this root.
+    /// Finds the target's position in the subtree of `node`.
     pub(super) fn spot<T: Item>(mut self, mut node: &Node<T>) -> Spot {
         let mut path = SmallVec::new();
         loop {
@@ -79,14 +79,14 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// The places of a leaf that a search there looks at first.
+    /// The indexes in a leaf that the search reads first.
     #[inline]
     pub(super) fn nearby(&self, len: usize) -> Range<usize> {
         let from = self.near(len);
         from..len.min(from + NEAR)
     }
 
-    /// Where its prefix stands in a leaf, or would.
+    /// Searches a leaf by prefix only.
     #[inline]
     pub(super) fn by_prefix<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
         let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
@@ -96,7 +96,7 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// The item in a leaf, or where it would be.
+    /// Searches a leaf by prefix and name.
     #[inline]
     pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
         let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
@@ -107,7 +107,8 @@ impl<'n> Sought<'n> {
         }
     }
 
-    /// The same where others have its prefix, from `first` on: few, as a rule, and the rest of the leaf is far.
+    /// Continues a search by name, among the equal prefixes that start at `first`. These are usually few, and the rest
+    /// of the leaf is not cached.
     #[inline(never)]
     fn by_name<T: Item>(&self, items: &Leaf<T>, first: usize) -> Result<usize, usize> {
         let order = |item: &T| (item.prefix(), item.name()).cmp(&(self.prefix, self.name));
@@ -121,13 +122,13 @@ impl<'n> Sought<'n> {
         items.binary_search_by(order)
     }
 
-    /// The child of an inner node that has, or would have, the item. From now on it is looked for there.
+    /// Returns the index of the child that covers the target, and narrows the bounds to that child.
     #[inline]
     pub(super) fn enter(&mut self, separators: &Separators) -> usize {
         self.enter_at(separators, separators.up_to(self.prefix, self.name))
     }
 
-    /// The same by its prefix alone: the last child that may have that.
+    /// Like [`Self::enter`], by prefix only. Chooses the last child that may have the prefix.
     #[inline]
     pub(super) fn enter_by_prefix(&mut self, separators: &Separators) -> usize {
         self.enter_at(separators, separators.with(self.prefix))
@@ -140,7 +141,7 @@ impl<'n> Sought<'n> {
         at
     }
 
-    /// The first of so many whose prefix is not below the one that is sought.
+    /// The first index below `len` whose prefix is at least the target's, or `len`.
     #[inline]
     fn first(&self, len: usize, prefix: impl Fn(usize) -> Option<u64>) -> usize {
         let is_before = |at: usize| prefix(at).is_some_and(|prefix| prefix < self.prefix);
@@ -153,7 +154,7 @@ impl<'n> Sought<'n> {
             }
         }
         let from = self.near(len);
-        // Counted, not searched: no look waits for the one before it.
+        // Count instead of searching, so that no load depends on the previous one.
         let before = (0..NEAR).filter(|near| is_before(from + near)).count();
         let (mut low, mut high) = match before {
             0 => (0, from),
@@ -171,14 +172,14 @@ impl<'n> Sought<'n> {
         low
     }
 
-    /// The first of the few places around where it should be.
+    /// The start of the window around the predicted index.
     #[inline]
     fn near(&self, len: usize) -> usize {
         let from = self.guess(len).saturating_sub(NEAR / 2);
         from.min(len.saturating_sub(NEAR))
     }
 
-    /// Where it should be if prefixes are spread evenly, told from the first 32 bits in which they differ.
+    /// Predicts the index by linear interpolation, using the top 32 bits of the bounds' range.
     #[inline]
     fn guess(&self, places: usize) -> usize {
         let width = self.to.saturating_sub(self.from);

@@ -1,17 +1,17 @@
-//! What stands between the children of an inner node. Their prefixes stand side by side, apart from their names: those of
-//! a million items stay in a processor's cache, and are searched without a branch.
+//! The separator keys of an inner node. Prefixes are stored contiguously, apart from the names. Those of a million
+//! items then fit in the CPU cache, and allow a branchless search.
 
 use crate::datatypes::brief::Brief;
 use crate::types::fetch_all;
 
-/// The least name that may stand right of it.
+/// A lower bound on the items of the child to its right.
 #[derive(Clone, Debug)]
 pub(super) struct Separator {
     pub(super) prefix: u64,
     pub(super) name: Brief,
 }
 
-/// In their order.
+/// Sorted separators.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Separators {
     prefixes: Vec<u64>,
@@ -28,13 +28,13 @@ impl Separators {
         self.prefixes.get(at).copied()
     }
 
-    /// Asks for what a search reads.
+    /// Prefetches the prefixes.
     #[inline]
     pub(super) fn fetch(&self) {
         fetch_all(&self.prefixes);
     }
 
-    /// How many are no greater than this.
+    /// The number of separators that are at most (`prefix`, `name`).
     #[inline]
     pub(super) fn up_to(&self, prefix: u64, name: &[u8]) -> usize {
         let less = self.prefixes.partition_point(|one| *one < prefix);
@@ -44,20 +44,21 @@ impl Separators {
         less
     }
 
-    /// The same where some have this very prefix, behind `less` others. Names are far: only theirs are looked at.
+    /// Finishes [`Self::up_to`] when equal prefixes start at index `less`. Reads only their names, because names are
+    /// rarely cached.
     #[cold]
     fn by_name(&self, less: usize, prefix: u64, name: &[u8]) -> usize {
         let names = self.names.get(less..self.with(prefix)).unwrap_or_default();
         less + names.partition_point(|one| **one <= *name)
     }
 
-    /// How many have no greater prefix.
+    /// The number of separators whose prefix is at most `prefix`.
     #[inline]
     pub(super) fn with(&self, prefix: u64) -> usize {
         self.prefixes.partition_point(|one| *one <= prefix)
     }
 
-    /// How many are `before` some bound, which holds for the first ones and for none behind them.
+    /// The number of leading separators that satisfy `before`. No later one may satisfy it.
     pub(super) fn count(&self, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         let (mut low, mut high) = (0, self.prefixes.len());
         while low < high {
@@ -84,7 +85,7 @@ impl Separators {
         }
     }
 
-    /// Gives up the one at this place, and those behind it.
+    /// Removes and returns the separator at index `at`, and all that follow it.
     pub(super) fn split(&mut self, at: usize) -> (Separator, Self) {
         let behind = Self {
             prefixes: self.prefixes.split_off(at + 1),
@@ -93,7 +94,7 @@ impl Separators {
         (self.remove(at), behind)
     }
 
-    /// The other way round.
+    /// The inverse of [`Self::split`].
     pub(super) fn join(&mut self, between: Separator, mut behind: Self) {
         self.insert(self.prefixes.len(), between);
         self.prefixes.append(&mut behind.prefixes);

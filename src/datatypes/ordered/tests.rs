@@ -46,7 +46,7 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
         assert_eq!(set.get(word.prefix, &word.name), Some(word));
     }
     assert_eq!(set.at(model.len()), None);
-    // A glance takes any prefix, and finds nothing else.
+    // Prefetching accepts any prefix, and reports only items that exist.
     let prefixes = model.iter().map(|word| word.prefix);
     let there: std::collections::BTreeSet<u64> = prefixes.collect();
     let sought = (0..200).chain([u64::MAX]);
@@ -66,7 +66,7 @@ fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, (add, number, value): (
                 None
             }
         };
-        // It comes to the same wherever it is looked for first.
+        // `push` and `insert` must give the same result.
         let put = if value % 3 == 1 {
             set.push(new)
         } else {
@@ -158,7 +158,7 @@ fn pushes_in_order_fill_leaves() {
     for number in 0..10_000 {
         set.insert(word(number, number));
     }
-    // Nothing is left half full behind.
+    // Every leaf but the last is full.
     assert_eq!(leaves(&set.root), 10_000usize.div_ceil(LEAF_MAX));
 }
 
@@ -180,7 +180,7 @@ fn a_glance_finds_the_items_of_its_prefixes() {
     assert!(found.into_iter().eq((0..20_000).step_by(2)));
 }
 
-/// Prefixes as hashes are, spread evenly, two names to each.
+/// Uniformly distributed prefixes, like hashes, with two names each.
 #[test]
 fn hashes_are_found_near_where_they_should_be() {
     let hashed = |number: u32| Word {
