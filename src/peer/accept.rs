@@ -1,8 +1,9 @@
-//! The peer port's door: the acceptor's handshake on a socket, and how many strangers may stand before
-//! it. What is always true: a stranger is dropped at its first wrong byte or after the time limit, has
-//! been told nothing, has cost one small task, and at most [`BYTES_FROM_STRANGER_MAX`] bytes of it
-//! were read. A stream that is given out has proved its peer, and not a byte behind the handshake has
-//! been read from it. With `peer.tls`, all this applies to what follows the TLS handshake.
+//! Accepts connections on the peer port, and limits the number that are not yet authenticated.
+//!
+//! An unauthenticated client is dropped at its first wrong magic byte, at a wrong tag, or at the timeout. It receives
+//! nothing and costs one small task, which reads at most [`BYTES_FROM_STRANGER_MAX`] bytes. A returned stream is
+//! authenticated, and nothing past the handshake has been read from it. With `peer.tls`, all this applies after the TLS
+//! handshake.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -24,30 +25,30 @@ use crate::env::net::{Listener, Stream};
 use crate::env::{Clock, task};
 use crate::types::ClusterId;
 
-/// Unproven connections at one time: a node's own peers take a millisecond each. When all places are
-/// taken the one who has stood there longest, a stranger most likely, makes room.
+/// The most handshakes in progress at once. A real peer needs about a millisecond, so at the limit the oldest
+/// connection is dropped: it is probably not a peer.
 pub const UNPROVEN_MAX: usize = 64;
 
-/// No more is read from a connection that has not proved itself.
+/// The most bytes read from an unauthenticated connection.
 pub const BYTES_FROM_STRANGER_MAX: usize = HELLO_BYTES + PROOF_BYTES;
 const _: () = assert!(BYTES_FROM_STRANGER_MAX <= 256);
 
-/// The log takes one line about refusals in this time, however many knock.
+/// Rejected connections are logged at most once per interval.
 const COMPLAINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why an incoming connection was closed. Nothing was said to it that it did not know.
+/// Why an incoming connection was closed. The remote side is not told the reason.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// It took too long.
+    /// The handshake timed out.
     #[error("no handshake within {0:?}")]
     TimedOut(Duration),
-    /// It closed before it had proved itself.
+    /// The remote side closed the connection before it had authenticated.
     #[error("closed before the handshake was done")]
     Closed,
     /// The socket failed.
     #[error("connection lost: {0}")]
     Lost(io::Error),
-    /// We refuse it.
+    /// This node rejected the handshake.
     #[error("{0}")]
     Refused(#[from] Refusal),
 }
@@ -62,7 +63,7 @@ impl From<io::Error> for AcceptError {
     }
 }
 
-/// The handshake with whoever connected, within `limit`. On an error the connection is closed.
+/// Runs the acceptor's side of the handshake within `limit`. Closes the connection on any error.
 pub async fn accept(
     stream: impl Into<Stream>,
     local: &Local,
@@ -89,7 +90,7 @@ pub async fn accept(
     within.unwrap_or(Err(AcceptError::TimedOut(limit)))
 }
 
-/// Reads a hello as it comes, and no further than the first byte that is in none.
+/// Reads a hello, and fails as soon as the received bytes differ from the magic prefix.
 async fn read_hello(stream: &mut Stream) -> Result<[u8; HELLO_BYTES], AcceptError> {
     let mut hello = [0; HELLO_BYTES];
     let mut filled = 0;
@@ -113,7 +114,7 @@ pub struct Door {
     unproven: Unproven,
 }
 
-/// Handshakes that are under way, oldest first; ended with the door.
+/// The handshakes in progress, oldest first. They are aborted when the listener is dropped.
 #[derive(Debug, Default)]
 struct Unproven(VecDeque<JoinHandle<()>>);
 
@@ -136,7 +137,7 @@ impl Unproven {
 }
 
 impl Door {
-    /// A door in this listener.
+    /// Wraps a bound listener.
     pub fn new(listener: impl Into<Listener>) -> Self {
         Self {
             listener: listener.into(),
@@ -144,9 +145,9 @@ impl Door {
         }
     }
 
-    /// Lets peers in until the future is dropped. `local` says who we are as each handshake begins;
-    /// whoever proved itself goes to `proven`, and is closed if that is full: it will dial again. Runs
-    /// on a thread with a local task set.
+    /// Accepts peers until the future is dropped. Calls `local` for this node's identity at the start of each
+    /// handshake. Sends authenticated connections to `proven`. If that channel is full, the connection is closed and
+    /// the peer dials again. Must run on a thread with a local task set.
     pub async fn run(
         self,
         local: impl Fn() -> Local,
@@ -167,7 +168,7 @@ impl Door {
             let (stream, from) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Out of descriptors, most likely: waiting is all that helps.
+                    // The process is probably out of file descriptors, so back off.
                     tracing::warn!(%error, "cannot accept a peer's connection");
                     sleep(Duration::from_millis(100)).await;
                     continue;
@@ -200,7 +201,7 @@ impl Door {
     }
 }
 
-/// What the log is told about refusals.
+/// Rate-limited logging of rejected connections.
 #[derive(Debug, Default)]
 struct Complaints {
     last: Cell<Option<Instant>>,
@@ -209,8 +210,7 @@ struct Complaints {
 
 impl Complaints {
     fn refused(&self, from: SocketAddr, error: &AcceptError) {
-        // A scanner or a health check is none of an operator's worries, nor a node that is one of its own seeds; a
-        // misconfigured one is.
+        // Warn only about misconfigured nodes. Port scans, health checks and a node that is its own seed are harmless.
         let is_harmless = match error {
             AcceptError::Refused(refusal) => {
                 matches!(

@@ -1,16 +1,15 @@
-//! How long to wait before a peer is dialed again. Pure: time and chance are arguments. What is always
-//! true: a wait is between 25 ms and 2 s, so that a peer that comes back is found at once, as people
-//! see it, and one that is down for long costs a dial a second at most.
+//! Exponential backoff for dialling a peer. It is pure: time and randomness are arguments. Every wait is between 25 ms
+//! and 2 s. A returning peer is thus found quickly, and a long outage costs at most one dial per second.
 
 use crate::types::MonoMs;
 
 /// The first wait, before jitter.
 const FIRST_MS: u64 = 50;
 
-/// No wait is longer.
+/// The longest wait.
 const LONGEST_MS: u64 = 2_000;
 
-/// A connection that lived so long was a good one: the next wait is the first again.
+/// A connection that lasts this long resets the backoff.
 const GOOD_MS: u64 = 1_000;
 
 /// The waits between the dials of one link.
@@ -21,14 +20,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The connection is there, proved.
+    /// Records a successful handshake.
     pub fn connected(&mut self, now: MonoMs) {
         self.connected = Some(now);
     }
 
-    /// The dial failed, or the connection is lost: milliseconds to wait before the next dial. `chance`
-    /// is 64 random bits; it chooses from half the wait to all of it, so that the nodes of a cluster
-    /// do not dial a returning peer all at once.
+    /// Records a failed dial or a lost connection, and returns the milliseconds to wait. `chance` is 64 random bits. It
+    /// scales the wait to between 50 % and 100 %, so that nodes do not all dial a returning peer at once.
     pub fn lost(&mut self, now: MonoMs, chance: u64) -> u64 {
         let lived_ms = self
             .connected
@@ -79,7 +77,7 @@ mod tests {
         assert_eq!(backoff.lost(MonoMs(1_009), 0), 800);
         backoff.connected(MonoMs(2_000));
         assert_eq!(backoff.lost(MonoMs(3_000), 0), 25);
-        // A dial that fails after that is no long connection.
+        // The next failed dial must not reset the backoff again.
         assert_eq!(backoff.lost(MonoMs(9_000), 0), 50);
     }
 

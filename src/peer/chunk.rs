@@ -1,4 +1,4 @@
-//! Frames that are too long for one: cut into chunks, and put together again. Pure.
+//! Splits oversized frames into chunks, and reassembles them. No I/O.
 //!
 //! ```text
 //!  long frame   | length | CRC | kind | flags | cluster id | layout | hlc | extensions? | body ... |
@@ -6,21 +6,21 @@
 //!  chunk        a frame of its own, whose body is:  bytes still to come (varint) | piece
 //! ```
 //!
-//! What is always true: the chunks of a frame follow one another with nothing in between; the first says
-//! how long it all will be, so that what is too long is refused before it is held; and memory grows with
-//! what has come, not with what was claimed.
+//! The chunks of a frame are consecutive, with no other frame between them. The first gives the total length, so an
+//! excessive frame is rejected before it is buffered. Memory grows with the bytes received, not with the claimed
+//! length.
 
 use super::frame::{FRAME_BYTES_MAX, FrameError, Header, SEAL_BYTES, encode, seal, write};
 use super::kind::FrameKind;
 use crate::version::wire::{Reader, put_varint};
 
-/// Bytes of a long frame in one chunk: what fits a processor's cache between its checksum and its copy.
+/// The payload of one chunk. It is small enough to stay in the CPU cache between the checksum and the copy.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-/// No frame is longer. Twice the longest request: with all that travels beside it nothing gets there.
+/// The limit for a reassembled frame. It is twice the longest request, which leaves ample room for metadata.
 pub const LONG_BYTES_MAX: usize = 2 << 30;
 
-/// Appends a frame of any length: in chunks, if it is too long for one.
+/// Appends a frame of any length, splitting it into chunks if needed.
 pub fn encode_long(
     header: &Header,
     extensions: &[(u64, &[u8])],
@@ -50,7 +50,7 @@ pub fn encode_long(
     }
 }
 
-/// A long frame, as far as its chunks have come.
+/// A frame that is being reassembled.
 #[derive(Debug, Default)]
 pub(super) struct Long {
     bytes: Vec<u8>,
@@ -63,12 +63,12 @@ impl Long {
         self.left > 0
     }
 
-    /// What has come, from the frame's kind on.
+    /// The bytes received so far, starting at the frame's kind.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Takes the body of the next chunk. True: it was the last.
+    /// Appends the body of the next chunk. Returns true if it was the last.
     pub(super) fn take(&mut self, body: &[u8]) -> Result<bool, FrameError> {
         let mut reader = Reader::new(body);
         let left = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
@@ -88,7 +88,7 @@ impl Long {
         Ok(left == 0)
     }
 
-    /// Ready for the next one, its memory given back.
+    /// Frees the buffer, and resets for the next frame.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

@@ -1,6 +1,5 @@
-//! Opening a connection to a peer: the dialer's handshake on a socket, within a time limit. What is
-//! always true: a stream that is given out has proved its peer, and not a byte behind the handshake
-//! has been read from it.
+//! Connects to a peer, and runs the dialer's side of the handshake with a timeout. A returned stream is authenticated,
+//! and nothing past the handshake has been read from it.
 
 use std::io;
 use std::time::Duration;
@@ -23,21 +22,23 @@ pub(crate) const RELAY: u16 = u16::MAX;
 /// As the worker number of a control connection, this lets two nodes without a cluster connect, to bootstrap one.
 pub(crate) const BOOTSTRAP: u16 = u16::MAX - 1;
 
-/// Who lives is heard on control connections. What was lost is sent again ever more seldom, so that after a cut nobody
-/// would be heard for as long again: the connection ends, and is dialled anew. Not so others: this also ends one whose
-/// reader is busy, and what it was busy with would be sent again.
+/// A control connection is closed and redialled if sent data stays unacknowledged for this long.
+///
+/// The failure detector depends on these connections. TCP retransmits with exponential backoff, so after a network
+/// partition they could stay silent for as long as the partition lasted. Other classes have no such timeout: it also
+/// closes a connection whose reader is merely busy, and that work would then be sent again.
 const CONTROL_UNHEARD: Duration = Duration::from_secs(5);
 
-/// Why there is no connection. Nothing but the handshake was sent.
+/// Why dialling failed. Nothing but the handshake was sent.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// Nobody listens there, or the name has no address.
+    /// The address does not resolve, or does not accept connections.
     #[error("unreachable: {0}")]
     Unreachable(io::Error),
     /// Connecting and the handshake took too long.
     #[error("no handshake within {0:?}")]
     TimedOut(Duration),
-    /// The peer closed without a word, as it does when it refuses; its log says why.
+    /// The peer closed the connection, which is how it rejects a handshake. Its log has the reason.
     #[error(
         "the peer closed the connection: it has a different secret, cluster, version or peer.tls, or is not a \
         dynamo node (see its log)"
@@ -49,7 +50,7 @@ pub enum DialError {
     /// The TLS handshake failed, for this cause.
     #[error("TLS failed: {0}")]
     Tls(String),
-    /// We refuse the peer.
+    /// This node rejected the peer.
     #[error("{0}")]
     Refused(#[from] Refusal),
 }
@@ -66,8 +67,8 @@ impl From<io::Error> for DialError {
     }
 }
 
-/// Connects to `address` (host:port) and proves both sides, all within `limit`. Frames may be written
-/// at once.
+/// Connects to `address` (host:port) and authenticates both sides, within `limit`. The caller can then write frames
+/// immediately.
 pub async fn dial(
     address: &str,
     local: &Local,
@@ -83,8 +84,8 @@ pub async fn dial(
     within(limit, address, shake).await
 }
 
-/// Like [`dial`], through the relay at `address`. The caller proves itself to the relay and names the target. The relay
-/// then copies the handshake with the target, and all that follows. TLS covers each hop, so the relay sees the frames.
+/// Like [`dial`], through the relay at `address`. The caller authenticates to the relay and names the target. The relay
+/// then forwards the handshake with the target, and all later bytes. TLS covers each hop, so the relay sees the frames.
 pub(crate) async fn dial_via(
     address: &str,
     target: NodeId,

@@ -1,5 +1,4 @@
-//! Frames: what two nodes say to each other once each has proved itself. Pure: bytes to values and
-//! back.
+//! Encodes and parses the frames that nodes exchange after the handshake. No I/O.
 //!
 //! ```text
 //!  0        4     8      9       10            26         34      42
@@ -7,11 +6,10 @@
 //!                                                                   `---- length bytes ----´
 //! ```
 //!
-//! What is always true: a length is compared with the limit as soon as its four bytes are there,
-//! before anything is allocated or waited for; the checksum covers every byte but its own; a frame
-//! has one spelling; any bytes give a frame, a wish for more, or an error, never a panic. Kinds and
-//! extensions that a reader does not know are skipped, so that a later version may add some.
-//! `docs/internals/wire-format.md` has every byte; version 1 is frozen by `tests/fixtures/peer_v1_*.hex`.
+//! The parser checks the length against the limit as soon as its four bytes arrive, before it allocates or waits. The
+//! checksum covers every other byte, and each frame has one canonical encoding. Any input yields a frame, a request for
+//! more bytes or an error, never a panic. Readers skip unknown kinds and extensions, so later versions can add some.
+//! `docs/internals/wire-format.md` specifies the bytes, and `tests/fixtures/peer_v1_*.hex` freeze version 1.
 
 use crc32fast::Hasher;
 use thiserror::Error;
@@ -23,73 +21,73 @@ use crate::version::wire::{Reader, WireError, put_varint};
 /// Bytes of a frame before its extensions and body.
 pub const HEADER_BYTES: usize = 42;
 
-/// No frame is longer, its header counted; what is goes in chunks (`peer/chunk.rs`). A mebibyte is some
-/// ten thousand small operations, and a link of a gigabit is busy with it for 8 ms.
+/// The largest frame, including its header. Larger ones are split into chunks (`peer/chunk.rs`). One MiB holds about
+/// ten thousand small operations, and occupies a gigabit link for 8 ms.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Length and checksum: what each frame has for itself, also where it is a chunk of a longer one.
+/// The size of the length and checksum fields. Each chunk of a large frame has its own.
 pub(super) const SEAL_BYTES: usize = 8;
 
-/// The only flag: extensions stand before the body.
+/// The only flag: extensions precede the body.
 const EXTENDED: u8 = 1;
 
 /// What every frame carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What the frame is.
+    /// The type of the frame.
     pub kind: FrameKind,
     /// The cluster that it belongs to; a reader refuses any other.
     pub cluster: ClusterId,
     /// The number of the newest layout that the sender knows.
     pub layout: u64,
-    /// The sender's clock; the reader's becomes at least this.
+    /// The sender's clock. The receiver advances its own to at least this.
     pub hlc: Hlc,
 }
 
-/// A frame in somebody's buffer.
+/// A parsed frame that borrows from the input buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parsed<'a> {
     /// Its header.
     pub header: Header,
     /// Fields that a later version added.
     pub extensions: Extensions<'a>,
-    /// What its kind says.
+    /// The payload, whose format depends on the kind.
     pub body: &'a [u8],
-    /// How many bytes it took; of a long one, its last chunk.
+    /// The number of input bytes used. For a chunked frame, this counts only the last chunk.
     pub consumed: usize,
 }
 
-/// Why bytes are no frame. The connection ends: what follows cannot be trusted.
+/// Why a frame is invalid. The connection must be closed, because the following bytes cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// Longer than any may be.
+    /// The frame exceeds the size limit.
     #[error("frame of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
         /// Its whole length.
         bytes: usize,
-        /// What is allowed.
+        /// The maximum length.
         limit: usize,
     },
-    /// Damaged on its way.
+    /// The frame was corrupted in transit.
     #[error("frame checksum mismatch")]
     Checksum,
-    /// Another cluster's.
+    /// The frame belongs to another cluster.
     #[error("frame from another cluster, {0}")]
     OtherCluster(ClusterId),
-    /// What no sender of the agreed version writes.
+    /// The frame is invalid in the agreed protocol version.
     #[error("a malformed frame")]
     Malformed,
 }
 
-/// Why bytes do not hold a frame, or not yet.
+/// Why parsing produced no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unparsed {
-    /// More bytes must come: `needed` in all, as far as is known.
+    /// More bytes are needed.
     Incomplete {
-        /// Bytes from the frame's start.
+        /// The total needed from the start of the frame, as far as is known.
         needed: usize,
     },
-    /// None will help.
+    /// The input is invalid.
     Bad(FrameError),
 }
 
@@ -110,8 +108,8 @@ impl From<WireError> for FrameError {
 #[error("a frame of {0} bytes would be too large")]
 pub struct FrameTooLarge(pub usize);
 
-/// Fields that a later version added to a frame of any kind, each with a tag: ascending, skipped by
-/// whoever does not know the tag. Version 1 writes none, which takes no byte.
+/// Optional tagged fields that a frame of any kind can carry. Tags ascend, and readers skip unknown ones. A frame
+/// without extensions spends no bytes on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extensions<'a>(&'a [u8]);
 
@@ -133,7 +131,7 @@ impl<'a> Extensions<'a> {
         self.0.is_empty()
     }
 
-    /// Takes the block of extensions before a body, in its one spelling.
+    /// Reads the extension block, and checks that it is canonical.
     fn take(reader: &mut Reader<'a>) -> Result<Self, WireError> {
         let length = reader.varint()?;
         let block = reader.bytes(length)?;
@@ -159,7 +157,7 @@ fn extension<'a>(reader: &mut Reader<'a>) -> Result<(u64, &'a [u8]), WireError> 
     Ok((tag, reader.bytes(length)?))
 }
 
-/// Appends a frame to `out`; `body` appends the body, and touches nothing before it.
+/// Appends a frame to `out`. `body` must append the body and leave earlier bytes alone.
 pub fn encode(
     header: &Header,
     body: impl FnOnce(&mut Vec<u8>),
@@ -168,7 +166,7 @@ pub fn encode(
     encode_extended(header, &[], body, out)
 }
 
-/// [`encode`] with extensions: (tag, field), the tags ascending.
+/// Like [`encode`], with extensions as (tag, field) pairs in ascending tag order.
 pub fn encode_extended(
     header: &Header,
     extensions: &[(u64, &[u8])],
@@ -180,7 +178,7 @@ pub fn encode_extended(
     seal(out, start)
 }
 
-/// A frame of any length, its first bytes not written yet.
+/// Appends a frame of any length, leaving its length and checksum zero.
 pub(super) fn write(
     header: &Header,
     extensions: &[(u64, &[u8])],
@@ -199,7 +197,7 @@ pub(super) fn write(
     body(out);
 }
 
-/// Writes length and checksum of the frame that begins at `start`; one that is too long goes.
+/// Fills in the length and checksum of the frame at `start`. Removes the frame if it is too long.
 pub(super) fn seal(out: &mut Vec<u8>, start: usize) -> Result<(), FrameTooLarge> {
     let frame = out
         .get_mut(start..)
@@ -228,7 +226,7 @@ fn put_extensions(out: &mut Vec<u8>, extensions: &[(u64, &[u8])]) {
         put_varint(out, field.len() as u64);
         out.extend_from_slice(field);
     }
-    // Their length goes before them. Frames of commands have some, too: none takes memory of its own.
+    // Rotate the length to the front of the block. Command frames have extensions, so avoid a temporary buffer.
     let end = out.len();
     put_varint(out, (end - start) as u64);
     let length = out.len() - end;
@@ -244,8 +242,8 @@ fn checksum(length: [u8; 4], rest: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The frame at the start of `bytes`. Nothing is copied, and a frame longer than `frame_bytes_max`,
-/// header counted, is refused from its first four bytes.
+/// Parses the frame at the start of `bytes` without copying. The first four bytes suffice to reject a frame that
+/// exceeds `frame_bytes_max`, including its header.
 pub fn parse(bytes: &[u8], frame_bytes_max: usize) -> Result<Parsed<'_>, Unparsed> {
     let Some((length, _)) = bytes.split_first_chunk::<4>() else {
         return Err(Unparsed::Incomplete {
@@ -270,7 +268,7 @@ pub fn parse(bytes: &[u8], frame_bytes_max: usize) -> Result<Parsed<'_>, Unparse
     })
 }
 
-/// What stands behind length and checksum, of which nothing is known here.
+/// Parses the bytes after the length and checksum, without checking either.
 pub(super) fn open(rest: &[u8]) -> Result<Parsed<'_>, FrameError> {
     let mut reader = Reader::new(rest);
     let kind = FrameKind(reader.byte()?);
@@ -283,7 +281,7 @@ pub(super) fn open(rest: &[u8]) -> Result<Parsed<'_>, FrameError> {
         layout: reader.fixed_u64()?,
         hlc: Hlc(reader.fixed_u64()?),
     };
-    // A flag changes what the bytes mean; an unknown one cannot be passed over.
+    // A flag changes the meaning of the bytes, so an unknown one cannot be skipped.
     let extensions = match flags {
         0 => Extensions::default(),
         EXTENDED => Extensions::take(&mut reader)?,

@@ -1,10 +1,10 @@
-//! The mutual challenge before anything else is parsed. Pure machines for both
-//! sides, without IO: chance and the clock are arguments.
+//! The mutual challenge-response handshake that precedes all frames. Both sides are state machines without I/O: nonces
+//! and the clock are arguments.
 //!
 //! ```text
 //!   dialer                                             acceptor
 //!     | hello: who, class, cluster, nonce, tag            |
-//!     |-------------------------------------------------->|  tag wrong: closed without a word
+//!     |-------------------------------------------------->|  wrong tag: closed without a reply
 //!     |            welcome: who, version, nonce, tag      |
 //!     |<--------------------------------------------------|  tag over both messages
 //!     | proof: tag                                        |
@@ -12,12 +12,10 @@
 //!     | frames                                            |
 //! ```
 //!
-//! What is always true: every message has a fixed length, and nothing of it is believed before its
-//! tag verifies. The acceptor is silent before a hello that somebody with the secret once made, so a
-//! stranger learns nothing, not even what listens here. A tag covers the role, both nonces, ids,
-//! clocks, class and cluster ids, so none is good a second time (replay), for the other side
-//! (reflection), or for another version. Whatever is wrong, the other side sees the connection close
-//! and no more; the [`Refusal`] is for our log.
+//! Every message has a fixed length, and no field is trusted until its tag verifies. The acceptor sends nothing until
+//! it gets a hello that was made with the secret, so an outsider cannot even identify the service. Tags cover the role,
+//! both nonces, IDs, clocks, class and cluster IDs. That prevents replay, reflection and reuse for another version. On
+//! any failure, the other side only sees the connection close. The [`Refusal`] goes to the local log.
 //!
 //! The three messages authenticate both nodes. They do not authenticate later frames, so an attacker on the network
 //! can read or change those unless `peer.tls` is set.
@@ -36,39 +34,39 @@ use crate::types::{Actor, ClusterId, Hlc, NodeId};
 /// The versions of frames that this program speaks.
 pub const VERSIONS: Versions = Versions { min: 1, max: 1 };
 
-/// Who we are when a handshake begins.
+/// This node's identity and credentials at the start of a handshake.
 #[derive(Clone, Debug)]
 pub struct Local {
     /// Our node.
     pub node: NodeId,
-    /// Its present life.
+    /// The actor of its current incarnation.
     pub actor: Actor,
     /// Our cluster; `None` for a node that waits to join one.
     pub cluster: Option<ClusterId>,
-    /// Our clock as it stands.
+    /// The current hybrid time.
     pub hlc: Hlc,
-    /// The versions that we speak: [`VERSIONS`], but for tests.
+    /// The supported versions, which are [`VERSIONS`] except in tests.
     pub versions: Versions,
-    /// What we prove ourselves with.
+    /// The credentials for authentication.
     pub secrets: Secrets,
 }
 
-/// A connection whose two ends have proved themselves to each other.
+/// The result of a successful handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Established {
     /// The other node.
     pub peer: NodeId,
-    /// Its present life.
+    /// The actor of the peer's current incarnation.
     pub actor: Actor,
-    /// The version of the frames to come.
+    /// The agreed frame version.
     pub version: u8,
     /// What the connection is for.
     pub class: Class,
     /// Which of the dialer's workers it serves.
     pub worker: u16,
-    /// The peer's clock when it spoke; ours becomes at least this, unless it is absurd.
+    /// The peer's clock during the handshake. The local clock advances to it, unless the skew is too large.
     pub peer_hlc: Hlc,
-    /// The cluster that frames here belong to: of one of the two, at least.
+    /// The cluster of this connection's frames. At least one side belongs to it, except during bootstrap, when it is 0.
     pub cluster: ClusterId,
     /// Whether the peer says that it belongs to the cluster. One that does not wants to join.
     pub peer_belongs: bool,
@@ -108,7 +106,7 @@ pub enum Refusal {
     /// The other end is this process.
     #[error("this node dialed itself")]
     Oneself,
-    /// Another process calls itself what we are called.
+    /// Another process uses this node's ID.
     #[error("another process has this node's ID, {0}: is its data directory a copy of this one?")]
     SameNode(NodeId),
     /// A class that version 1 does not have.
@@ -119,7 +117,7 @@ pub enum Refusal {
     Outsider {
         /// The node outside.
         node: NodeId,
-        /// What it wanted.
+        /// The class of the connection.
         class: Class,
     },
 }
@@ -135,7 +133,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Begins: the machine. Its [`hello`](Self::hello) is to be sent.
+    /// Starts a handshake. The caller must send [`hello`](Self::hello) next.
     pub fn new(local: Local, class: Class, worker: u16, nonce: Nonce) -> Self {
         let speaker = speaker_of(&local, nonce);
         let fields = Hello {
@@ -160,7 +158,7 @@ impl Dialer {
         &self.hello
     }
 
-    /// The welcome has come: the proof to send, after which frames may follow.
+    /// Verifies the welcome, and returns the proof to send. Frames may follow the proof.
     pub fn welcomed(
         self,
         welcome: &[u8; WELCOME_BYTES],
@@ -194,7 +192,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// A hello has come: the machine. Its [`welcome`](Self::welcome) is to be sent.
+    /// Verifies a hello. The caller must send [`welcome`](Self::welcome) next.
     pub fn greeted(
         local: &Local,
         hello: &[u8; HELLO_BYTES],
@@ -246,7 +244,7 @@ impl Acceptor {
         &self.welcome
     }
 
-    /// The proof has come.
+    /// Verifies the proof, which completes the handshake.
     pub fn proved(self, proof: &[u8; PROOF_BYTES]) -> Result<Established, Refusal> {
         let parts: [&[u8]; 2] = [&self.hello, &self.welcome];
         if self.secrets.verify(Role::Dialer, &parts, proof) {
@@ -287,7 +285,7 @@ fn established(
     }
 }
 
-/// Whether `local` talks to this peer, and in which cluster.
+/// Decides whether `local` may connect with `peer`, and returns the connection's cluster.
 fn admitted(
     local: &Speaker,
     peer: &Speaker,
@@ -301,7 +299,8 @@ fn admitted(
         return Ok(ClusterId(0));
     }
     if peer.node == local.node {
-        // Not by its actor: what a node has sent to its own address before it was let into a cluster is read after.
+        // Compare process nonces, not actors. A node may dial itself before it joins, and read that hello afterwards
+        // under a new actor.
         return Err(if peer.nonce.process == local.nonce.process {
             Refusal::Oneself
         } else {

@@ -1,6 +1,5 @@
-//! The messages of a handshake as bytes. Pure. What is always true: each has one fixed length, so
-//! nothing in it says how much to read; the hello's layout is frozen for all versions, because it is
-//! read before a version is agreed.
+//! Encodes and decodes handshake messages. Each has a fixed length, so no untrusted field determines how much to read.
+//! The hello's layout is frozen for all versions, because it is read before a version is agreed.
 
 use super::secret::{TAG_BYTES, Tag};
 use crate::types::{Actor, ClusterId, Hlc, NodeId};
@@ -17,15 +16,15 @@ pub const PROOF_BYTES: usize = TAG_BYTES;
 
 const MAGIC: [u8; 8] = *b"dynpeer1";
 
-/// A byte for features to come in both messages: version 1 sends 0 and does not look.
+/// Both messages reserve a byte for future features. Version 1 sends 0 and ignores it.
 const NO_FEATURES: u8 = 0;
 
-/// 32 bytes that no other handshake has.
+/// 32 bytes that are unique to one handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nonce {
-    /// The same in all handshakes of a process, and in no other's: by this it knows itself.
+    /// Unique to a process and constant within it, so that it can detect a connection to itself.
     pub process: [u8; 16],
-    /// Random, taken anew for each handshake.
+    /// Fresh random bytes for each handshake.
     pub random: [u8; 16],
 }
 
@@ -46,19 +45,18 @@ impl Versions {
     }
 }
 
-/// Whether bytes that came so far may begin a hello. Strangers are mostly told by their first byte,
-/// and dropped then.
+/// Whether the bytes received so far can start a hello. Most other protocols are rejected at their first byte.
 pub fn hello_may_follow(so_far: &[u8]) -> bool {
     so_far.iter().zip(MAGIC).all(|(&byte, magic)| byte == magic)
 }
 
-/// What both messages say of their sender.
+/// The sender's identity, as the hello and the welcome carry it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Speaker {
     pub(super) versions: Versions,
     pub(super) node: NodeId,
     pub(super) actor: Actor,
-    /// On the wire zeros when there is none.
+    /// `None` is encoded as zeros.
     pub(super) cluster: Option<ClusterId>,
     pub(super) hlc: Hlc,
     pub(super) nonce: Nonce,
@@ -112,7 +110,7 @@ impl Hello {
         fields
     }
 
-    /// Fields whose tag is right.
+    /// Decodes fields whose tag has been verified.
     pub(super) fn decode(fields: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(fields);
         reader.bytes(MAGIC.len() as u64)?;
@@ -144,7 +142,7 @@ impl Welcome {
         fields
     }
 
-    /// Fields whose tag is right.
+    /// Decodes fields whose tag has been verified.
     pub(super) fn decode(fields: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(fields);
         let [version, min, max, _features] = four(&mut reader)?;

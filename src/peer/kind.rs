@@ -1,14 +1,13 @@
-//! What connections are for, and what frames are: the two small alphabets of the protocol. Frozen with
-//! version 1; a number once given is never given again.
+//! Connection classes and frame kinds. Their numbers are frozen since version 1, and are never reused.
 
 use std::fmt;
 
-/// What a connection is for. Each class has its own connections, so that no bulk delays a request.
+/// What a connection is for. Each class has its own connections, so that bulk transfers do not delay requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// Operations of replicas, forwarded commands, reads, and their answers, in order.
     Stream,
-    /// The same of whoever works on large values: a link of their own, behind which nothing small waits.
+    /// Like `Stream`, for large values. The separate link keeps small requests from waiting behind them.
     Bulk,
     /// Gossip, joins, probes, seats.
     Control,
@@ -31,7 +30,7 @@ impl Class {
     }
 }
 
-/// What a frame is. A newtype and no enum: a reader passes over the kinds that it does not know.
+/// The type of a frame. It is a newtype rather than an enum, because readers must skip unknown kinds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrameKind(pub u8);
 
@@ -56,7 +55,7 @@ macro_rules! kinds {
     };
 }
 
-// 0 to 9 stay free: whatever the handshake may need one day stands there.
+// 0 to 9 are reserved for the handshake.
 kinds! {
     ACTORS = 10, "actors", "Names actor ids by the sender's indexes, before frames use them.";
     APPLY = 11, "apply", "Operations for a replica.";

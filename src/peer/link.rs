@@ -1,5 +1,4 @@
-//! What dialing and accepting share: the socket's options, the time a handshake may take, and how the
-//! ways in which a connection breaks are told apart.
+//! Code shared by dialling and accepting: socket options, the handshake timeout, and error classification.
 
 use std::io;
 use std::time::Duration;
@@ -8,17 +7,16 @@ use super::hello::Nonce;
 use crate::env::net::{self, Stream};
 use crate::env::rng;
 
-/// A handshake takes two round trips; a peer that needs longer than this is down for us.
+/// A handshake takes two round trips. A peer that needs longer than this counts as down.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The kernel probes a silent connection after so long, three times at the interval below: a peer
-/// whose machine is gone is noticed in half a minute also when nothing is sent. Failure detection is
-/// much quicker; this frees the socket.
+/// The idle time before TCP keepalive probes start. With three probes at the interval below, an idle connection to a
+/// dead machine closes in 30 s. This only frees the socket: the failure detector is much faster.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_RETRIES: u32 = 3;
 
-/// Small frames go out at once, and dead peers are noticed.
+/// Enables `TCP_NODELAY` and keepalive.
 pub(super) fn prepare(stream: &Stream) -> io::Result<()> {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(KEEPALIVE)
@@ -27,7 +25,7 @@ pub(super) fn prepare(stream: &Stream) -> io::Result<()> {
     net::set_options(stream, &keepalive)
 }
 
-/// Whether the other side closed, which is all that it ever says when it refuses.
+/// Whether the other side closed the connection, which is its only signal of a rejected handshake.
 pub(super) fn is_closing(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,14 +1,14 @@
-//! Peers: frames between nodes, the challenge before anything is parsed, and the links they travel on.
+//! The peer protocol: connections between nodes, the handshake that authenticates them, and frames.
 //!
 //! ```text
-//!  dial ──► handshake ──► frames, the long ones in chunks ──► whoever knows their kind
+//!  dial ──► handshake ──► frames, large ones in chunks ──► the handler for their kind
 //!                           ▲
 //!  accept ─► handshake ─────┘
 //! ```
 //!
-//! `frame`, `chunk`, `reader`, `handshake` and `backoff` are pure: bytes, time and chance are arguments.
-//! `dial` and `accept` put sockets and a time limit around the handshake, and `tls` encrypts them. What is numbered, kept and
-//! acknowledged on a link is `replication::link`'s. `docs/internals/wire-format.md` has every byte.
+//! `frame`, `chunk`, `reader`, `handshake` and `backoff` are pure: bytes, time and randomness are arguments. `dial` and
+//! `accept` run the handshake on a socket with a timeout, and `tls` encrypts the socket. `replication::link` handles
+//! sequence numbers, buffering and acknowledgements. `docs/internals/wire-format.md` specifies the bytes.
 
 pub(crate) mod accept;
 mod backoff;

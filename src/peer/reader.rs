@@ -1,23 +1,22 @@
-//! Frames out of a connection that brings bytes in pieces, long ones put together from their chunks.
-//! Pure: whoever has the socket appends to the buffer. What is always true: the buffer holds at most one
-//! frame and one read.
+//! Splits a byte stream into frames, and reassembles chunked ones. It does no I/O: the caller appends to the buffer.
+//! The buffer holds at most one frame plus one read.
 
 use super::chunk::Long;
 use super::frame::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Parsed, Unparsed, open, parse};
 use super::kind::FrameKind;
 use crate::types::ClusterId;
 
-/// A reader takes so much from a socket at once.
+/// The minimum buffer space offered for each socket read.
 const READ_BYTES: usize = 64 << 10;
 
-/// A reader whose buffer grew beyond this gives it back when it is empty: a busy link's groups fit.
+/// A larger buffer is freed once it is empty. The batches of a busy link fit in this size.
 const KEEP_BYTES: usize = 1 << 20;
 
-/// Frames out of what a connection brings in pieces.
+/// An incremental frame parser for one connection.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: Vec<u8>,
-    /// Bytes at the start that frames already given out took.
+    /// The number of leading bytes that belong to frames already returned.
     taken: usize,
     /// Bytes that the next frame needs, as far as is known.
     needed: usize,
@@ -26,7 +25,7 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// A reader of one connection's frames, all of this cluster.
+    /// Creates a reader that accepts only frames of `cluster`.
     pub fn new(cluster: ClusterId) -> Self {
         Self {
             buffer: Vec::new(),
@@ -37,8 +36,8 @@ impl FrameReader {
         }
     }
 
-    /// The buffer to append bytes to: as many as it has room for without growing, please. Ask again
-    /// for every read, and only after [`next_frame`](Self::next_frame) gave `None`.
+    /// The buffer to append to. The caller should not exceed its capacity. Call this before every read, and only after
+    /// [`next_frame`](Self::next_frame) has returned `None`.
     pub fn room(&mut self) -> &mut Vec<u8> {
         self.buffer.drain(..self.taken);
         self.taken = 0;
@@ -50,13 +49,13 @@ impl FrameReader {
         &mut self.buffer
     }
 
-    /// Has a part of a long frame come, and not all of it?
+    /// Whether a chunked frame is partly received.
     pub fn is_amid(&self) -> bool {
         self.long.is_open()
     }
 
-    /// The next frame that is there; `None` when more must be read first. After an error the
-    /// connection is to be closed.
+    /// The next complete frame, or `None` if more bytes are needed. After an error, the caller must close the
+    /// connection.
     pub fn next_frame(&mut self) -> Result<Option<Parsed<'_>>, FrameError> {
         if !self.long.is_open() {
             self.long.clear();

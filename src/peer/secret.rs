@@ -1,6 +1,5 @@
-//! The secret that the nodes of a cluster share, and what it makes: tags over the messages of a
-//! handshake. Pure. What is always true: tags are compared in constant time against every secret that
-//! is valid, and no secret is ever shown, also not in debug output.
+//! The cluster's shared secret, and the tags that authenticate handshake messages. Tags are compared in constant time
+//! against every valid secret. Secrets never appear in output, including debug output.
 
 use std::fmt;
 
@@ -17,15 +16,14 @@ pub(super) const TAG_BYTES: usize = 32;
 /// HMAC-SHA256 of one message of a handshake.
 pub(super) type Tag = [u8; TAG_BYTES];
 
-/// What a tag stands for; the first block of what is authenticated, so that no tag passes for
-/// another kind's.
+/// The purpose of a tag. Its label is hashed first, so that a tag for one role is invalid for the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The dialer knows the secret, or has once heard who does.
+    /// The dialer knows the secret, or is replaying a recorded hello.
     Hello,
-    /// The acceptor knows it now: both nonces are covered.
+    /// The acceptor knows the secret. The tag covers both nonces, so it cannot be a replay.
     Acceptor,
-    /// The dialer knows it now.
+    /// The dialer knows the secret, and this is not a replay.
     Dialer,
 }
 
@@ -39,10 +37,10 @@ impl Role {
     }
 }
 
-/// The secrets in force: the first is used to prove, either may verify.
+/// The active secrets. The first signs, and either one verifies.
 ///
-/// To change a secret without closing a link: every node first verifies both and proves with the old
-/// one, then proves with the new one, then forgets the old one.
+/// To rotate the secret without closing a link, all nodes first accept both secrets and sign with the old one. Then
+/// they sign with the new one, and finally they drop the old one.
 #[derive(Clone)]
 pub struct Secrets {
     current: Hmac<Sha256>,
@@ -52,8 +50,8 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// `current` proves; `other` is accepted as well. An empty secret keeps nobody out: the caller
-    /// allows it on loopback only.
+    /// Signs with `current`, and also accepts `other`. An empty secret gives no protection, so the caller allows it
+    /// only on loopback.
     pub fn new(current: &[u8], other: Option<&[u8]>) -> Self {
         let key =
             |secret: &[u8]| Hmac::new_from_slice(secret).expect("HMAC takes a key of any length");

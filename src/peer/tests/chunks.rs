@@ -1,4 +1,4 @@
-//! Long frames: in chunks on the wire, whole for whoever reads, and nothing else passes for a chunk.
+//! Large frames are split and reassembled, and invalid chunks are rejected.
 
 use proptest::prelude::*;
 
@@ -109,7 +109,7 @@ fn what_no_sender_cuts_is_refused() {
     let all: Vec<&[u8]> = chunks(&bytes).iter().map(|chunk| chunk.body).collect();
     assert!(read(&rebuilt(&all)).is_ok_and(|frame| frame.is_some()));
     let malformed = Err(FrameError::Malformed);
-    // One is missing, or comes twice, or holds nothing.
+    // A missing chunk, a duplicate, and an empty one.
     assert_eq!(read(&rebuilt(&[&all[..3], &all[4..]].concat())), malformed);
     assert_eq!(read(&rebuilt(&[&all[..2], &all[1..]].concat())), malformed);
     assert_eq!(read(&rebuilt(&[b"\x05"])), malformed);
@@ -131,7 +131,7 @@ fn what_no_sender_cuts_is_refused() {
         read(&rebuilt(&[&[b"\x00", &foreign[8..]].concat()])),
         malformed
     );
-    // More than anything is: refused from the first chunk.
+    // An excessive total length is rejected at the first chunk.
     let endless = read(&rebuilt(&[b"\xff\xff\xff\xff\x7fa"]));
     assert!(matches!(endless, Err(FrameError::TooLarge { .. })));
 }

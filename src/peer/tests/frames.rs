@@ -124,7 +124,7 @@ fn every_flipped_bit_is_noticed() {
     }
 }
 
-/// A frame with these flags and bytes behind the header, its checksum right.
+/// A frame with these flags, these bytes after the header, and a valid checksum.
 fn forged(flags: u8, rest: &[u8]) -> Vec<u8> {
     let mut frame = encoded(&header(FrameKind::GOSSIP), &[], rest);
     frame[9] = flags;
@@ -146,7 +146,7 @@ fn what_no_sender_writes_is_malformed() {
         (1, b"\x00"),
         (1, b"\x7f\x01\x01a"),
         (1, b"\x02\x01\x01a"),
-        // The same tag twice, and falling tags.
+        // A duplicate tag, and descending tags.
         (1, b"\x06\x01\x01a\x01\x01b"),
         (1, b"\x06\x02\x01a\x01\x01b"),
     ];
@@ -158,7 +158,7 @@ fn what_no_sender_writes_is_malformed() {
             "{rest:?}"
         );
     }
-    // The helper forges nothing else.
+    // Control: with valid input, `forged` builds a valid frame.
     assert!(parse(&forged(1, b"\x03\x01\x01abody"), FRAME_BYTES_MAX).is_ok());
 }
 
@@ -239,7 +239,7 @@ proptest! {
     #[test]
     fn any_bytes_give_an_answer(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = parse(&bytes, FRAME_BYTES_MAX);
-        // Behind a right checksum the parser reaches everything.
+        // A valid checksum lets the input reach the rest of the parser.
         if let Some((flags, rest)) = bytes.split_first() {
             let frame = forged(flags & 1, rest);
             if let Ok(parsed) = parse(&frame, FRAME_BYTES_MAX) {

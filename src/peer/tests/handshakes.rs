@@ -1,4 +1,4 @@
-//! Handshakes: frozen messages, who is let in, and attacks that must fail.
+//! Handshakes: frozen messages, admission rules, and attacks that must fail.
 
 use proptest::prelude::*;
 
@@ -71,7 +71,7 @@ fn another_secret_is_refused_before_anything_is_said() {
 #[test]
 fn an_acceptor_without_the_secret_gets_no_proof() {
     let dialer = Dialer::new(dialing(), Class::Stream, 3, DIALER_NONCE);
-    // It has seen a hello and knows everything but the secret: it makes a welcome with its own.
+    // The impostor knows everything but the secret, and signs a welcome with a different one.
     let other = Dialer::new(
         with_secret(dialing(), b"theirs", None),
         Class::Stream,
@@ -101,7 +101,7 @@ fn a_secret_is_rotated_without_a_refusal() {
             assert!(shaken(dialer, &acceptor, Class::Stream).is_ok());
         }
     }
-    // Two stages at once is what the procedure forbids, and it fails.
+    // Skipping stages breaks the procedure, and the handshake fails.
     let late = with_secret(dialing(), b"old", None);
     let early = with_secret(accepting(), b"new", None);
     assert_eq!(
@@ -139,7 +139,7 @@ fn a_node_without_a_cluster_may_ask_to_join_and_no_more() {
         (at_acceptor.cluster, at_acceptor.peer_belongs),
         (CLUSTER, false)
     );
-    // A member may call on one that waits.
+    // A member may dial a node that is waiting to join.
     assert!(shaken(dialing(), &outside(accepting()), Class::Control).is_ok());
     let node = dialing().node;
     let class = Class::Stream;
@@ -159,8 +159,8 @@ fn a_copy_of_oneself_is_refused() {
     assert_eq!(refused, Err(Refusal::SameNode(accepting().node)));
 }
 
-/// A node whose seeds have its own address asked itself before it was let in, read that afterwards, in another
-/// life as far as actors tell, and warned of a copy of its data directory.
+/// Regression test: a node that was its own seed dialled itself before joining. It read that hello afterwards, under a
+/// new actor, and warned about a copied data directory.
 #[test]
 fn what_a_node_has_sent_to_itself_is_its_own_whatever_it_was_by_then() {
     let before = Local {
@@ -184,13 +184,13 @@ fn a_recorded_handshake_is_no_use_again() {
     let acceptor = greeted(&hello).expect("it is good");
     let welcome = *acceptor.welcome();
     let (_, proof) = dialer.welcomed(&welcome).expect("it is good");
-    // To the acceptor: the hello is heard, the proof is of another day.
+    // Replay to the acceptor: it accepts the hello, but rejects the stale proof.
     let again = Acceptor::greeted(&accepting(), &hello, nonce(7)).expect("a hello may be old");
     assert_eq!(again.proved(&proof), Err(Refusal::WrongSecret));
-    // To the dialer: the welcome answers another hello.
+    // Replay to the dialer: the welcome belongs to a different hello.
     let anew = Dialer::new(dialing(), Class::Stream, 3, nonce(8));
     assert_eq!(anew.welcomed(&welcome), Err(Refusal::WrongSecret));
-    // Negative control: with the same nonces the record would have been good.
+    // Control: with the same nonces, the recorded proof is valid.
     let same = greeted(&hello).expect("it is good");
     assert!(same.proved(&proof).is_ok());
 }
@@ -206,7 +206,7 @@ fn nothing_that_a_node_says_can_be_turned_against_it() {
     };
     let reflected = Acceptor::greeted(&victim, dialing_out.hello(), again);
     assert_eq!(reflected.map(|_| ()), Err(Refusal::Oneself));
-    // And if ids were no obstacle: no tag of one role passes for one of another.
+    // Even with different node IDs, a tag for one role is invalid for another.
     let dialer = Dialer::new(dialing(), Class::Stream, 3, DIALER_NONCE);
     let acceptor = greeted(dialer.hello()).expect("it is good");
     let welcome = *acceptor.welcome();
@@ -267,7 +267,7 @@ fn a_class_of_a_later_version_is_refused_by_name() {
     assert_eq!(refused, Err(Refusal::UnknownClass(77)));
 }
 
-/// Puts a right tag behind changed fields.
+/// Recomputes the tag after the fields were changed.
 fn seal(hello: &mut [u8; HELLO_BYTES]) {
     use crate::peer::secret::Role;
     let (fields, tag) = hello.split_at_mut(HELLO_BYTES - PROOF_BYTES);
@@ -288,7 +288,7 @@ proptest! {
         let all = fields.iter().chain(&more).chain(&rest);
         hello.iter_mut().zip(all).for_each(|(to, from)| *to = *from);
         prop_assert!(greeted(&hello).is_err());
-        // With the right beginning and a right tag, the fields are reached.
+        // With the magic prefix and a valid tag, the input reaches the field parser.
         hello[..8].copy_from_slice(b"dynpeer1");
         seal(&mut hello);
         if let Ok(acceptor) = greeted(&hello) {

@@ -1,5 +1,4 @@
-//! Tests of the peer protocol: frozen bytes, any bytes, long frames in chunks, handshakes that must
-//! fail, and sockets.
+//! Tests of the peer protocol: fixtures, arbitrary input, chunked frames, rejected handshakes and sockets.
 
 mod chunks;
 mod frames;

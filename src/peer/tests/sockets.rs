@@ -1,4 +1,4 @@
-//! Dialing and accepting over loopback: the right secret, the wrong one, strangers of every kind.
+//! Dialling and accepting over loopback, with the right secret, a wrong one, and other protocols.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::types::ClusterId;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A door on loopback: its address, and who came through.
+/// Starts a listener on loopback. Returns its address and the channel of authenticated connections.
 async fn door(local: Local) -> (String, mpsc::Receiver<(Stream, Established)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = listener.local_addr().expect("it is bound").to_string();
@@ -42,10 +42,10 @@ async fn dialed(address: &str, local: Local) -> Result<(Stream, Established), Di
     dial(address, &local, Class::Stream, 3, HANDSHAKE_TIMEOUT).await
 }
 
-/// Everything the other side says until it closes.
+/// Reads until the other side closes the connection.
 async fn heard(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut heard = Vec::new();
-    // A reset is a close as well: there were bytes that nobody wanted to read.
+    // Treat a reset as a close. It means that the other side left bytes unread.
     let _ = stream.read_to_end(&mut heard).await;
     heard
 }
@@ -161,7 +161,7 @@ fn a_hello_without_the_secret_hears_nothing_and_one_with_it_hears_a_welcome() {
             let dialer = Dialer::new(local, Class::Stream, 0, nonce(1));
             let mut stream = TcpStream::connect(&address).await.expect("it listens");
             stream.write_all(dialer.hello()).await.expect("it is open");
-            // In the place of a proof.
+            // An invalid proof.
             stream
                 .write_all(&[0; PROOF_BYTES])
                 .await
@@ -169,7 +169,7 @@ fn a_hello_without_the_secret_hears_nothing_and_one_with_it_hears_a_welcome() {
             lengths.push(heard(&mut stream).await.len());
         }
         assert_eq!(lengths[0], 0);
-        // A close with unread bytes may take the welcome away with it; nothing longer comes.
+        // A close with unread bytes may discard the welcome. Nothing more is ever sent.
         assert!([0, WELCOME_BYTES].contains(&lengths[1]), "{lengths:?}");
     });
 }
@@ -240,7 +240,7 @@ fn strangers_who_wait_make_room_for_a_peer() {
             let stream = TcpStream::connect(&address).await.expect("it listens");
             strangers.push(stream);
         }
-        // All places are taken, and a peer gets in at once all the same.
+        // A real peer connects immediately, although all handshake slots are taken.
         let peer = timeout(SECOND, dialed(&address, dialing())).await;
         peer.expect("it need not wait").expect("it is let in");
         assert!(proven.recv().await.is_some());

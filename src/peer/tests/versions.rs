@@ -1,5 +1,5 @@
-//! Version 1 is frozen, and a version 2 with one more field talks to it both ways. Version 2 exists in
-//! this test only: it puts a load into every gossip frame, as extension 1.
+//! Version 1 must interoperate in both directions with a version that adds a field. Version 2 exists only in this test.
+//! It adds a load figure to every gossip frame, as extension 1.
 
 use super::{CLUSTER, HLC, accepting, dialing, nonce, with_versions};
 use crate::peer::*;
