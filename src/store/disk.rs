@@ -1,9 +1,9 @@
-//! Files of one directory, as the log needs them: a trait small enough to be simulated whole.
+//! The file operations that the commit log needs, as a trait that is small enough to simulate completely.
 //!
-//! What a caller may rely on, on every implementation: bytes are durable once [`DiskFile::sync`] has
-//! returned for the file; a name is durable once [`Disk::create`] or, after a rename or an unlink,
-//! [`Disk::sync_directory`] has returned; [`Disk::truncate`] is durable by itself. Nothing else is.
-//! A failed append may have left any prefix of its bytes, and after a failed sync nothing is known.
+//! Callers may rely only on these guarantees. Data is durable once [`DiskFile::sync`] returns. A new name is durable
+//! once [`Disk::create`] returns, and a rename or unlink once [`Disk::sync_directory`] returns. [`Disk::truncate`] is
+//! durable by itself. A failed append may leave any prefix of its bytes. After a failed sync, the file's state is
+//! unknown.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
@@ -20,35 +20,35 @@ pub mod simulated;
 #[cfg(feature = "simulation")]
 pub use either::{NodeDisk, NodeFile};
 
-/// What a node's log is on.
+/// The disk that holds a node's commit log.
 #[cfg(not(feature = "simulation"))]
 pub type NodeDisk = RealDisk;
 
-/// What of a file the device does not give is given up in pieces of this size: a page, and a sector of most disks.
+/// The granularity at which unreadable parts of a file are skipped: one page, which is one sector on most disks.
 const PAGE_BYTES: usize = 4096;
 
-/// The files of one directory. Cheap to clone; clones speak of the same directory.
+/// The files of one directory. Clones are cheap and refer to the same directory.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.
     type File: DiskFile;
 
     /// The names of all plain files, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Makes a new empty file; refuses if the name is taken. The name is durable on return, and taken after a failure
-    /// to make it durable; after any other failure there is none.
+    /// Creates an empty file and makes its name durable. Fails if the name exists. If only the directory sync fails,
+    /// the file remains. Any other failure creates nothing.
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Opens an existing file; appends go to its end.
     fn open(&self, name: &str) -> io::Result<Self::File>;
     /// The length of a file.
     fn length(&self, name: &str) -> io::Result<u64>;
-    /// At most `length` bytes from `offset`; fewer at the end of the file. What the device does not give is zeros: all
-    /// that is kept here has checksums, so that whoever reads it finds damage there, and the rest whole.
+    /// Reads up to `length` bytes from `offset`, stopping at the end of the file. Unreadable pages are returned as
+    /// zeros. All stored data has checksums, so the caller detects the damage and can use the rest.
     fn read_range(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
-    /// The whole file; an error where the device does not give all of it.
+    /// Reads an entire file. Fails if any part is unreadable.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
-    /// Cuts a file that nobody has open to `length`, durably.
+    /// Durably truncates a file, which must not be open.
     fn truncate(&self, name: &str, length: u64) -> io::Result<()>;
-    /// Renames over whatever had the new name.
+    /// Renames a file, replacing any file named `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a name.
     fn unlink(&self, name: &str) -> io::Result<()>;
@@ -60,9 +60,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
 /// An open file. Clones share it, so that one thread can sync while another appends.
 pub trait DiskFile: Clone + Send + Sync + 'static {
-    /// Appends both parts, one after the other, in one system call when the kernel takes them whole.
+    /// Appends both parts, in one system call unless the kernel makes a short write.
     fn append(&self, parts: [&[u8]; 2]) -> io::Result<()>;
-    /// Writes at a place; the end that appends go to does not move.
+    /// Writes at `offset` without moving the append position.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// `fdatasync`: what was written before the call is durable on return.
     fn sync(&self) -> io::Result<()>;
@@ -123,7 +123,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
-        // First: where there are no descriptors nothing is made.
+        // Open the directory first, so that running out of file descriptors leaves no file behind.
         let directory = File::open(&self.directory)?;
         let file = OpenOptions::new()
             .read(true)
@@ -221,7 +221,7 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Does the device not give what it once took?
+/// Whether a read failed with a device error (`EIO`).
 pub(super) fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }

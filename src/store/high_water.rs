@@ -1,8 +1,8 @@
-//! The high-water mark: how far the log was fsynced, in a file apart from log and tree, so that one
-//! of them cut short or put back from an old copy is noticed.
+//! The high-water mark records how far the commit log was fsynced. It has its own file, so the node can detect a log or
+//! LSM tree that was truncated or replaced by an old copy.
 //!
-//! The mark may lag behind (it is written about once a second, after an fsync), never lead. Two
-//! slots are written in turn, each with a checksum: a torn write spoils the older one.
+//! The mark is written about once a second, after an fsync, so it may lag but is never ahead. Writes alternate between
+//! two checksummed slots, so a torn write damages only the older one.
 
 use std::io;
 
@@ -18,7 +18,7 @@ const SLOT_BYTES: usize = 48;
 /// Slots lie in different pages and sectors, so that no single write touches both.
 const SLOT_STRIDE: u64 = 4096;
 
-/// How far log and tree have come for certain.
+/// A lower bound on the durable progress of the commit log and the LSM tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     /// The segment of the last fsynced group.
@@ -29,17 +29,17 @@ pub struct Mark {
     pub applied: u64,
 }
 
-/// The mark's file, open.
+/// The open high-water file.
 pub struct HighWater<D: Disk> {
     file: D::File,
     mark: Mark,
     generation: u64,
 }
 
-/// Why there is no mark.
+/// Why the mark cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HighWaterError {
-    /// Neither slot verifies; both were written whole once.
+    /// Neither slot is valid, although the file was created with both.
     #[error("{HIGH_WATER_FILE}: both slots of the high-water mark are damaged")]
     Damaged,
     /// A later version of this program wrote it.
@@ -51,7 +51,7 @@ pub enum HighWaterError {
 }
 
 impl Mark {
-    /// Whether a tree that says it has everything through segment `applied` is older than it was.
+    /// Whether an LSM tree that reports this `applied` segment has been rolled back.
     pub fn tree_is_shortened(&self, applied: u64) -> bool {
         applied < self.applied
     }
@@ -77,8 +77,8 @@ impl<D: Disk> HighWater<D> {
         self.mark
     }
 
-    /// Raises the mark to what was fsynced and applied, durably. Never lowers it. Record `applied`
-    /// before dropping segments. An error is as grave as a failed sync of the log.
+    /// Durably raises the mark, and never lowers it. Record `applied` before deleting segments. Treat an error like a
+    /// failed fsync of the commit log.
     pub fn record(&mut self, synced: Synced, applied: u64) -> io::Result<()> {
         let mark = Mark {
             segment: self.mark.segment.max(synced.segment),
@@ -103,8 +103,8 @@ pub fn read_mark<D: Disk>(disk: &D) -> Result<Option<Mark>, HighWaterError> {
     Ok(read(disk)?.map(|(_, mark)| mark))
 }
 
-/// Puts a new mark there, whatever stood before: after an accepted loss of the tree, or when the
-/// mark itself is damaged.
+/// Overwrites the mark unconditionally. Used after an operator accepts the loss of the LSM tree, or when the mark
+/// itself is damaged.
 pub fn replace_mark<D: Disk>(disk: &D, mark: Mark) -> Result<(), HighWaterError> {
     Ok(replace(disk, mark)?)
 }

@@ -1,22 +1,22 @@
-//! Names of records in the ordered tree: partition, database, token, key; big-endian, so that their
-//! order in the tree is the order of the ring. A partition is a range, a segment of its hash tree
-//! is a range, and a step of SCAN is a range.
+//! The keys of the LSM tree, called *names* to distinguish them from Redis keys. A name has the partition, database,
+//! token and key. Numbers are big-endian, so names sort in ring order. A partition, a segment of its Merkle tree and a
+//! step of SCAN are each one range.
 //!
 //! ```text
 //! | partition 2 | database 1 | token 8 | length 2 | key ...       |   length 0 to 4096
 //! | partition 2 | database 1 | token 8 | 0xFFFF   | hash 16 bytes |   a longer key; bytes in the value
 //! ```
 //!
-//! Behind the name stands what a cell of a collection adds:
+//! A cell of a collection appends a suffix to the name:
 //!
 //! ```text
 //! | name | generation 8 | kind 1 | place 8 | length 2 | element ... |   or 0xFFFF and the hash, as above
 //! ```
 //!
-//! The place orders the cells of a kind: a hash's and a set's by hash, a list's by position. Names are
-//! prefix-free, so that what stands behind one cannot be taken for another key.
+//! The place orders the cells of a kind: by hash in a hash or set, and by position in a list. Names are prefix-free, so
+//! a name with a suffix cannot be mistaken for another key.
 //!
-//! Behind its cells a large sorted set has its members once more, in the order of their scores:
+//! The cells of a large sorted set are followed by its score index:
 //!
 //! ```text
 //! | name | generation 8 | 0x80 | score 8 | member ...                   |   no value
@@ -27,16 +27,16 @@ use siphasher::sip128::SipHasher24;
 
 use crate::types::{Database, PartitionId, Token};
 
-/// A longer key is named by its hash: fjall's own keys end at 64 KiB, and short names compare fast.
+/// A longer key is replaced by its hash, because fjall limits keys to 64 KiB and short names compare faster.
 pub const MAX_INLINE_KEY_BYTES: usize = 4096;
 
 const HASHED: u16 = 0xFFFF;
 const PLACE_BYTES: usize = 11;
 
-/// In the place of a kind: an entry of the index by score.
+/// The kind byte of a score index entry.
 const BY_SCORE: u8 = 0x80;
 
-/// What stands in a name for the key.
+/// How a name represents its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyName<'a> {
     /// The key.
@@ -45,7 +45,7 @@ pub enum KeyName<'a> {
     Hashed([u8; 16]),
 }
 
-/// A name, taken apart.
+/// A parsed name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordKey<'a> {
     /// The key's partition.
@@ -56,12 +56,12 @@ pub struct RecordKey<'a> {
     pub token: Token,
     /// The key or its hash.
     pub name: KeyName<'a>,
-    /// What stands behind the name; empty for a plain record.
+    /// The suffix after the name. Empty for a record or header.
     pub rest: &'a [u8],
 }
 
-/// Appends the name of a key's record. `hash_key` is the cluster's key for names, so that nobody can
-/// make two long keys with one hash.
+/// Appends the name of a key's record. `hash_key` is a cluster secret, so clients cannot construct long keys whose
+/// hashes collide.
 pub fn append_record_key(
     out: &mut Vec<u8>,
     (partition, database, token): (PartitionId, Database, Token),
@@ -96,7 +96,7 @@ fn take_name(bytes: &[u8]) -> Option<(KeyName<'_>, &[u8])> {
     Some((KeyName::Inline(key), rest))
 }
 
-/// Takes a name apart; none if it is not one.
+/// Parses a name. Returns `None` if it is malformed.
 pub fn parse_record_key(bytes: &[u8]) -> Option<RecordKey<'_>> {
     let (partition, bytes) = bytes.split_first_chunk::<2>()?;
     let (&database, bytes) = bytes.split_first()?;
@@ -111,10 +111,10 @@ pub fn parse_record_key(bytes: &[u8]) -> Option<RecordKey<'_>> {
     })
 }
 
-/// What a cell of a collection is named by, behind the name of its key.
+/// The parsed suffix of a collection cell's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CellName<'a> {
-    /// The life of the key that it is of.
+    /// The generation of the collection.
     pub generation: u64,
     /// The code of its kind.
     pub kind: u8,
@@ -124,7 +124,7 @@ pub struct CellName<'a> {
     pub name: KeyName<'a>,
 }
 
-/// Appends to the name of a key what names a cell of it.
+/// Appends a cell's suffix to the name of its key.
 pub fn append_cell_name(
     out: &mut Vec<u8>,
     (generation, kind, place): (u64, u8, u64),
@@ -137,7 +137,7 @@ pub fn append_cell_name(
     append_name(out, element, hash_key);
 }
 
-/// Takes apart what stands behind the name of a key; none if it is not a cell's.
+/// Parses the suffix of a name. Returns `None` if it is not that of a cell.
 pub fn parse_cell_name(rest: &[u8]) -> Option<CellName<'_>> {
     let (generation, rest) = rest.split_first_chunk::<8>()?;
     let (&kind, rest) = rest.split_first().filter(|(kind, _)| **kind < BY_SCORE)?;
@@ -151,19 +151,19 @@ pub fn parse_cell_name(rest: &[u8]) -> Option<CellName<'_>> {
     })
 }
 
-/// The range of the cells of one generation of a key: from, and up to but not with.
+/// The half-open range of the cells in one generation of a key.
 pub fn cells_range(name: &[u8], generation: u64) -> (Vec<u8>, Vec<u8>) {
     let with = |kind: u8| [name, &generation.to_be_bytes(), &[kind]].concat();
     (with(0), with(BY_SCORE))
 }
 
-/// Where a score stands in the index of a key, and among its members those that begin so.
+/// The position in a key's score index of the members that have this score and start with `begin`.
 pub fn score_name(name: &[u8], (generation, score): (u64, u64), begin: &[u8]) -> Vec<u8> {
     let (generation, score) = (generation.to_be_bytes(), score.to_be_bytes());
     [name, &generation, &[BY_SCORE], &score, begin].concat()
 }
 
-/// The entry of a member in the index, its name and its value. `begin`: as much of the member as orders it.
+/// The name and value of a member's score index entry. `begin` is the prefix of the member that determines its order.
 pub fn score_entry(
     name: &[u8],
     place: (u64, u64),
@@ -178,7 +178,7 @@ pub fn score_entry(
     (name, member.to_vec())
 }
 
-/// The score and the member of an entry of the index: what stands behind the name of its key, and its value.
+/// Parses the score and member from the name suffix and value of a score index entry.
 pub fn parse_score_entry<'a>(rest: &'a [u8], value: &'a [u8]) -> Option<(u64, &'a [u8])> {
     let (_generation, rest) = rest.split_first_chunk::<8>()?;
     let (score, member) = rest.strip_prefix(&[BY_SCORE])?.split_first_chunk::<8>()?;
@@ -186,7 +186,7 @@ pub fn parse_score_entry<'a>(rest: &'a [u8], value: &'a [u8]) -> Option<(u64, &'
     Some((u64::from_be_bytes(*score), member))
 }
 
-/// The life of its key that a cell is of, or an entry of the index: what stands behind the name. None if it is neither.
+/// The generation in the name suffix of a cell or score index entry. `None` for any other suffix.
 pub fn generation_of(rest: &[u8]) -> Option<u64> {
     let is_known = parse_cell_name(rest).is_some() || parse_score_entry(rest, &[]).is_some();
     let generation = rest.first_chunk().filter(|_| is_known)?;
@@ -205,13 +205,13 @@ pub fn places_range(
     };
     let end = match to.checked_add(1) {
         Some(next) => with(kind, next),
-        // There are fewer kinds than a byte has values.
+        // No kind has the code 255.
         None => with(kind.saturating_add(1), 0),
     };
     (with(kind, from), end)
 }
 
-/// Appends what the tree holds for a record: the record, and before it a key that its name lacks.
+/// Appends the LSM tree's value for a record. If the name has only the key's hash, the key precedes the record.
 pub fn append_record_value(out: &mut Vec<u8>, key: &[u8], record: &[u8]) {
     if key.len() > MAX_INLINE_KEY_BYTES {
         out.extend_from_slice(&(key.len() as u32).to_le_bytes());
@@ -220,8 +220,8 @@ pub fn append_record_value(out: &mut Vec<u8>, key: &[u8], record: &[u8]) {
     out.extend_from_slice(record);
 }
 
-/// The key and the record of an entry of the tree; none if it is not one. Whoever looked a long key
-/// up compares: a hash may be shared, if only by damage.
+/// Parses an entry into its key and record, or returns `None` if it is malformed. After looking up a long key, the
+/// caller must compare the keys: hashes can collide, if only through corruption.
 pub fn parse_record_value<'a>(name: KeyName<'a>, value: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     match name {
         KeyName::Inline(key) => Some((key, value)),
@@ -234,13 +234,13 @@ pub fn parse_record_value<'a>(name: KeyName<'a>, value: &'a [u8]) -> Option<(&'a
     }
 }
 
-/// The partition in whose range a name is, or the beginning of one.
+/// The partition of a name, or of a prefix of a name.
 pub fn partition_of(name: &[u8]) -> PartitionId {
     let number = name.first_chunk().copied().unwrap_or_default();
     PartitionId(u16::from_be_bytes(number))
 }
 
-/// The range of all records of a partition: from, and up to but not with.
+/// The half-open range of all records in a partition.
 pub fn partition_range(partition: PartitionId) -> (Vec<u8>, Vec<u8>) {
     let mut end = Vec::with_capacity(3);
     // No partition has the number 65535: there are at most 4096.

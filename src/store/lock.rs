@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 /// The file's name.
 pub const LOCK_FILE: &str = "LOCK";
 
-/// The lock, held as long as this lives.
+/// Holds the lock until it is dropped.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: File,
 }
 
-/// Why the lock was not had.
+/// Why the lock could not be acquired.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process has it.
@@ -25,7 +25,7 @@ pub enum LockError {
     Io {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }

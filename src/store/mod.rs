@@ -1,8 +1,8 @@
-//! What a node keeps on its disk: a commit log first, an ordered tree later.
+//! A node's storage: writes go to the commit log first, and to the LSM tree later.
 //!
-//! Everything here is synchronous and knows nothing of the network; threads, clocks and chance are
-//! arguments. Both halves stand on small traits ([`disk::Disk`] for files, [`tree::Tree`] for the
-//! ordered tree), so that the simulator runs this very code over disks that lose and tear writes.
+//! This module is synchronous and does no networking. Threads, clocks and randomness are arguments. Both parts use
+//! small traits ([`disk::Disk`] for files, [`tree::Tree`] for the LSM tree), so the simulator runs the same code on
+//! disks that lose and tear writes.
 
 pub mod disk;
 pub(crate) mod filter;

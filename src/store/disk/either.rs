@@ -1,15 +1,15 @@
-//! Either the machine's directory or a simulated one: builds with the simulator have both, since other
-//! tests of such a build use real disks.
+//! Chooses between a real and a simulated directory at run time. Builds with the simulator need both, because their
+//! other tests use real disks.
 
 use std::io;
 
 use super::simulated::{SimDisk, SimFile};
 use super::{Disk, DiskFile, RealDisk, RealFile};
 
-/// See the module's head.
+/// The real or simulated disk that holds a node's commit log.
 #[derive(Clone)]
 pub enum NodeDisk {
-    /// The machine's.
+    /// A real directory.
     Real(RealDisk),
     /// In memory.
     Simulated(SimDisk),
@@ -18,7 +18,7 @@ pub enum NodeDisk {
 /// A file of a [`NodeDisk`].
 #[derive(Clone)]
 pub enum NodeFile {
-    /// The machine's.
+    /// A real file.
     Real(RealFile),
     /// In memory.
     Simulated(SimFile),

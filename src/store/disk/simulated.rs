@@ -1,9 +1,8 @@
-//! A disk in memory that forgets like a real one: what was not synced may be lost, kept or torn.
+//! An in-memory disk with realistic crashes: unsynced data may be lost, kept or torn.
 //!
-//! [`SimDisk::crash`] ends a life: open files of that life refuse from then on, and of what was not
-//! synced there survives what the [`Survival`] says. Faults are scripted by counting calls, so that a
-//! test can fail the n-th call of a run for every n. After a failed sync the file never again becomes
-//! durable, though later syncs say that it did: so do ext4, XFS and btrfs.
+//! [`SimDisk::crash`] invalidates all open files, and [`Survival`] decides which unsynced data remains. Faults are
+//! scheduled by call count, so a test can fail the n-th call for every n. After a failed sync, the file never becomes
+//! durable, even though later syncs report success. This mimics ext4, XFS and btrfs.
 
 use std::io;
 use std::sync::Arc;
@@ -31,19 +30,19 @@ pub enum Operation {
     Directory,
 }
 
-/// What a scripted call does instead of its work.
+/// The fault that a scripted call suffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Fails with this kind of error, having done nothing.
     Fail(io::ErrorKind),
-    /// A write that puts down this many bytes and then fails; any other call does nothing and fails.
+    /// A write stores this many bytes and then fails. Any other call fails without effect.
     Short(usize),
 }
 
-/// What survives a crash of what was never synced.
+/// Which unsynced data survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
-    /// Nothing: the power went, and the cache was all in memory.
+    /// None of it, as after a power loss.
     Synced,
     /// Everything: only the process was killed.
     All,
@@ -80,7 +79,7 @@ impl SimDisk {
         });
     }
 
-    /// Takes back every fault that has not struck yet.
+    /// Cancels all pending faults.
     pub fn clear_script(&self) {
         self.state.lock().script.clear();
     }
@@ -95,7 +94,7 @@ impl SimDisk {
         self.state.lock().calls
     }
 
-    /// An independent copy as things stand: an old backup, or a branch of a test.
+    /// An independent snapshot, to act as an old backup or to branch a test.
     #[must_use]
     pub fn copy(&self) -> Self {
         Self {
@@ -103,7 +102,7 @@ impl SimDisk {
         }
     }
 
-    /// Ends the life of every open file and loses what `survival` does not keep.
+    /// Simulates a crash: invalidates all open files, and drops the data that `survival` does not keep.
     pub fn crash(&self, survival: Survival) {
         let mut state = self.state.lock();
         state.life += 1;
@@ -144,7 +143,7 @@ impl SimDisk {
         });
     }
 
-    /// Puts a whole file there, durable: an old copy, say.
+    /// Durably creates or replaces a file, for example with an old copy.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let mut state = self.state.lock();
         let inode = state.new_name(name);
@@ -159,14 +158,14 @@ impl SimDisk {
         );
     }
 
-    /// From this byte on the device gives nothing of a file any more, whatever its name will be.
+    /// Makes a file unreadable from byte `from` on, even after a rename.
     pub fn spoil(&self, name: &str, from: usize) {
         if let Ok(inode) = self.state.lock().named(name) {
             inode.unreadable = Some(from);
         }
     }
 
-    /// Changes a file in place, durably and behind everybody's back.
+    /// Durably modifies a file, bypassing the [`Disk`] interface.
     pub fn edit(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
         let mut state = self.state.lock();
         let Some(inode) = state.names.get(name).copied() else {

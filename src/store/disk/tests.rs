@@ -1,4 +1,4 @@
-//! One suite for both disks, and what only the simulated one can do.
+//! A contract test for both disks, and tests of simulated faults.
 
 use super::simulated::{Fault, Operation, SimDisk, Survival};
 use super::*;
@@ -95,7 +95,7 @@ fn scripted_writes_fall_short_and_full_disks_refuse() {
     );
 }
 
-/// One sector that did not read, and nothing of the file was there.
+/// Regression test: one unreadable sector made the entire file unreadable.
 #[test]
 fn what_the_device_does_not_give_is_zeros_and_the_rest_is_there() {
     let whole: Vec<u8> = (0..10_000_u32).map(|at| (at % 250) as u8 + 1).collect();

@@ -1,4 +1,4 @@
-//! The mark under torn writes, bit flips and going back in time.
+//! The high-water mark under torn writes, bit flips and attempts to lower it.
 
 use super::*;
 use crate::store::disk::simulated::{Fault, SimDisk, Survival};

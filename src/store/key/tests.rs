@@ -1,4 +1,4 @@
-//! Names round-trip, sort as the ring does, and never run into each other.
+//! Names round-trip, sort in ring order, and are prefix-free.
 
 use proptest::prelude::*;
 
@@ -98,7 +98,7 @@ fn a_name_is_frozen() {
     assert_eq!(format!("{hash:032x}"), "9b45bb6c03e69122d337139e74c69aaf");
 }
 
-/// Frozen: trees that were written so are read for ever.
+/// The format is frozen, because existing trees must stay readable.
 #[test]
 fn entries_of_the_index_stand_behind_the_cells_and_are_none() {
     let place = (7, 0x8000_0000_0000_0001);

@@ -1,12 +1,12 @@
-//! Entries: what a group's payload is made of. Writing appends to a staging buffer and nothing else
-//! (the hot path); reading is total and borrows.
+//! The entries in a group's payload. Encoding is on the hot path, and only appends to a batch buffer. Decoding borrows
+//! from its input and never panics.
 
 use smallvec::SmallVec;
 
 use crate::types::{Database, PartitionId, Token};
 
-/// What an entry is. Unknown kinds are read as opaque bytes; whoever replays a log passes over those from
-/// [`EntryKind::OPTIONAL`] on alone.
+/// The type of an entry. Unknown kinds decode as opaque bytes, but replay may skip only those from
+/// [`EntryKind::OPTIONAL`] on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryKind(pub u8);
 
@@ -21,46 +21,47 @@ impl EntryKind {
     pub const HINT: Self = Self(4);
     /// A lease of hybrid time.
     pub const HLC_LEASE: Self = Self(5);
-    /// A line of the table of actors.
+    /// An entry of the actor table.
     pub const ACTOR: Self = Self(6);
     /// A policy of a key prefix.
     pub const POLICY: Self = Self(7);
-    /// A key that an owner lacks, or that it lacks no more.
+    /// Adds a key to an owner's missed list, or removes it.
     pub const MISSED: Self = Self(8);
-    /// Changed cells of a collection, or a part of a long string: in opaque bytes,
+    /// A collection delta or a string patch. The opaque body is
     /// `| partition 2 | database 1 | token 8 | key length varint | key | delta ... |`.
     pub const DELTA: Self = Self(10);
     /// A piece of a group that is too long to be written at once ([`super::pieces()`]).
     pub const PIECE: Self = Self(11);
-    /// A partition that was given up: what stood of it before this is gone.
+    /// A partition was released, so its earlier entries no longer count.
     pub const GIVEN_UP: Self = Self(12);
-    /// How far the node knows its partitions: rests on nothing that stands behind it.
+    /// The floors of the node's partitions. They depend only on earlier entries.
     pub const FLOORS: Self = Self(13);
-    /// What the next entry has of a key came from another node as it is, and met something here: that is not in it.
+    /// The next entry holds a key's state as another node sent it. It was merged with local state that the entry does
+    /// not include.
     pub const BESIDE: Self = Self(17);
-    /// Hash trees of a partition: worth something while nothing else stands behind them.
+    /// The Merkle trees of a partition. They are valid only if the log ends with such entries.
     pub const HASHES: Self = Self(16);
-    /// Of a backup: a record by itself, `| database 1 | key length varint | key | record ... |`.
+    /// In a backup, a self-contained record: `| database 1 | key length varint | key | record ... |`.
     pub const SAVED: Self = Self(14);
-    /// Of a backup: what it is of, words each with its length (varint) before it.
+    /// In a backup, its metadata: strings, each preceded by its length as a varint.
     pub const ABOUT: Self = Self(15);
-    /// Kinds from here on say nothing that a version which does not know them would miss.
+    /// A release that does not know a kind from this number on can safely skip it.
     pub const OPTIONAL: Self = Self(128);
 }
 
-/// Flag bit: with this entry the key came to exist.
+/// Flag bit: this entry created the key.
 pub const APPEARED: u8 = 1;
-/// Flag bit: with this entry the key ceased to exist.
+/// Flag bit: this entry removed the key.
 pub const VANISHED: u8 = 2;
 
 /// One entry of a group, borrowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryRef<'a> {
-    /// What it is.
+    /// The type of the entry.
     pub kind: EntryKind,
     /// Whether a key appeared ([`APPEARED`]) or vanished ([`VANISHED`]).
     pub flags: u8,
-    /// What it holds.
+    /// The contents.
     pub body: Body<'a>,
 }
 
@@ -80,23 +81,23 @@ pub enum Body<'a> {
         /// The encoded record.
         record: &'a [u8],
     },
-    /// Bytes that the log does not look into.
+    /// Bytes that the log does not interpret.
     Opaque(&'a [u8]),
 }
 
 impl EntryRef<'_> {
-    /// Whether the key came to exist with this entry.
+    /// Whether this entry created the key.
     pub fn appeared(&self) -> bool {
         self.flags & APPEARED != 0
     }
 
-    /// Whether the key ceased to exist with this entry.
+    /// Whether this entry removed the key.
     pub fn vanished(&self) -> bool {
         self.flags & VANISHED != 0
     }
 }
 
-/// Appends a record entry to a staging buffer.
+/// Appends a record entry to a batch buffer.
 #[inline]
 pub fn append_record(
     out: &mut Vec<u8>,
@@ -113,7 +114,7 @@ pub fn append_record(
     append_bytes(out, record);
 }
 
-/// The same without the record, of which only the length is written: it is put in later.
+/// Like [`append_record`], but stops after the record's length. The caller adds the record later.
 pub fn append_record_head(
     out: &mut Vec<u8>,
     flags: u8,
@@ -126,7 +127,7 @@ pub fn append_record_head(
     append_varint(out, record_len as u64);
 }
 
-/// The same with key and record in parts, which are written one after the other.
+/// Like [`append_record`], with the key and the record given as slices to concatenate.
 pub fn append_record_parts(
     out: &mut Vec<u8>,
     flags: u8,
@@ -143,8 +144,8 @@ pub fn append_record_parts(
     }
 }
 
-/// The same with a record that `write` appends to the buffer by itself, and does nothing else to it.
-/// A record of 128 bytes or more is moved by a byte or so afterwards, to make room for its length.
+/// Like [`append_record`], but `write` appends the record, and must leave earlier bytes alone. A record of 128 bytes or
+/// more is then shifted to make room for its longer length prefix.
 #[inline]
 pub fn append_record_with(
     out: &mut Vec<u8>,
@@ -167,7 +168,7 @@ pub fn append_record_with(
     }
 }
 
-/// Appends a delta of a key to a staging buffer.
+/// Appends a delta entry to a batch buffer.
 pub fn append_delta(
     out: &mut Vec<u8>,
     flags: u8,
@@ -266,7 +267,7 @@ impl<'a> Entries<'a> {
         self.left.len()
     }
 
-    /// The flags of the next entry; none if there is none.
+    /// The flags of the next entry, or 0 at the end.
     #[inline]
     pub fn next_flags(&self) -> u8 {
         self.left.get(1).copied().unwrap_or(0)
@@ -324,7 +325,7 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// A change of a key's state, as the bytes of a [`EntryKind::DELTA`] entry have it.
+/// The parsed body of an [`EntryKind::DELTA`] entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeltaRef<'a> {
     /// The key's partition.

@@ -1,5 +1,5 @@
-//! Headers, groups and seals to bytes and back. Reading is total: any bytes give a value or nothing,
-//! nothing is allocated, and no length is believed before it is compared with what is there.
+//! Encodes and parses segment headers, groups and seals. Parsing never panics or allocates, and checks every length
+//! against the available bytes.
 
 use crc32fast::Hasher;
 
@@ -7,16 +7,15 @@ use crate::types::WallMs;
 
 /// The format that this program writes.
 pub const VERSION: u32 = 1;
-/// No payload is longer; a group takes one write call and one allocation to read.
+/// The longest payload. A group is written with one call, and read into one allocation.
 pub const MAX_GROUP_BYTES: usize = u32::MAX as usize;
 
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"dynamlog";
 pub(super) const HEADER_BYTES: usize = 44;
 pub(super) const GROUP_HEADER_BYTES: usize = 32;
-/// A seal with its payload.
+/// The size of a seal's payload.
 pub(super) const SEAL_PAYLOAD_BYTES: usize = 28;
 
-/// The head of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) salt: u32,
@@ -25,21 +24,21 @@ pub(super) struct SegmentHeader {
     pub(super) created: WallMs,
 }
 
-/// Why a header is none.
+/// Why a segment header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderFault {
     Bad,
     UnknownVersion(u32),
 }
 
-/// What a group is; told by its magic, which is the segment's salt plus this.
+/// The type of a group. Its magic number is the segment's salt plus this value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GroupKind {
     /// Entries.
     Data = 0,
     /// The end of a sealed segment.
     Seal = 1,
-    /// Put in by `set_aside`: groups up to this sequence are lost, and an operator accepted it.
+    /// Written by `set_aside`: an operator has accepted the loss of the groups up to this sequence number.
     Skip = 2,
 }
 
@@ -100,7 +99,7 @@ impl SegmentHeader {
         let salt = fields.u32()?;
         let [segment, first_sequence, created] = [fields.u64()?, fields.u64()?, fields.u64()?];
         if first_sequence == 0 || first_sequence == u64::MAX {
-            return None; // no writer gives these to a group
+            return None; // never valid as a sequence number
         }
         Some((
             version,
@@ -114,7 +113,7 @@ impl SegmentHeader {
     }
 }
 
-/// The header of a group, and its checksum. The payload must not be longer than a `u32` tells.
+/// Writes a group's header to `out`, and returns the checksum. The payload's length must fit a `u32`.
 pub(super) fn group_header(
     salt: u32,
     kind: GroupKind,
@@ -213,7 +212,7 @@ impl Chain {
     }
 }
 
-/// Little-endian integers, one after the other.
+/// A reader of consecutive little-endian integers.
 pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
 impl Fields<'_> {

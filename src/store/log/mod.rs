@@ -1,14 +1,14 @@
-//! The commit log: append-only segments of groups, each group one write call and one checksum.
+//! The commit log: append-only segments of commit groups. Each group has one checksum and takes one write call.
 //!
-//! What was acknowledged is here before anything else knows it; the tree gets it later. A group
-//! carries resulting state, never operations, so that replaying twice is replaying once. Sequence
-//! numbers of groups are consecutive across segments. `docs/internals/log-format.md` has every byte.
+//! A write reaches the log before it is acknowledged, and the LSM tree later. Groups hold resulting state rather than
+//! operations, so replay is idempotent. Sequence numbers are consecutive across segments.
+//! `docs/internals/log-format.md` specifies the bytes.
 //!
-//! What is always true: a torn tail is cut only at the very end of the last segment, where nothing
-//! valid stands behind it and the disk gives every byte; anything else that does not verify is
-//! [`Damage`], and [`Log::open`] refuses it. Once an append or a sync has failed, the log is failed
-//! for good: nobody knows what the kernel still holds, and a second fsync would say "done" for bytes
-//! that are gone. The exception is an append that finds the disk full: see [`LogError::Full`].
+//! Recovery truncates a torn tail only at the end of the last segment, and only if no valid group follows and every
+//! byte is readable. Any other invalid data is [`Damage`], which [`Log::open`] rejects.
+//!
+//! A failed append or fsync fails the log permanently. The state of the page cache is then unknown, and a second fsync
+//! could report success for lost bytes. The exception is an append to a full disk: see [`LogError::Full`].
 //!
 //! ```text
 //!  log-0000000000000001.seg                       log-0000000000000002.seg
@@ -50,18 +50,17 @@ pub use writer::Log;
 /// How a log is opened.
 #[derive(Clone, Copy, Debug)]
 pub struct LogConfig {
-    /// A segment is full beyond this. Small enough to be dropped soon after the tree has it, large
-    /// enough that sealing is rare.
+    /// The size at which a segment is full. It should be small enough that segments are deleted soon after a flush, and
+    /// large enough that sealing is rare.
     pub segment_bytes: u64,
-    /// Random bits that stand before each group of the segments made from now on. A client cannot
-    /// know them, so no value it stores can pass for a group when a damaged segment is searched.
+    /// Random bits that start each group in new segments. Clients cannot know them, so a stored value cannot be
+    /// mistaken for a group when a damaged segment is searched.
     pub salt: u32,
-    /// The wall clock, for the header of a segment made by opening.
+    /// The wall time for the segment header, if opening creates a segment.
     pub now: WallMs,
     /// The high-water mark, when there is one: a log that ends before it is damaged.
     pub mark: Option<Mark>,
-    /// The last segment whose records are all in the tree, as the tree says; 0: none. Earlier
-    /// segments may be gone, later ones may not.
+    /// The last segment that the LSM tree reports as fully flushed, or 0 for none. All later segments must exist.
     pub applied: u64,
 }
 
@@ -82,7 +81,7 @@ impl Default for LogConfig {
 pub struct Damage {
     /// The segment's number.
     pub segment: u64,
-    /// The first byte that is not good.
+    /// The offset of the first invalid byte.
     pub offset: u64,
     /// What is wrong there.
     pub reason: Reason,
@@ -96,27 +95,27 @@ pub enum Reason {
     /// The segment's header does not verify.
     #[error("bad segment header")]
     BadHeader,
-    /// Written by a version of this program that knows more.
+    /// The segment was written by a later release.
     #[error("unknown segment format version {0}")]
     UnknownVersion(u32),
-    /// A file that calls itself another segment.
+    /// The segment number in the header differs from the file name.
     #[error("the header says segment {0}")]
     WrongSegment(u64),
-    /// A group that does not verify, with good ones behind it.
+    /// An invalid group is followed by valid ones.
     #[error("bad group before good ones")]
     BadGroup,
-    /// Something does not verify where the disk does not give all of the segment. It may another time.
+    /// Validation failed, and part of the segment could not be read. A later read may succeed.
     #[error("part of the segment is unreadable")]
     Unreadable,
-    /// A group that verifies but holds what no writer writes.
+    /// A group has a valid checksum but malformed entries.
     #[error("malformed entry in a group")]
     MalformedEntry,
     /// Groups are missing between two that verify.
     #[error("sequence gap: expected {expected}, found {found}")]
     SequenceGap {
-        /// The sequence that had to come.
+        /// The expected sequence number.
         expected: u64,
-        /// The one that came.
+        /// The sequence number found.
         found: u64,
     },
     /// A segment is not there.
@@ -128,7 +127,7 @@ pub enum Reason {
     /// The counts or the checksum of a seal are not those of its segment.
     #[error("seal does not fit its segment")]
     WrongSeal,
-    /// Bytes behind a seal.
+    /// Data follows the seal.
     #[error("bytes after the seal")]
     AfterSeal,
     /// The log ends before what was fsynced.
@@ -156,7 +155,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Goes on with when the last good group was written, if there is one.
+/// A message suffix with the time of the last good group. Empty if there is none.
 fn last_good(time: WallMs) -> String {
     match time {
         WallMs(0) => String::new(),
@@ -164,14 +163,14 @@ fn last_good(time: WallMs) -> String {
     }
 }
 
-/// Why the log refused.
+/// Why a log operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The log is damaged before its end. Nothing was changed.
     #[error("the log is damaged: {0}")]
     Damaged(Damage),
-    /// An earlier append or sync failed, or this one did. What it was to write may or may not be
-    /// found after a restart; it must not be acknowledged, and neither may anything later.
+    /// This or an earlier append or fsync failed. Its data may or may not survive a restart. Neither it nor any later
+    /// write may be acknowledged.
     #[error("the log has failed: {0}")]
     Failed(String),
     /// The disk is full. The groups up to this sequence wait in memory, in order, for [`Log::resume`]. They must not
@@ -184,7 +183,7 @@ pub enum LogError {
     /// A rotation is under way already. Nothing was written.
     #[error("a rotation is under way")]
     Rotating,
-    /// Reading, opening, making or unlinking a file failed; the log itself is as it was.
+    /// Reading, opening, creating or deleting a file failed. The log is unchanged.
     #[error("{0}")]
     Io(#[from] io::Error),
 }

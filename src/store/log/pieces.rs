@@ -1,19 +1,19 @@
-//! Groups that are too long to hold up everybody else's: written in pieces, each a group of its own with one
-//! entry, between which other groups may stand. Read back, the last piece stands for all of them; a group
-//! whose last piece is missing was never acknowledged, and is nothing.
+//! Splits a large group into pieces, so that writing it does not block other writers. Each piece is a group with one
+//! entry, and other groups may come between them. On replay, the large group takes effect at its last piece. If that
+//! piece is missing, the group was never acknowledged and is ignored.
 //!
 //! ```text
 //!   piece   length of the whole (varint) | bytes still to come (varint) | bytes
 //! ```
 //!
-//! What is always true: one group at a time is written so, all of it in one segment.
+//! Invariant: only one large group is written at a time, and all its pieces are in one segment.
 
 use super::entry::{EntryKind, append_opaque, append_varint};
 
-/// Bytes in one piece: written in a tenth of a millisecond.
+/// The size of a piece. Writing it takes about 0.1 ms.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The entries of these pieces, one to a group.
+/// Splits a payload into piece entries. Each must be appended as its own group.
 pub fn pieces(payload: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let (whole, mut left) = (payload.len(), payload.len());
     payload.chunks(PIECE_BYTES).map(move |bytes| {
@@ -28,7 +28,7 @@ pub fn pieces(payload: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Puts pieces together as they are read.
+/// Reassembles pieces during replay.
 #[derive(Debug, Default)]
 pub struct Pieces {
     bytes: Vec<u8>,
@@ -36,13 +36,13 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Takes the bytes of the next one; the payload, if it was the last.
+    /// Adds the next piece. Returns the payload if this was the last one.
     pub fn take(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         let mut reader = piece;
         let (whole, left) = (take_varint(&mut reader)?, take_varint(&mut reader)?);
         let upto = left.checked_add(reader.len() as u64)?;
         if upto == whole {
-            // The first of a group: one before it that has no end was cut off by a crash.
+            // A first piece. Discard any unfinished group, which a crash interrupted.
             self.bytes.clear();
         } else if upto != self.left {
             return None;

@@ -1,4 +1,4 @@
-//! Judging a whole log: which segments matter, what is a torn tail, what is damage.
+//! Examines an entire log: finds the segments to replay, and distinguishes a torn tail from damage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,19 +8,19 @@ use super::{Damage, LogConfig, Reason};
 use crate::store::disk::Disk;
 use crate::types::WallMs;
 
-/// Beyond this the list is long enough: some file has a wild number.
+/// Stop listing missing segments after this many. Some file must have a bogus number.
 pub(super) const TOO_MUCH_DAMAGE: usize = 1000;
 
-/// What opening found.
+/// The result of examining a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Segments that hold something not known to be in the tree.
+    /// The number of segments that may have unflushed data.
     pub segments: u64,
-    /// Groups in them.
+    /// The number of groups in those segments.
     pub groups: u64,
-    /// Entries in those.
+    /// The number of entries in those groups.
     pub entries: u64,
-    /// Sequences that an operator once accepted as lost.
+    /// The number of groups that an operator has accepted as lost.
     pub accepted_losses: u64,
     /// Bytes cut from the end of the last segment.
     pub torn_bytes: u64,
@@ -28,23 +28,23 @@ pub struct Recovery {
     pub last_sequence: u64,
     /// The wall time of the last good group.
     pub last_good_time: WallMs,
-    /// The first damage. A log with one does not open.
+    /// The first damage found. A damaged log does not open.
     pub damage: Option<Damage>,
 }
 
 /// The segments of a log, as found, with everything that is wrong.
 pub(super) struct Examination {
-    /// Scans of the segments that matter, by number.
+    /// The length and scan result of each segment to replay, by segment number.
     pub(super) scans: BTreeMap<u64, (u64, Scan)>,
-    /// Segments that the tree has already and nobody has unlinked yet, with their lengths.
+    /// The lengths of segments that are flushed but not yet deleted.
     pub(super) applied: BTreeMap<u64, u64>,
-    /// A last file that was made but never began: prepared, or torn within its header.
+    /// A last segment file without a valid header, because it was only prepared or its header is torn.
     pub(super) stillborn: Option<u64>,
     pub(super) damage: Vec<Damage>,
     pub(super) recovery: Recovery,
 }
 
-/// Reads all segments and judges them. Changes nothing.
+/// Reads and validates the segments. Changes nothing.
 pub(super) fn examine<D: Disk>(disk: &D, config: &LogConfig) -> io::Result<Examination> {
     let mut numbers: Vec<u64> = disk
         .list()?
@@ -102,7 +102,7 @@ impl Examination {
         });
     }
 
-    /// Takes in one segment; gives the sequence that the next has to begin with.
+    /// Examines one segment. Returns the sequence number with which the next one must start.
     fn add<D: Disk>(
         &mut self,
         disk: &D,
@@ -120,7 +120,7 @@ impl Examination {
         total.last_sequence = scan.next_sequence.saturating_sub(1);
         match &scan.end {
             End::Bad(reason) => self.note(number, scan.good as u64, reason.clone()),
-            // A file behind this one that has begun: this one was synced whole before.
+            // A later segment has data, so this one must have been sealed and synced.
             End::Open | End::Torn if !is_last || self.begun_behind() => {
                 let reason = if scan.header.is_some() {
                     Reason::NotSealed
@@ -137,16 +137,16 @@ impl Examination {
         Ok(next)
     }
 
-    /// Whether the stillborn last file has bytes: its header was being written, which happens only
-    /// once the segment before it is sealed and synced.
+    /// Whether the headerless last file has any bytes. A header is written only after the previous segment is sealed
+    /// and synced.
     fn begun_behind(&self) -> bool {
         self.stillborn.is_some() && self.recovery.torn_bytes > 0
     }
 
     fn judge_end(&mut self, config: &LogConfig, last: u64) {
         if last <= config.applied && !self.scans.contains_key(&config.applied) {
-            // The segment in use is never dropped, so that some file is later than the applied one
-            // unless the applied one is the last, sealed, with its successor not yet made.
+            // The current segment is never deleted, so a file after the applied segment must exist. The exception is an
+            // applied segment that is sealed and still present, with no successor yet.
             if config.applied > 0 {
                 self.note(config.applied, 0, Reason::MissingSegment);
             }

@@ -1,4 +1,4 @@
-//! `dynamo check --data-dir`: what stands in a log, and every problem at once.
+//! `dynamo check --data-dir`: reports the contents of a log and all its problems.
 
 use std::fmt;
 use std::io;
@@ -8,14 +8,14 @@ use super::scan::{End, segment_name};
 use super::{Damage, LogConfig, last_good};
 use crate::store::disk::Disk;
 
-/// The state of a log that nobody has open.
+/// The state of a log that is not open.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The segments that matter, in order.
+    /// The segments to replay, in order.
     pub segments: Vec<SegmentReport>,
-    /// Segments that the tree has already.
+    /// The number of segments already flushed to the LSM tree.
     pub applied_segments: u64,
-    /// All in all.
+    /// Totals for the entire log.
     pub recovery: Recovery,
     /// Everything that is wrong. Empty: the log opens.
     pub damage: Vec<Damage>,
@@ -28,9 +28,9 @@ pub struct SegmentReport {
     pub segment: u64,
     /// Its length.
     pub bytes: u64,
-    /// Its good groups, up to the first that is not.
+    /// The number of groups before the first invalid one.
     pub groups: u64,
-    /// Entries in those.
+    /// The number of entries in those groups.
     pub entries: u64,
     /// Whether it ends with a good seal.
     pub sealed: bool,

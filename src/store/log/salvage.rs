@@ -1,9 +1,8 @@
-//! `dynamo check --accept-loss`: makes a damaged log open again, keeping all that verifies.
+//! `dynamo check --accept-loss`: repairs a damaged log so that it opens, keeping all valid groups.
 //!
-//! Each damaged segment is written anew from the groups in it that verify, before the damage and
-//! after it; a *skip* group stands where sequences are lost, so that the gap is on record and never
-//! taken for damage again. The damaged file stays beside it as `*.damaged`. May be killed and run
-//! again at any point.
+//! Each damaged segment is rewritten from its valid groups, both before and after the damage. A *skip* group records
+//! each range of lost sequence numbers, so that the gap is not reported as damage again. The original file is kept as
+//! `*.damaged`. The process can be killed and rerun at any point.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,20 +18,20 @@ use super::{Damage, LogConfig, LogError, Reason};
 use crate::store::disk::{Disk, DiskFile};
 use crate::types::WallMs;
 
-/// What was set aside.
+/// The result of salvaging a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetAside {
-    /// All that was wrong.
+    /// All damage found.
     pub damage: Vec<Damage>,
     /// The damaged files, under their new names.
     pub renamed: Vec<String>,
-    /// Groups kept in the segments written anew.
+    /// The number of groups kept in rewritten segments.
     pub kept_groups: u64,
-    /// Sequences of groups that are gone.
+    /// The sequence numbers of lost groups.
     pub lost: Vec<LostRange>,
 }
 
-/// Sequences that are gone, both ends included.
+/// An inclusive range of lost sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostRange {
     /// The first.
@@ -41,7 +40,7 @@ pub struct LostRange {
     pub last: u64,
 }
 
-/// A segment being written anew.
+/// The contents of a segment that is being rewritten.
 struct Image {
     salt: u32,
     out: Vec<u8>,
@@ -53,7 +52,7 @@ struct Image {
     time: WallMs,
 }
 
-/// Sets damage aside. A log without damage is left as it is; one of a later version is refused.
+/// Salvages a damaged log. Leaves an intact log unchanged, and rejects one from a later release.
 pub fn set_aside<D: Disk>(disk: &D, config: &LogConfig) -> Result<SetAside, LogError> {
     finish_interrupted(disk)?;
     let found = examine(disk, config)?;
@@ -85,7 +84,7 @@ pub fn set_aside<D: Disk>(disk: &D, config: &LogConfig) -> Result<SetAside, LogE
     Ok(done)
 }
 
-/// Goes through all segments that there must be and writes those anew that are not whole.
+/// Checks every segment that should exist, and rewrites those that are damaged or missing.
 fn rewrite<D: Disk>(
     disk: &D,
     config: &LogConfig,
@@ -147,7 +146,7 @@ fn finish_interrupted<D: Disk>(disk: &D) -> io::Result<()> {
         if names.iter().any(|name| name == segment) {
             disk.unlink(name)?;
         } else {
-            // The damaged file is renamed only once its successor is written and synced.
+            // The damaged file is renamed only after its replacement is synced, so this file is complete.
             disk.rename(name, segment)?;
         }
     }
@@ -168,7 +167,7 @@ fn header_of<D: Disk>(
         .filter(|header| header.segment == number))
 }
 
-/// The sequence that the log begins with, as far as anything says so.
+/// The first sequence number in any valid header or group, or 1 if there is none.
 fn first_sequence<D: Disk>(
     disk: &D,
     present: &BTreeSet<u64>,
@@ -189,7 +188,7 @@ fn first_sequence<D: Disk>(
     Ok(1)
 }
 
-/// The salt of a segment: from its header, its first group, or whichever of the log's fits.
+/// Finds a segment's salt in its header, in its first group, or by trying the salts of other segments.
 fn salt_of(bytes: &[u8], salts: &BTreeSet<u32>) -> Option<u32> {
     let header = SegmentHeader::parse(bytes).ok().map(|header| header.salt);
     header.or_else(|| salt_of_first_group(bytes)).or_else(|| {
@@ -198,7 +197,7 @@ fn salt_of(bytes: &[u8], salts: &BTreeSet<u32>) -> Option<u32> {
     })
 }
 
-/// The name under which something damaged is set aside: one that nothing has yet.
+/// An unused name under which to keep a damaged file or directory.
 pub fn name_aside(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let plain = format!("{name}.damaged");
     let numbered = (2..).map(|count| format!("{name}.damaged-{count}"));
@@ -251,7 +250,7 @@ impl Image {
         }
     }
 
-    /// Takes over every group that verifies and comes later than what is here.
+    /// Copies every valid group whose sequence number follows those already copied.
     fn salvage(&mut self, bytes: &[u8], done: &mut SetAside) {
         let mut offset = Some(HEADER_BYTES);
         while let Some(at) = offset {
@@ -277,7 +276,7 @@ impl Image {
         }
     }
 
-    /// Records that the sequences before `sequence` which are not here are lost.
+    /// Records any missing sequence numbers before `sequence` as lost.
     fn skip_to(&mut self, sequence: u64, lost: &mut Vec<LostRange>) {
         if sequence > self.next {
             lost.push(LostRange {

@@ -1,5 +1,4 @@
-//! Entries of a backup, which is a log without a node: its records, each by itself, and words that say what it
-//! is of.
+//! The entries of a backup. A backup uses the log format, and holds self-contained records and metadata strings.
 
 use super::entry::{Entries, EntryKind, append_bytes, append_opaque, append_varint};
 use crate::types::Database;
@@ -15,14 +14,14 @@ pub fn append_saved(out: &mut Vec<u8>, database: Database, key: &[u8], record: &
     out.extend_from_slice(record);
 }
 
-/// A record, as the bytes of a [`EntryKind::SAVED`] entry have it.
+/// The parsed body of an [`EntryKind::SAVED`] entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedRef<'a> {
     /// Its database.
     pub database: Database,
     /// The key.
     pub key: &'a [u8],
-    /// The record, which names its actors by itself.
+    /// The record, which includes its own actor table.
     pub record: &'a [u8],
 }
 
@@ -41,14 +40,14 @@ impl<'a> SavedRef<'a> {
     }
 }
 
-/// Appends words that say what a backup is of.
+/// Appends a backup's metadata strings.
 pub fn append_about(out: &mut Vec<u8>, words: &[&[u8]]) {
     let mut bytes = Vec::new();
     words.iter().for_each(|word| append_bytes(&mut bytes, word));
     append_opaque(out, EntryKind::ABOUT, &bytes);
 }
 
-/// The words of an [`EntryKind::ABOUT`] entry; `None`: they do not parse.
+/// Parses the strings of an [`EntryKind::ABOUT`] entry. Returns `None` if it is malformed.
 pub fn about(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut inner = Entries::new(bytes);
     let mut words = Vec::new();

@@ -1,5 +1,5 @@
-//! Reading segments back: one walk that verifies, counts and hands out, used by opening, replay,
-//! report and salvage alike, so that they cannot disagree about what is good.
+//! Scans a segment: validates, counts and visits its groups. Opening, replay, reports and salvage share this scan, so
+//! they agree on what is valid.
 
 use std::io;
 
@@ -19,13 +19,13 @@ pub(super) enum End {
     Sealed,
     /// After a whole group: the segment is still being written.
     Open,
-    /// Within something that does not verify, with nothing behind it that does.
+    /// With invalid data that no valid group follows.
     Torn,
     /// With damage at `good`.
     Bad(Reason),
 }
 
-/// What a walk over one segment found.
+/// The result of scanning one segment.
 #[derive(Clone, Debug)]
 pub(super) struct Scan {
     pub(super) header: Option<SegmentHeader>,
@@ -35,7 +35,7 @@ pub(super) struct Scan {
     pub(super) next_sequence: u64,
     pub(super) last_time: WallMs,
     pub(super) chain: Chain,
-    /// Bytes up to here are good.
+    /// The length of the valid prefix.
     pub(super) good: usize,
     pub(super) end: End,
 }
@@ -45,15 +45,15 @@ pub fn segment_name(segment: u64) -> String {
     format!("log-{segment:016x}.seg")
 }
 
-/// The segment that a file name names.
+/// Parses the segment number from a file name.
 pub(super) fn segment_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
     let segment = u64::from_str_radix(digits, 16).ok()?;
     (segment_name(segment) == name).then_some(segment)
 }
 
-/// Reads a segment and walks it. Zeros stand for what the device does not give. That was written, and may have been
-/// acknowledged: it is never taken for a torn tail.
+/// Reads and scans a segment. Unreadable parts read as zeros. They were written and may have been acknowledged, so they
+/// never count as a torn tail.
 pub(super) fn read_segment<D: Disk>(
     disk: &D,
     segment: u64,
@@ -76,8 +76,8 @@ pub(super) fn read_segment<D: Disk>(
     Ok((bytes, scan))
 }
 
-/// Walks a segment's bytes as far as they are good, and shows each group of entries to `visit`.
-/// `expected` is the sequence that has to come first, when it is known.
+/// Scans the valid prefix of a segment, and calls `visit` with each data group. `expected` is the first sequence
+/// number, if it is known.
 pub(super) fn scan_segment(
     bytes: &[u8],
     segment: u64,
@@ -102,7 +102,7 @@ pub(super) fn scan_segment(
             return scan;
         }
         Err(HeaderFault::Bad) => {
-            // A header cut off while it was written has nothing behind it, or zeros.
+            // A torn header is followed by nothing, or by zeros.
             let begun = bytes.iter().skip(HEADER_BYTES).any(|&byte| byte != 0);
             scan.end = if begun {
                 End::Bad(Reason::BadHeader)
@@ -205,7 +205,7 @@ pub(super) fn count_entries(payload: &[u8]) -> Option<u64> {
     Entries::new(payload).try_fold(0, |count, entry| entry.ok().map(|_| count + 1))
 }
 
-/// The salt of a segment without a header, as its first group shows it.
+/// Recovers a segment's salt from its first group, when the header is damaged.
 pub(super) fn salt_of_first_group(bytes: &[u8]) -> Option<u32> {
     let first = bytes.get(HEADER_BYTES..)?;
     let magic = u32::from_le_bytes(*first.first_chunk::<4>()?);
@@ -214,8 +214,8 @@ pub(super) fn salt_of_first_group(bytes: &[u8]) -> Option<u32> {
         .find(|&salt| parse_group(salt, first).is_some())
 }
 
-/// Shows every entry from `from_segment` on, with the sequence of its group, in order. Stops with
-/// the damage when there is any; a torn tail of the last segment ends it quietly.
+/// Calls `visit` with each entry and its group's sequence number, in order, starting at `from_segment`. Damage is an
+/// error. A torn tail in the last segment just ends the replay.
 pub fn replay<D: Disk>(
     disk: &D,
     from_segment: u64,
@@ -226,7 +226,7 @@ pub fn replay<D: Disk>(
     let numbers: Vec<u64> = numbers.filter(|&number| number >= from_segment).collect();
     let mut last = None;
     for &number in numbers.iter().rev() {
-        // Behind a prepared file nothing has begun, so that the one before it may still be open.
+        // An empty file was only prepared, so the segment before it may still be open.
         if last.is_none() && disk.length(&segment_name(number))? > 0 {
             last = Some(number);
         }

@@ -1,4 +1,4 @@
-//! What is done with the log off its lock: fsyncs, and the slow half of a rotation.
+//! Operations that run without the log's lock: fsyncs, and the slow half of a rotation.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use super::LogError;
 use super::scan::segment_name;
 use crate::store::disk::{Disk, DiskFile};
 
-/// A place in the log: all groups up to this one.
+/// A position in the log, which covers all groups up to a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Synced {
     /// The segment in use.
@@ -21,7 +21,7 @@ pub struct Synced {
 #[derive(Clone, Default)]
 pub(super) struct Failure(pub(super) Arc<OnceLock<String>>);
 
-/// What the log takes of the disk, for whoever cannot wait for its lock: it is held while the disk writes.
+/// The log's disk usage. It is readable without the log's lock, which is held during disk writes.
 #[derive(Debug, Default)]
 pub struct Extent {
     segments: AtomicU64,
@@ -72,14 +72,14 @@ pub struct Prepared<D: Disk> {
     pub(super) _turn: Arc<()>,
 }
 
-/// A segment that nobody needs any more.
+/// A flushed segment that can be deleted.
 pub struct Spent<D: Disk> {
     pub(super) disk: D,
     pub(super) number: u64,
 }
 
 impl<D: Disk> Spent<D> {
-    /// Takes its file from the disk: for a long one some tenths of a second, in which nobody may wait for the lock.
+    /// Deletes the file. That can take several tenths of a second, so do not hold the log's lock.
     pub fn unlink(&self) -> Result<(), LogError> {
         match self.disk.unlink(&segment_name(self.number)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
@@ -95,7 +95,7 @@ impl Failure {
             .map_or(Ok(()), |reason| Err(LogError::Failed(reason.clone())))
     }
 
-    /// Fails the log for good; the first reason stays.
+    /// Fails the log permanently. Only the first reason is kept.
     pub(super) fn fail<T>(&self, what: &str, name: &str, error: &io::Error) -> Result<T, LogError> {
         let reason = self.0.get_or_init(|| format!("{what} {name}: {error}"));
         Err(LogError::Failed(reason.clone()))
@@ -103,13 +103,13 @@ impl Failure {
 }
 
 impl<F: DiskFile> SyncHandle<F> {
-    /// Up to where [`SyncHandle::sync`] will make the log durable.
+    /// The position up to which [`SyncHandle::sync`] will make the log durable.
     pub fn synced(&self) -> Synced {
         self.synced
     }
 
-    /// Makes durable what was appended when the handle was taken, and says up to where. An error
-    /// fails the log.
+    /// Fsyncs the groups that were appended before the handle was taken, and returns their position. An error fails the
+    /// log.
     pub fn sync(&self) -> Result<Synced, LogError> {
         self.failure.check()?;
         match self.file.sync() {
@@ -122,9 +122,11 @@ impl<F: DiskFile> SyncHandle<F> {
 }
 
 impl<D: Disk> Rotation<D> {
-    /// Syncs what the full segment holds so far and makes the next one's file, durably. Groups go on
-    /// to the full segment meanwhile, so that only a short sync is left to do under the lock. They go on to it, too,
-    /// where no file can be made, for want of descriptors say: [`LogError::Io`], and another rotation may begin.
+    /// Syncs the full segment, so that little is left to sync under the lock, and durably creates the next file.
+    /// Appends to the full segment continue meanwhile.
+    ///
+    /// If the file cannot be created, for example for lack of descriptors, this returns [`LogError::Io`]. Appends then
+    /// still continue, and the rotation can be retried.
     pub fn prepare(self) -> Result<Prepared<D>, LogError> {
         let Synced { segment, .. } = self.sync.sync()?;
         let segment = segment.saturating_add(1);
@@ -135,7 +137,7 @@ impl<D: Disk> Rotation<D> {
                 segment,
                 _turn: self.turn,
             }),
-            // Somebody else's, or one of ours whose name could not be made durable.
+            // Another process created the file, or an earlier attempt failed to make its name durable.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 self.sync.failure.fail("creation of", &name, &error)
             }

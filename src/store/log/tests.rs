@@ -1,4 +1,4 @@
-//! The log as its owner sees it: opening, writing, rotating, dropping, replaying, failing.
+//! Tests of the log's interface: opening, appending, rotation, deletion, replay and failures.
 
 use super::*;
 use crate::store::disk::simulated::{Fault, Operation, SimDisk, Survival};
@@ -68,7 +68,7 @@ pub(super) fn drop_through<D: Disk>(log: &mut Log<D>, segment: u64) -> u64 {
     dropped
 }
 
-/// The sequences that a replay shows, having checked that each group is what was written.
+/// Replays the log, checks the contents of each group, and returns the sequence numbers.
 pub(super) fn replayed<D: Disk>(disk: &D) -> Vec<u64> {
     let mut groups: Vec<u64> = Vec::new();
     let mut bytes = Vec::new();
@@ -285,7 +285,7 @@ fn a_failed_log_stays_failed() {
     }
 }
 
-/// Clients had all descriptors for a moment, and nothing was written until a restart.
+/// Regression test: after clients briefly used all file descriptors, writes failed until a restart.
 #[test]
 fn groups_go_on_where_the_next_segment_cannot_be_made_yet() {
     let disk = SimDisk::new();
@@ -303,7 +303,7 @@ fn groups_go_on_where_the_next_segment_cannot_be_made_yet() {
     assert_eq!(replayed(&disk), (1..=20).collect::<Vec<_>>());
 }
 
-/// Its name may be one that could not be made durable: nobody may say later that it is.
+/// The file may come from an attempt that failed to sync its name, so it must never be treated as durable.
 #[test]
 fn a_segment_that_is_there_already_fails_the_log() {
     let disk = SimDisk::new();
@@ -328,7 +328,7 @@ fn failing_any_call_loses_no_synced_group_and_fails_for_good() {
             if let Ok((mut log, _)) = Log::open(disk.clone(), config()) {
                 while log.failed().is_none() && appended < 40 {
                     append(&mut log, 3);
-                    // A short write is a full disk, which has room again at once.
+                    // A short write counts as a full disk. Here space is available again immediately.
                     let _ = log.resume();
                     appended = log.position().sequence;
                     if let Ok(position) = log.sync() {
@@ -392,8 +392,8 @@ fn a_crash_after_any_call_keeps_every_synced_group() {
     }
 }
 
-/// The segment in use was the only one left, and its header had never been synced: a power cut took it,
-/// and an idle node did not start again.
+/// Regression test: the only remaining segment had an unsynced header. After a power loss, an idle node failed to
+/// start.
 #[test]
 fn what_is_dropped_leaves_a_log_that_a_power_cut_cannot_take() {
     let disk = SimDisk::new();
@@ -417,8 +417,8 @@ fn what_is_dropped_leaves_a_log_that_a_power_cut_cannot_take() {
     }
 }
 
-/// The directory of a node was copied while it ran, the log a little before the tree: what came after a start from the
-/// copy stood in a segment that no start replays.
+/// Regression test: a running node's directory was copied, the log before the LSM tree. A node started from the copy
+/// appended to a segment that is never replayed.
 #[test]
 fn nothing_is_added_to_a_segment_that_the_tree_has() {
     let disk = SimDisk::new();

@@ -1,4 +1,4 @@
-//! The one writer: appends groups, seals full segments, drops those that the tree has.
+//! The log's single writer: appends groups, seals full segments and deletes flushed ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::{LogConfig, LogError};
 use crate::store::disk::{Disk, DiskFile, is_out_of_room};
 use crate::types::WallMs;
 
-/// The commit log, open for writing. Stands behind one lock of its owner; fsyncs need not be made
-/// under it ([`Log::sync_handle`], [`Log::rotation`]).
+/// The commit log, open for writing. Its owner guards it with one lock. Fsyncs can run outside that lock
+/// ([`Log::sync_handle`], [`Log::rotation`]).
 pub struct Log<D: Disk> {
     disk: D,
     config: LogConfig,
@@ -27,7 +27,7 @@ pub struct Log<D: Disk> {
     last_time: WallMs,
     sealed: VecDeque<(u64, u64)>,
     extent: Arc<Extent>,
-    /// A rotation that is under way holds it, too.
+    /// A rotation in progress holds a second reference.
     turn: Arc<()>,
     head: Vec<u8>,
 }
@@ -94,8 +94,8 @@ impl<D: Disk> Log<D> {
         for (number, (length, scan)) in found.scans {
             last = number;
             salt_of_last = scan.header;
-            // What the tree has is never replayed, so that nothing may be added to it: in a copy that was made while the
-            // node ran, the tree may be later than the log.
+            // A flushed segment is never replayed, so never append to one. It can be unsealed if the directory was
+            // copied from a running node, and the LSM tree is newer than the log.
             if scan.end == End::Sealed || number <= config.applied {
                 sealed.push_back((number, length));
             } else {
@@ -119,13 +119,13 @@ impl<D: Disk> Log<D> {
                 chain,
             }
         } else {
-            let segment = last.saturating_add(1); // were it taken, creating it fails
+            let segment = last.saturating_add(1); // `create` fails if the name exists
             let file = disk.create(&segment_name(segment))?;
             let current = Current::new(&config, file, segment, next_sequence, config.now);
             current.file.append([&current.header.encode(), &[]])?;
             current
         };
-        // What is served from now on must not depend on what the kernel held before the restart.
+        // Recovered data may still be only in the page cache. Make it durable before serving it.
         current.file.sync()?;
         let extent = Extent::default();
         let sealed_bytes: u64 = sealed.iter().map(|(_, length)| length).sum();
@@ -145,8 +145,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Appends one group of `count` entries in one write, and gives its sequence. After an error
-    /// the group must not be acknowledged, though a restart may find it.
+    /// Appends a group of `count` entries with one write, and returns its sequence number. After an error the group
+    /// must not be acknowledged, although a restart may find it.
     pub fn append_group(
         &mut self,
         now: WallMs,
@@ -243,7 +243,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A handle that syncs, off the lock, all that has been appended by now, except a backlog.
+    /// A handle that can sync all groups appended so far, except a backlog, without the lock.
     pub fn sync_handle(&self) -> SyncHandle<D::File> {
         let backlog = self.backlog.as_ref();
         let file = backlog.and_then(Backlog::file);
@@ -285,13 +285,13 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Ends a rotation: seals the segment in use, syncs the little that came since
-    /// [`Rotation::prepare`], and goes on in the next. Gives the number of the sealed segment, and what makes
-    /// the beginning of the next one durable: to be synced, off the lock, before anything rests on its being
-    /// there. Once the segments before it are gone it is all that is left of the log.
+    /// Finishes a rotation: seals the current segment, syncs the groups appended since [`Rotation::prepare`], and
+    /// switches to the next segment. Returns the sealed segment's number, and a handle that syncs the new header. Use
+    /// the handle, outside the lock, before relying on the new segment: once the earlier segments are deleted, it is
+    /// the entire log.
     ///
-    /// Nothing is ever written to a segment before the one before it is sealed and durable; so
-    /// whatever survives a crash is a prefix of the log.
+    /// A segment gets no data until the previous one is sealed and durable, so a crash always leaves a prefix of the
+    /// log.
     pub fn rotate(
         &mut self,
         prepared: Prepared<D>,
@@ -347,15 +347,15 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The oldest sealed segment up to this one, whose records are all durably in the tree: [`Spent::unlink`] without
-    /// the lock, then [`Log::unlinked`] with it.
+    /// The oldest sealed segment, if it is at most `through`, the last one that is durably flushed. Call
+    /// [`Spent::unlink`] without the lock, then [`Log::unlinked`] with it.
     pub fn spent(&self, through: u64) -> Option<Spent<D>> {
         let (number, _) = *self.sealed.front()?;
         let disk = self.disk.clone();
         (number <= through).then_some(Spent { disk, number })
     }
 
-    /// That one is gone.
+    /// Records that a segment was deleted.
     pub fn unlinked(&mut self, spent: &Spent<D>) {
         let gone = self
             .sealed
@@ -375,12 +375,12 @@ impl<D: Disk> Log<D> {
         self.last_time
     }
 
-    /// What it takes of the disk, from now on too.
+    /// Live counters of the log's disk usage.
     pub fn extent(&self) -> &Arc<Extent> {
         &self.extent
     }
 
-    /// Sealed segments, oldest first, with their lengths: what waits for the tree.
+    /// The numbers and lengths of the sealed segments that await a flush or deletion, oldest first.
     pub fn sealed(&self) -> impl Iterator<Item = (u64, u64)> {
         self.sealed.iter().copied()
     }

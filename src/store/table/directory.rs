@@ -1,6 +1,6 @@
-//! The table of one database in one partition: small tables ("pages") under an extendible directory
-//! indexed by the token's top bits. A page splits by itself when it is full, so that no command ever
-//! pays for rehashing more than a few hundred keys, and SCAN sorts one page at a time.
+//! The memtable of one database in one partition. It uses extendible hashing: the top bits of a token select a small
+//! hash table (a *page*). Full pages split individually, so no command rehashes more than a few hundred keys, and SCAN
+//! sorts one page at a time.
 
 mod glance;
 
@@ -12,7 +12,7 @@ use super::entry::{DIRTY, Entry, HAS_CELLS};
 use super::marks::Marks;
 use crate::types::Token;
 
-/// A page splits beyond this: 7/8 of 512 buckets, what hashbrown fills before it grows.
+/// The most keys in a page: 7/8 of 512 buckets, the load at which hashbrown would grow.
 const PAGE_KEYS: usize = 448;
 
 /// A table with more entries is not rebuilt to save pages: that would hold its lock for too long.
@@ -21,10 +21,10 @@ const SHRINK_KEYS_MAX: usize = 8_192;
 /// A directory is never wider than 2^24 pages (some six thousand million keys in one partition).
 const MAX_BITS: u32 = 24;
 
-/// A key's place: its token beside the entry, so that probing and splitting do not touch the entry.
+/// An entry with its token, so that probing and splitting need not read the entry.
 #[derive(Debug)]
 pub struct Slot {
-    /// Hash of the key: bucket, page and order.
+    /// The key's hash, which determines its bucket, page and order.
     pub token: Token,
     /// Key and record.
     pub entry: Entry,
@@ -40,14 +40,14 @@ struct Page {
 }
 
 impl Page {
-    /// Where its hash says that a key stands.
+    /// The first bucket that a probe for this token checks.
     #[inline]
     fn home(&self, token: Token) -> usize {
         hash(token) as usize & (self.slots.num_buckets() - 1)
     }
 
-    /// Where a key stands. Most do where their hash says, and that is tried first: so the processor asks for the slot
-    /// together with its control byte, and waits for memory once where it would twice.
+    /// Finds a key's bucket. Most keys are in their home bucket, so this tries it first. The CPU then loads the slot
+    /// and its control byte in parallel, and waits for memory once instead of twice.
     #[inline]
     fn bucket_of(&self, token: Token, key: &[u8]) -> Option<usize> {
         let is_it = |slot: &Slot| slot.token == token && slot.entry.key() == key;
@@ -63,7 +63,7 @@ impl Page {
 #[derive(Debug)]
 pub struct Directory {
     bits: u32,
-    /// For some thousand keys it takes no line of memory of its own.
+    /// Maps token prefixes to pages. Up to a few thousand keys, it is inline and costs no extra cache miss.
     index: SmallVec<[u32; 16]>,
     pages: Vec<Page>,
     len: usize,
@@ -116,7 +116,7 @@ impl Directory {
         Some(&slot.entry)
     }
 
-    /// The entry of a key, to change it. It counts as dirty from now on when `dirty`.
+    /// Mutable access to a key's entry. If `dirty` is set, the next flush checks the entry's `DIRTY` bit.
     #[inline]
     pub fn get_mut(&mut self, token: Token, key: &[u8], dirty: bool) -> Option<&mut Entry> {
         let number = self.page_number(token);
@@ -128,7 +128,7 @@ impl Directory {
         Some(&mut page.slots.get_bucket_mut(bucket)?.entry)
     }
 
-    /// Puts an entry for a key that has none.
+    /// Inserts an entry. The key must not have one yet.
     pub fn insert(&mut self, token: Token, entry: Entry) {
         let mut number = self.page_number(token);
         while self
@@ -167,7 +167,7 @@ impl Directory {
             .collect()
     }
 
-    /// Takes an entry out.
+    /// Removes an entry.
     pub fn remove(&mut self, token: Token, key: &[u8]) -> Option<Entry> {
         let number = self.page_number(token);
         let page = self.pages.get_mut(number)?;
@@ -184,8 +184,7 @@ impl Directory {
         }
     }
 
-    /// Splits a full page in two by its next token bit. False when the tokens cannot tell its keys
-    /// apart: then the page grows instead.
+    /// Splits a full page by the next token bit. Returns false at the maximum depth, where the page must grow instead.
     fn split(&mut self, number: usize) -> bool {
         let Some(depth) = self.pages.get(number).map(|page| page.depth) else {
             return false;
@@ -232,8 +231,7 @@ impl Directory {
         true
     }
 
-    /// The page that holds `from`, its entries sorted by token then key, and where the next page
-    /// begins (`None` after the last).
+    /// The slots from `from` to the end of its page, sorted by token and key, and the start of the next page, if any.
     pub fn page_sorted(&self, from: Token) -> (Vec<&Slot>, Option<Token>) {
         let number = self.page_number(from);
         let Some(page) = self.pages.get(number) else {
@@ -255,7 +253,7 @@ impl Directory {
         slots.filter(move |slot| slot.token >= from)
     }
 
-    /// Where the page behind the one that holds `from` begins (`None` after the last).
+    /// The start of the page after the one that holds `from`. `None` for the last page.
     pub fn page_end(&self, from: Token) -> Option<Token> {
         let page = self.pages.get(self.page_number(from))?;
         Self::after(page, from)
@@ -272,8 +270,7 @@ impl Directory {
             .map(Token)
     }
 
-    /// Entries of one page chosen by `choice`, in no order: what sampling for eviction, expiry and
-    /// RANDOMKEY looks at.
+    /// The slots of the page that `choice` selects, in no order. Eviction, expiry and RANDOMKEY sample from them.
     pub fn sample_page(&self, choice: u64) -> impl Iterator<Item = &Slot> {
         let number = (choice % self.pages.len().max(1) as u64) as usize;
         self.pages
@@ -328,7 +325,7 @@ impl Directory {
             .filter(|entry| entry.is(DIRTY))
     }
 
-    /// Drops the entries that `drop` picks, everywhere; for background passes.
+    /// Keeps only the entries that `keep` accepts. It visits every page, so it is for background scans.
     pub fn retain(&mut self, mut keep: impl FnMut(Token, &Entry) -> bool) {
         for page in &mut self.pages {
             page.slots.retain(|slot| keep(slot.token, &slot.entry));

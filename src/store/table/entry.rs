@@ -1,32 +1,32 @@
-//! One record in the table: key and record bytes in one allocation, as valkey and the paper's object
-//! buffer keep them, so that a hit costs one cache miss for the slot and one for the bytes.
+//! A memtable entry. The key and the record share one allocation, as in Valkey and the Dynamo paper's object buffer. A
+//! hit then costs one cache miss for the slot and one for the bytes.
 //!
 //! ```text
 //! used u32 | state u8 | epoch u8 | key length u8 (255: u32 follows) | key | record
 //! ```
 //!
-//! `used` is the clock of the last access, or the LFU counter; `state` says what the entry is to the
-//! tree and to the minting of dots; `epoch` is the ingestion that last collected it.
+//! `used` is the time of the last access, or the LFU counter. `state` holds the flags defined below. `epoch` identifies
+//! the flush that last collected the entry.
 //!
-//! A large record may stand apart from the rest, shared with the log and the links that it goes to.
+//! A large record may have a separate allocation, which it shares with the commit log and peer links.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::types::{fetch, fetch_all};
 
-/// The record was minted here and held since: the next mint may extend its interval
-/// (counterexamples F1b and G9).
+/// This actor wrote the record and has held it since, so its next write may extend its interval (counterexamples F1b
+/// and G9).
 pub const MINE: u8 = 0x01;
-/// The tree does not have this version yet: never evicted.
+/// The record is not yet flushed to the LSM tree, and must not be evicted.
 pub const DIRTY: u8 = 0x02;
-/// A load from the tree is under way: commands on the key wait for it, nothing else may touch it.
+/// The key is being loaded from disk. Commands on it wait, and nothing else may modify the entry.
 pub const LOADING: u8 = 0x04;
-/// Known to be missing: the tree was asked, or the record was forgotten.
+/// The key is known to be missing, after a disk lookup or garbage collection.
 pub const ABSENT: u8 = 0x08;
-/// Counted as a key: appeared, and not vanished since.
+/// The entry is included in the key count.
 pub const COUNTED: u8 = 0x10;
-/// The record is a packed collection, or stands for one that is kept beside the table.
+/// The record is a packed collection, or a reference to a collection in the slab.
 pub const COLLECTION: u8 = 0x20;
 /// The tree holds this packed collection as a head and cells. The cells are garbage once the record is flushed.
 pub(crate) const HAS_CELLS: u8 = 0x40;
@@ -52,27 +52,27 @@ struct Apart {
     record: Bytes,
 }
 
-/// A record on its way into an entry.
+/// The source of an entry's new record.
 #[derive(Debug)]
 pub enum Content<F> {
-    /// So many bytes, which this writes.
+    /// A length, and a function that writes that many bytes.
     Written(usize, F),
-    /// Bytes that others refer to as well.
+    /// A shared buffer.
     Shared(Bytes),
-    /// The bytes that are there, but for these.
+    /// An edit of the existing record.
     Edited(Edit),
 }
 
-/// What changes of a record that begins as long as before, and does not become shorter.
+/// An in-place change to a record. The header must keep its length, and the record must not shrink.
 #[derive(Debug)]
 pub struct Edit {
-    /// How it begins.
+    /// The new header.
     pub head: SmallVec<[u8; 32]>,
-    /// Where the rest that changes stands,
+    /// The offset of the changed bytes in the record.
     pub at: usize,
-    /// and what it is.
+    /// The changed bytes.
     pub bytes: SmallVec<[u8; 32]>,
-    /// How long it is now.
+    /// The record's new length.
     pub len: usize,
 }
 
@@ -114,7 +114,7 @@ impl Entry {
         Self(Form::Together(bytes))
     }
 
-    /// An entry that holds this.
+    /// Creates an entry from `content`.
     #[inline]
     pub fn holding<F: FnOnce(&mut [u8])>(key: &[u8], state: u8, content: Content<F>) -> Self {
         match content {
@@ -134,7 +134,7 @@ impl Entry {
         }
     }
 
-    /// Everything but the record, which may stand behind it.
+    /// The allocation that starts with the metadata and key. It includes the record unless that is shared.
     #[inline]
     fn head(&self) -> &[u8] {
         match &self.0 {
@@ -151,7 +151,7 @@ impl Entry {
         }
     }
 
-    /// An entry that only says something about its key: loading, or absent.
+    /// An entry without a record, which marks its key as loading or absent.
     pub fn marker(key: &[u8], state: u8) -> Self {
         Self::new(key, state, 0, |_| {})
     }
@@ -189,7 +189,7 @@ impl Entry {
         self.head().get(from..).unwrap_or_default()
     }
 
-    /// The record, if it stands apart: whoever needs it longer may share it.
+    /// The record's buffer, if it has a separate one. Callers can clone it to keep the record without copying.
     #[inline]
     pub fn shared(&self) -> Option<&Bytes> {
         match &self.0 {
@@ -204,7 +204,7 @@ impl Entry {
         self.hold(Content::Written(record_len, fill));
     }
 
-    /// The same with whatever it is.
+    /// Like [`Self::set_record`], for any kind of content.
     #[inline]
     pub fn hold<F: FnOnce(&mut [u8])>(&mut self, content: Content<F>) {
         let content = match content {
@@ -227,12 +227,12 @@ impl Entry {
         *self = next;
     }
 
-    /// Changes the record where it stands.
+    /// Modifies the record in place.
     #[cold]
     fn edit(&mut self, edit: &Edit) {
         if let Form::Apart(apart) = &mut self.0 {
             if apart.record.len() >= edit.len {
-                // Copied only while somebody else refers to it.
+                // Copy the record only if its buffer has other references.
                 let record = std::mem::take(&mut apart.record).try_into_mut();
                 let mut record = record.unwrap_or_else(|shared| BytesMut::from(&*shared));
                 edit.make(&mut record);
@@ -248,8 +248,7 @@ impl Entry {
         };
         let more = (from + edit.len).saturating_sub(bytes.len());
         if more > 0 {
-            // No more than is needed: the allocator has room behind large pieces of memory, where they grow without
-            // being copied.
+            // Reserve no excess. The allocator can usually grow a large block without copying it.
             let mut grown = std::mem::take(bytes).into_vec();
             grown.reserve_exact(more);
             grown.resize(from + edit.len, 0);
@@ -258,7 +257,7 @@ impl Entry {
         edit.make(bytes.get_mut(from..).unwrap_or_default());
     }
 
-    /// Asks for the lines of memory that a small entry takes.
+    /// Prefetches the start of the entry, which is all of a small one.
     #[inline]
     pub(super) fn fetch(&self) {
         const SMALL: usize = 192;
@@ -288,12 +287,12 @@ impl Entry {
         }
     }
 
-    /// The ingestion that last collected this entry, mod 256.
+    /// The number of the flush that last collected this entry, mod 256.
     pub fn epoch(&self) -> u8 {
         self.head().get(5).copied().unwrap_or_default()
     }
 
-    /// Notes the ingestion that collects this entry.
+    /// Records the flush that collects this entry.
     pub fn set_epoch(&mut self, epoch: u8) {
         if let Some(byte) = self.head_mut().get_mut(5) {
             *byte = epoch;
@@ -308,7 +307,7 @@ impl Entry {
             .map_or(0, |b| u32::from_le_bytes(*b))
     }
 
-    /// Notes a use.
+    /// Sets the access time or the LFU counter.
     #[inline]
     pub fn set_used(&mut self, used: u32) {
         if let Some(bytes) = self.head_mut().first_chunk_mut::<4>() {
@@ -323,7 +322,7 @@ impl Entry {
     }
 }
 
-/// What a slot costs beside the entry: token, pointer and length, control byte, and the table's slack.
+/// The overhead per entry: token, pointer, length, control byte and the hash table's unused space.
 pub const SLOT_BYTES: usize = 40;
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
-//! Which entries of a page may be dirty: a bit for each of some hundred groups of them. An entry is a line of
-//! memory of its own, and who looks for what is dirty would else read every one of a page for the sake of a few.
+//! A 512-bit filter of the entries in a page that may be dirty. Reading an entry costs a cache miss, so the flusher
+//! uses this filter to skip most clean ones.
 
 use crate::types::Token;
 
 const WORDS: usize = 8;
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Marks([u64; WORDS]);
 
-/// By low bits of the token: those that the keys of a page do not share.
+/// The word and mask for a token. Uses the low bits, because the keys of a page share their high bits.
 #[inline]
 fn place(token: Token) -> (usize, u64) {
     let word = (token.0 >> 6) as usize % WORDS;
@@ -17,7 +16,7 @@ fn place(token: Token) -> (usize, u64) {
 }
 
 impl Marks {
-    /// The entry of this key is dirty.
+    /// Marks a token as dirty.
     #[inline]
     pub(super) fn add(&mut self, token: Token) {
         let (word, bit) = place(token);

@@ -1,4 +1,4 @@
-//! The table in memory: the truth for what the tree does not have yet, and the cache of the rest.
+//! The memtable. It holds the records not yet flushed to the LSM tree, and caches others.
 
 mod directory;
 pub mod entry;

@@ -1,4 +1,4 @@
-//! What every tree keeps, run on each of them, and what each must show by itself.
+//! Contract tests that run on every tree implementation, and tests of the in-memory one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn keys(pairs: &[Pair]) -> Vec<&str> {
         .collect()
 }
 
-/// Runs the suite; `reopen` ends the tree's life as a crash does, and opens it again.
+/// Runs the suite. `reopen` closes or crashes the tree, and opens it again.
 #[allow(clippy::too_many_lines, reason = "one life of a tree, told in order")]
 fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
     assert_eq!(tree.get(b"a").unwrap(), None);
@@ -44,7 +44,7 @@ fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
 
     let before = tree.pairs(b"a", b"z");
 
-    // A later ingestion overwrites, deletes, and may delete what never was.
+    // A later ingestion can overwrite and delete keys, including keys that never existed.
     let changes = [
         pair("a", "3"),
         ("b".into(), None),
@@ -69,7 +69,7 @@ fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
     assert_eq!(keys(&tree.range(b"c", Some(b"c"), 9).unwrap()), [""; 0]);
     assert_eq!(keys(&tree.range(b"c", Some(b"a"), 9).unwrap()), [""; 0]);
 
-    // Bad keys take nothing in and fail nothing.
+    // Invalid keys write nothing, and do not fail the tree.
     for bad in [
         vec![pair("m", "1"), pair("m", "2")],
         vec![pair("n", "1"), pair("m", "2")],
@@ -88,7 +88,7 @@ fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
     assert_eq!(ingest(&tree, &[pair(&long, "long")]).unwrap(), 1);
     assert_eq!(tree.failed(), None);
 
-    // A reader sees the tree as it stood when it began.
+    // A reader sees a snapshot from the time when it began.
     let mut seen = Vec::new();
     tree.visit(b"a", Some(b"d"), &mut |key, _| {
         if seen.is_empty() {
@@ -105,7 +105,7 @@ fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
         ["a", "bc", "c"]
     );
 
-    // Metadata: apart from data, all or none, found again.
+    // Metadata is separate from data, and survives a reopen.
     tree.put_meta(b"applied", b"7").unwrap();
     tree.put_meta_all(&[
         pair("actor/1", "x"),

@@ -1,9 +1,8 @@
-//! The durable tree: fjall, an LSM, fed by sorted ingestion alone.
+//! The durable tree, built on the fjall LSM library. Data enters only by sorted ingestion.
 //!
-//! Three keyspaces: `data`, `meta`, and `tick`. Ingestion passes by memtables and journal, so that
-//! nothing would ever flush, and what fjall does on a flush (cutting its journal, deleting tables
-//! that compaction replaced) would never happen; [`Tree::tick`] writes a byte to `tick` and rotates
-//! it for that.
+//! There are three keyspaces: `data`, `meta` and `tick`. Ingestion bypasses fjall's memtables and journal, so fjall
+//! would never flush. But only a flush truncates its journal and deletes the tables that compaction has replaced.
+//! [`Tree::tick`] therefore forces flushes by writing a small value to `tick` and rotating its memtable.
 //!
 //! Ingestion also bypasses the guards of fjall's write path, so this module has its own: a bound on unmerged runs, a
 //! check that the worker lives, limits on the lengths of keys and values, and no write after a failed one.
@@ -31,22 +30,22 @@ const RUNS_MAX: usize = 64;
 /// block and for data that grows when it is compressed.
 const VALUE_BYTES_MAX: usize = 0xF000_0000;
 
-/// Between two checks whether a merge has made room for another run.
+/// The interval between checks for whether a merge has made room for another run.
 const MERGE_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long new reads wait for running ones to end, before an attempt to reopen is abandoned.
 const READERS_WAIT_MS: u32 = 20;
 
-/// Tables of ingestions and of merges end at this size.
+/// The target size of a table file.
 const TABLE_BYTES: u64 = 64 << 20;
 
-/// How the tree is opened. What concerns tables is fixed when the tree is made.
+/// Options for opening the tree. Those that affect table files are fixed when the tree is created.
 #[derive(Clone, Copy, Debug)]
 pub struct FjallConfig {
-    /// fjall's own cache of blocks. The table above it holds the hot records, so it may be small.
+    /// The size of fjall's block cache. It can be small, because the node's memtable holds the hot records.
     pub cache_bytes: u64,
-    /// Ingestions that pile up before compaction merges them; 8 to 12 measured cheapest for chunks
-    /// of half a million records.
+    /// The number of ingestions that triggers a compaction. With batches of half a million records, 8 to 12 measured
+    /// cheapest.
     pub unmerged_threshold: u8,
 }
 
@@ -128,14 +127,14 @@ impl FjallTree {
     }
 }
 
-/// A merge reads all tables that are not merged yet and the first level, and writes as much before it lets go of them.
-/// One begins at `threshold` tables, and the first level holds as many.
+/// The extra space that a compaction needs. It rewrites all unmerged tables and the first level before deleting them.
+/// It starts at `threshold` unmerged tables, and the first level holds the same number.
 fn merge_bytes(data_bytes: u64, unmerged: u64, threshold: u64) -> u64 {
     let tables = unmerged.max(threshold) + threshold;
     data_bytes.min(tables * TABLE_BYTES)
 }
 
-/// Is the cause in the files, in the device below them, or in who reads them?
+/// Classifies a read error as corrupt files, a device error, or a problem of this process.
 #[allow(clippy::needless_pass_by_value, reason = "an argument of map_err")]
 fn unreadable(error: ::fjall::Error) -> TreeError {
     use ::fjall::Error;
@@ -152,8 +151,7 @@ fn unreadable(error: ::fjall::Error) -> TreeError {
     cause(error.to_string())
 }
 
-/// Reads a value. A filter that is damaged takes nothing away: it only says where there is nothing to look for, and walks
-/// do without.
+/// Reads a value. Falls back to a range scan, which uses no Bloom filter, so a damaged filter loses no data.
 fn find(keyspace: &Keyspace, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
     let found = keyspace.get(key).or_else(|_| {
         let mut there = keyspace.range::<&[u8], _>(key..=key);
@@ -162,7 +160,7 @@ fn find(keyspace: &Keyspace, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
     Ok(found.map_err(unreadable)?.map(|value| value.to_vec()))
 }
 
-/// Shows what an iterator gives, until `visit` breaks off.
+/// Passes each pair to `visit`, until it breaks.
 fn show(pairs: impl Iterator<Item = Guard>, visit: &mut Visit<'_>) -> Result<(), TreeError> {
     for pair in pairs {
         let (key, value) = pair.into_inner().map_err(unreadable)?;
@@ -212,7 +210,7 @@ impl Tree for FjallTree {
         };
         let pairs = open.data.range::<&[u8], _>(range);
         Box::new(pairs.map(move |pair| {
-            // The tree is not reopened under this iterator.
+            // Keeps the tree from being reopened while this iterator exists.
             let _in_use = &open;
             let (key, value) = pair.into_inner().map_err(unreadable)?;
             Ok((key.to_vec(), value.to_vec()))
@@ -235,8 +233,8 @@ impl Tree for FjallTree {
         let mut order = Order::default();
         let mut count = 0;
         for (key, value) in changes {
-            // Before fjall sees it: out of order, it would panic. Given up, its files are orphans
-            // that no version names, and go at the next start.
+            // Check first, because fjall panics on unsorted keys. An abandoned ingestion leaves orphan files, which the
+            // next start deletes.
             order.check(&key)?;
             let written = match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => {

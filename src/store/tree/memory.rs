@@ -1,7 +1,7 @@
-//! The tree of the simulator: a map that forgets nothing durable, and fails when it is told to.
+//! The simulator's tree: an in-memory map with scripted write failures.
 //!
-//! Clones are handles to one tree. [`MemoryTree::crash`] ends a life: handles of before are dead, and
-//! [`MemoryTree::reopen`] gives one of the next.
+//! Clones are handles to the same tree. [`MemoryTree::crash`] invalidates all handles, and [`MemoryTree::reopen`]
+//! returns a new one.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -18,7 +18,7 @@ type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 pub enum When {
     /// Before anything is durable.
     Before,
-    /// After all of it is: the outcome is unknown to the caller, and the change is there.
+    /// After the change is durable, although the caller gets an error.
     After,
 }
 
@@ -45,7 +45,7 @@ impl MemoryTree {
         Self::default()
     }
 
-    /// An independent copy as things stand: an old backup, or a branch of a test.
+    /// An independent snapshot, to act as an old backup or to branch a test.
     #[must_use]
     pub fn copy(&self) -> Self {
         let state = self.state.lock().clone();
@@ -55,7 +55,7 @@ impl MemoryTree {
         }
     }
 
-    /// Ends this life. What was durable stays.
+    /// Simulates a crash, which invalidates all handles. Durable data stays.
     pub fn crash(&self) {
         let mut state = self.state.lock();
         state.life += 1;
@@ -63,7 +63,7 @@ impl MemoryTree {
         state.fail_at = None;
     }
 
-    /// A handle for the life that is.
+    /// A handle that is valid until the next crash.
     #[must_use]
     pub fn reopen(&self) -> Self {
         let life = self.state.lock().life;

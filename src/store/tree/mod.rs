@@ -1,12 +1,11 @@
-//! The ordered tree: where records go once the log has them, in key order, by sorted ingestion.
+//! The LSM tree, which receives logged records in sorted batches (*ingestions*).
 //!
-//! What every implementation keeps, and `contract.rs` tests: an ingestion is durable and visible to
-//! every reader that begins after [`Tree::ingest`] returned, and before that it is not there at all
-//! or there whole after a crash; [`Tree::put_meta`] is durable on return, never before an ingestion
-//! that returned earlier. A reader sees the tree as it stood when it began. After a failed write
-//! the tree is failed for good, as the log is; reads go on. The exception is [`TreeError::Full`].
+//! `contract.rs` tests these guarantees for every implementation. An ingestion is atomic, even across a crash. Once
+//! [`Tree::ingest`] returns, it is durable and visible to new readers. [`Tree::put_meta`] is durable on return, and
+//! never before an earlier ingestion. A reader sees a snapshot from the time when it began. As with the commit log, a
+//! failed write fails the tree permanently, except for [`TreeError::Full`]. Reads still work.
 //!
-//! One thread, the applier, writes; any thread reads. Calls block and belong on no async worker.
+//! Only the flusher thread writes, and any thread may read. Calls block, so async workers must not make them.
 
 mod fjall;
 mod memory;
@@ -18,7 +17,7 @@ pub use self::fjall::{FjallConfig, FjallTree};
 pub use memory::{MemoryTree, When};
 pub use salvage::Readable;
 
-/// No key of the tree is longer.
+/// The maximum length of a key in the tree.
 pub const MAX_TREE_KEY_BYTES: usize = 65_535;
 
 /// A key and its value.
@@ -27,10 +26,10 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// A change to ingest: a key, and its value or nothing for a delete.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
-/// Pairs in key order, as they stood when these were asked for.
+/// An iterator over a snapshot, in key order.
 pub type Pairs = Box<dyn Iterator<Item = Result<Pair, TreeError>> + Send>;
 
-/// Shows pairs in key order, until it breaks off.
+/// A callback that receives pairs in key order, and can stop the scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// An ordered map on disk.
@@ -38,18 +37,18 @@ pub trait Tree: Send + Sync + 'static {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError>;
 
-    /// Shows each pair from `from` on and before `to`, in key order.
+    /// Visits the pairs in `from..to`, in key order.
     fn visit(&self, from: &[u8], to: Option<&[u8]>, visit: &mut Visit<'_>)
     -> Result<(), TreeError>;
 
-    /// The same, the last first.
+    /// Like [`Self::visit`], in reverse order.
     fn visit_back(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), TreeError>;
 
-    /// The pairs for whoever reads them at leisure: whatever is ingested meanwhile, they stay as they are now.
+    /// Iterates over a snapshot of `from..to`, which later ingestions do not affect.
     fn pairs(&self, from: &[u8], to: &[u8]) -> Pairs;
 
-    /// Takes in changes in strictly ascending order of their keys, all or none. Gives their number.
-    /// Blocks while the tree has as many unmerged runs as it can hold.
+    /// Atomically applies changes whose keys strictly ascend, and returns their number. Blocks while the tree is at its
+    /// limit of unmerged runs.
     fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<u64, TreeError>;
 
     /// Changes entries of the metadata, all or none. Durable on return.
@@ -58,13 +57,13 @@ pub trait Tree: Send + Sync + 'static {
     /// An entry of the metadata.
     fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError>;
 
-    /// All entries of the metadata whose keys begin so.
+    /// All metadata entries whose keys start with `prefix`.
     fn meta_prefix(&self, prefix: &[u8]) -> Result<Vec<Pair>, TreeError>;
 
-    /// How large it is.
+    /// The tree's approximate sizes.
     fn sizes(&self) -> Result<TreeSizes, TreeError>;
 
-    /// Rewrites all of it, so that deleted and superseded entries take no room. Long; for idle times.
+    /// Rewrites the entire tree to free the space of deleted and superseded entries. It is slow, so run it when idle.
     fn compact(&self) -> Result<(), TreeError>;
 
     /// Housekeeping, to be called about once a second; cheap when nothing happened.
@@ -108,7 +107,7 @@ pub trait Tree: Send + Sync + 'static {
 /// Approximate sizes, for metrics and pacing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TreeSizes {
-    /// Bytes of the entries, as they lie on disk.
+    /// The size of the entries on disk.
     pub data_bytes: u64,
     /// Bytes on disk, journals included.
     pub disk_bytes: u64,
@@ -116,48 +115,48 @@ pub struct TreeSizes {
     pub entries: u64,
     /// Ingestions that compaction has not merged yet.
     pub unmerged_tables: u64,
-    /// What its next merge may take beside what is there.
+    /// The extra disk space that the next compaction may need.
     pub merge_bytes: u64,
 }
 
-/// Why the tree refused.
+/// Why a tree operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    /// Keys to ingest did not ascend strictly. Nothing was taken in.
+    /// The keys to ingest were not strictly ascending. Nothing was written.
     #[error("keys to ingest are not in ascending order")]
     Unsorted,
     /// A key is empty or too long. Nothing was written.
     #[error("a key of {0} bytes cannot be stored")]
     KeyLength(usize),
-    /// The device does not give what was written.
+    /// A read failed with a device error.
     #[error("the LSM tree cannot be read: {0}")]
     Unreadable(String),
-    /// It was read, and does not decode. Checksums tell of damage: this was written by a later version.
+    /// The data has a valid checksum but does not decode, so a later release must have written it.
     #[error("this needs a later version of dynamo: {0}")]
     Later(String),
-    /// An earlier write failed, or this one did; what it was to write may or may not be found after
-    /// a restart. Only a restart helps.
+    /// This or an earlier write failed, and its data may or may not survive. The tree accepts no writes until a
+    /// restart.
     #[error("the LSM tree has failed: {0}")]
     Failed(String),
     /// The disk is full, and the write may or may not have happened. It can be repeated after [`Tree::resume`].
     #[error("the disk is full: {0}")]
     Full(String),
-    /// It does not open, or a file of it does not, be it for want of descriptors: what it holds is there.
+    /// The tree or one of its files cannot be opened, for example for lack of descriptors. No data is lost.
     #[error("the LSM tree cannot be opened: {0}")]
     Unopenable(String),
-    /// Files are missing, cut short or changed: what stood there is lost.
+    /// Files are missing, truncated or corrupt. Their data is lost.
     #[error("the LSM tree is damaged: {0}")]
     Damaged(String),
 }
 
 impl TreeError {
-    /// Is it what lies on the disk that is wrong, and not who asks for it?
+    /// Whether the fault lies in the stored data or the device, rather than in this process.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Unreadable(_) | Self::Damaged(_))
     }
 }
 
-/// Refuses keys that no tree takes, and keys out of order.
+/// Rejects keys that are empty, too long or out of order.
 #[derive(Default)]
 struct Order {
     last: Option<Vec<u8>>,

@@ -1,39 +1,39 @@
-//! A tree that the disk does not give whole: what of it can still be read, and a new one made of that.
+//! Finds the readable parts of a damaged LSM tree, and copies them into a new tree.
 //!
-//! A walk that meets what cannot be read has ended, and it meets that early: it reads ahead in each of the files that it
-//! merges. So names are told apart into parts, of which all is kept or nothing, and stretches of them are read that are
-//! shorter near what is lost.
+//! A scan stops at the first read error, and often well before the damage, because it reads ahead in every file that it
+//! merges. So the key space is divided into *parts*, each of which is kept or dropped entirely. Scans get shorter as
+//! they approach the damage.
 //!
-//! What is always true: a key is kept as it was written last, with all of its cells, or not at all. For older versions
-//! that the tree has beneath would pass for the last one, and cells that are missing for removed ones.
+//! Invariant: a key is kept in its latest version with all its cells, or not at all. Otherwise an older version from a
+//! lower level would appear current, and lost cells would appear removed.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::{Change, Tree, TreeError};
 
-/// The first four bytes of a name as a number: a partition, a database, and one of 256 parts of its tokens. What has
-/// one token is in one part.
+/// The first four bytes of a name: the partition, the database and the token's top byte. All entries of a key are in
+/// the same part.
 type Part = u32;
 
-/// Behind the last: there are at most 4096 partitions.
+/// Greater than every real part, since there are at most 4096 partitions.
 const END: Part = Part::MAX;
 
-/// A volume may be away for a moment, and with it the data of several nodes. For so long, all in all, what the device does
-/// not give is asked for again: what all of them gave up nobody would have.
+/// The total number of retries for device errors. A volume shared by several nodes may be briefly unavailable. If all
+/// of them dropped the data, no copy would remain.
 const READ_TRIES: u32 = 30;
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module's head.
+/// The readable ranges of a damaged tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readable {
-    /// Parts side by side: the first of them, and the one behind the last.
+    /// Half-open ranges of readable parts.
     runs: Vec<(Part, Part)>,
     gaps: usize,
 }
 
 impl Readable {
-    /// Reads all of a tree, which takes its time. An error: nothing is known to be lost, the tree could not be read now.
+    /// Scans the entire tree, which is slow. An error means that the tree cannot be read now, not that data is lost.
     pub fn of(tree: &dyn Tree) -> Result<Self, TreeError> {
         let (mut found, mut at, mut step, mut tries) = (Self::default(), 0, END, READ_TRIES);
         while at < END {
@@ -44,7 +44,7 @@ impl Readable {
             if to == end {
                 step = step.saturating_mul(2);
             } else if step > 1 {
-                // What is lost may stand far behind.
+                // The damage may be much further on.
                 step /= 2;
             } else if is_given(tree, at, &mut tries)? {
                 found.add(at, at + 1);
@@ -65,12 +65,12 @@ impl Readable {
         }
     }
 
-    /// In how many places something is lost.
+    /// The number of unreadable ranges.
     pub fn gaps(&self) -> usize {
         self.gaps
     }
 
-    /// Puts it into an empty tree. The metadata comes last: a tree without it is nobody's.
+    /// Copies the readable data into an empty tree. The metadata comes last, so that no node adopts an unfinished copy.
     pub fn copy(&self, from: &dyn Tree, into: &dyn Tree) -> Result<(), TreeError> {
         let mut failed = None;
         let runs = self.runs.iter();
@@ -79,7 +79,7 @@ impl Readable {
             Ok((name, value)) => (name, Some(value)),
             Err(error) => {
                 failed = Some(error);
-                // No tree takes that, nor anything that came with it.
+                // An empty key is invalid, so it aborts the entire ingestion.
                 (Vec::new(), None)
             }
         });
@@ -95,7 +95,7 @@ impl Readable {
     }
 }
 
-/// False: the disk keeps something back. Whatever else went wrong says nothing of the data.
+/// Returns false if a read hit damage. Other errors say nothing about the data, and are passed on.
 fn is_whole(read: Result<(), TreeError>) -> Result<bool, TreeError> {
     match read {
         Err(error) if error.is_damage() => Ok(false),
@@ -103,7 +103,8 @@ fn is_whole(read: Result<(), TreeError>) -> Result<bool, TreeError> {
     }
 }
 
-/// Reads from one part up to another; the part in which it has ended. All before that was given: names come in order.
+/// Scans `from..to`, and returns the part in which the scan stopped. Names are sorted, so all earlier parts are
+/// readable.
 fn walk(tree: &dyn Tree, from: Part, to: Part) -> Result<Part, TreeError> {
     let (begin, end, mut last) = (from.to_be_bytes(), to.to_be_bytes(), from);
     let read = tree.visit(&begin, Some(&end), &mut |name, _| {
@@ -114,7 +115,7 @@ fn walk(tree: &dyn Tree, from: Part, to: Part) -> Result<Part, TreeError> {
     Ok(if is_whole(read)? { to } else { last })
 }
 
-/// Does the disk give all of a part, read by itself?
+/// Whether a single part can be read completely.
 fn is_given(tree: &dyn Tree, part: Part, tries: &mut u32) -> Result<bool, TreeError> {
     let (from, to) = (part.to_be_bytes(), (part + 1).to_be_bytes());
     loop {
@@ -127,8 +128,8 @@ fn is_given(tree: &dyn Tree, part: Part, tries: &mut u32) -> Result<bool, TreeEr
     }
 }
 
-/// The first part behind a lost one that the disk gives. It is looked for in few steps: a dying disk takes seconds for
-/// each.
+/// Finds the next readable part after a lost one. Uses exponential search, because a failing disk can take seconds per
+/// read.
 fn behind(tree: &dyn Tree, lost: Part, tries: &mut u32) -> Result<Part, TreeError> {
     let (mut low, mut step) = (lost, 1);
     let mut high = loop {
@@ -188,7 +189,7 @@ mod tests {
         tables.map(|entry| entry.unwrap().path()).collect()
     }
 
-    /// One block that does not verify kept all that stood behind it from every walk, and the tree from every merge.
+    /// Regression test: one corrupt block hid all later keys from scans, and made every compaction fail.
     #[test]
     fn around_a_damaged_block_all_is_kept_as_it_was() {
         let directory = tempfile::tempdir().unwrap();
@@ -207,7 +208,7 @@ mod tests {
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
-        // Blocks of data come first, and are nearly all of it.
+        // Data blocks come first, and make up most of the file.
         for place in 1..8 {
             let mut flipped = whole.clone();
             flipped[whole.len() * place / 10] ^= 4;
@@ -224,7 +225,7 @@ mod tests {
             assert!(kept.iter().all(is_as_written));
             let lost = written.len() - kept.len();
             assert!((1..written.len() / 10).contains(&lost), "{lost} at {place}");
-            // Whole keys: a name is eleven bytes of place, then what stands there.
+            // Each key must keep all its entries. The first eleven bytes of a name identify the key.
             let mut cells: BTreeMap<&[u8], usize> = BTreeMap::new();
             for (name, _) in &kept {
                 *cells.entry(&name[..11]).or_default() += 1;
@@ -233,7 +234,7 @@ mod tests {
         }
     }
 
-    /// Every walk begins with the first block of each file, however far behind it stands.
+    /// A scan starts by reading the first block of each file, even if that file's keys come much later.
     #[test]
     fn before_a_damaged_file_all_is_kept_and_in_it_nothing_older() {
         let directory = tempfile::tempdir().unwrap();
@@ -253,7 +254,7 @@ mod tests {
         let readable = Readable::of(&damaged).unwrap();
         readable.copy(&damaged, &fresh).unwrap();
         let kept: Vec<Pair> = fresh.range(b"", None, usize::MAX).unwrap();
-        // The last key: its last cell was written twice.
+        // Only the last key is lost, because the damaged file has the latest version of one of its cells.
         assert_eq!(kept.len(), written.len() - 3);
     }
 }

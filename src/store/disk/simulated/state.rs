@@ -1,4 +1,4 @@
-//! What a simulated directory holds: names and bytes, each as it is and as it would survive.
+//! The state of a simulated directory: its names and file contents, each in a current and a durable version.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ pub(super) struct Inode {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) sync_failed: bool,
-    /// From this byte on the device gives nothing.
+    /// Reads fail from this offset on.
     pub(super) unreadable: Option<usize>,
 }
 
@@ -41,7 +41,7 @@ impl State {
         self.next_inode
     }
 
-    /// Counts a call, and says which fault strikes it.
+    /// Counts a call, and returns the fault scheduled for it.
     pub(super) fn called(&mut self, operation: Operation) -> Option<Fault> {
         self.calls += 1;
         let mut struck = None;
@@ -94,8 +94,8 @@ pub(super) fn error_of(fault: Fault) -> io::Error {
     }
 }
 
-/// What is left of a file that was being written when the power went: what was durable, then some
-/// of what came after, which may read as zeros at its end.
+/// The contents of a file after a power loss: the durable data, plus a prefix of the later writes, which may end in
+/// zeros.
 pub(super) fn torn(inode: &Inode, chance: &mut u64) -> Vec<u8> {
     let same = inode
         .live

@@ -1,4 +1,4 @@
-//! Truncations, flips, missing and exchanged files: cut as a torn tail, or reported; never silent.
+//! Truncations, bit flips, and missing or replaced files must be reported, unless they amount to a torn tail.
 
 use proptest::prelude::*;
 
@@ -30,7 +30,7 @@ fn damage_of(disk: &SimDisk, config: LogConfig) -> Option<Damage> {
     }
 }
 
-/// Opens, and demands that all groups are there or that damage is told.
+/// Opens the log, and asserts that it has all groups or reports damage.
 fn never_silent(disk: &SimDisk, config: LogConfig, groups: u64) {
     if damage_of(disk, config).is_none() {
         assert_eq!(replayed(disk), (1..=groups).collect::<Vec<_>>());
@@ -198,14 +198,14 @@ fn an_old_copy_of_the_last_segment_is_shortened() {
     );
 }
 
-/// It read as zeros, and those as a write that was never acknowledged: what had been fsynced in the last second was cut
-/// off, or the whole file unlinked.
+/// Regression test: unreadable bytes read as zeros, and were mistaken for a torn tail. Recovery truncated the groups
+/// fsynced in the last second, or deleted the file.
 #[test]
 fn what_the_disk_does_not_give_is_no_torn_tail() {
     let (whole, _) = written(2);
     let name = segment_name(1);
     let length = whole.length(&name).unwrap();
-    // All of it, all groups, and the last one.
+    // Make the entire file unreadable, then all groups, then only the last group.
     for (from, kept) in [(0, 0), (44, 0), (length as usize - 20, 1)] {
         let disk = whole.copy();
         disk.spoil(&name, from);
@@ -255,8 +255,8 @@ fn segments_that_the_tree_has_are_not_looked_at() {
 
 #[test]
 fn a_value_that_looks_like_a_group_is_none() {
-    // A client stores what would be the next group, but for the salt it cannot know; the group that
-    // holds it is torn. Taken for a group it would turn a torn tail into damage.
+    // A torn group holds a client value that imitates the next group, with the wrong salt. Accepting the imitation
+    // would turn the torn tail into damage.
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 1);

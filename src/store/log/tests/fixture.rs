@@ -1,12 +1,11 @@
-//! Format version 1 is frozen: the committed segments open for ever, and what is written today is
-//! what was written then, byte for byte.
+//! Format version 1 is frozen: the fixture segments must always open, and the writer must reproduce them byte for byte.
 
 use super::*;
 
 const SEALED: &[u8] = include_bytes!("../../../../tests/fixtures/log-v1/log-0000000000000001.seg");
 const OPEN: &[u8] = include_bytes!("../../../../tests/fixtures/log-v1/log-0000000000000002.seg");
 
-/// A log with an entry of every kind.
+/// A log with entries of kinds 1 to 10.
 fn write() -> SimDisk {
     let disk = SimDisk::new();
     let config = LogConfig {

@@ -1,4 +1,4 @@
-//! Accepting a loss: what verifies stays, what is gone is told, and the log opens again.
+//! Salvage keeps the valid groups, reports the lost ones, and leaves a log that opens.
 
 use proptest::prelude::*;
 
@@ -8,8 +8,8 @@ fn groups_kept(disk: &SimDisk) -> Vec<u64> {
     replayed(disk)
 }
 
-/// A log of 20 groups in several segments; `harm` damages it. Gives what set-aside said and what a
-/// replay shows afterwards.
+/// Writes 20 groups in several segments, damages them with `harm`, and salvages the log. Returns the salvage result,
+/// the replayed sequence numbers and the disk.
 fn after(harm: impl Fn(&SimDisk)) -> (SetAside, Vec<u64>, SimDisk) {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();

@@ -1,5 +1,5 @@
-//! The way to the entries of several keys, gone with all of them step by step: page, control bytes, slot, entry. Each step
-//! asks for what the next one reads, so that all keys wait for memory together, and the last step for nothing.
+//! Batched prefetching of memtable entries. It takes all keys through each step together: page, control bytes, slot,
+//! entry. Each step prefetches what the next one reads, so the cache misses overlap and the final lookups have none.
 
 use smallvec::SmallVec;
 
@@ -9,7 +9,7 @@ use crate::types::{Token, fetch, fetch_all};
 type Few<T> = SmallVec<[T; 32]>;
 
 impl Directory {
-    /// Asks for what [`Self::get`] will read of these keys, each in its table.
+    /// Prefetches the memory that [`Self::get`] will read for each (memtable, token) pair.
     pub fn glance<'t>(keys: impl Iterator<Item = (&'t Self, Token)>) {
         let mut pages: Few<(&Page, Token)> = Few::new();
         for (table, token) in keys {
@@ -25,7 +25,7 @@ impl Directory {
         }
         let mut slots: Few<&Slot> = Few::new();
         for (page, token) in &pages {
-            // By the control byte alone: one in twenty is another key's.
+            // Match on the control byte only. About one match in twenty is another key.
             if let Some(slot) = page.slots.find(hash(*token), |_| true) {
                 slot.fetch();
                 slots.push(slot);

@@ -10,19 +10,19 @@ use parking_lot::Mutex;
 
 use super::{FjallConfig, TABLE_BYTES};
 
-/// Ticks that rotate after the last change of the tables: one cuts the journal, the next deletes what
-/// was held by it, one more to be sure.
+/// The number of ticks that rotate after the tables change. One truncates the journal, the next deletes the files that
+/// it pinned, and the third is a margin.
 const TICKS_AFTER_CHANGE: u32 = 3;
 
-/// Every so many rotations `meta` is rotated too, so that it pins no journal for ever.
+/// `meta` is rotated once in this many rotations, so that it does not pin a journal for ever.
 const META_ROTATION: u64 = 64;
 
-/// Tables whose files stay open between two reads. Clients leave room for them (`env/descriptors.rs`).
+/// The number of table files kept open. The client limit reserves descriptors for them (`env/descriptors.rs`).
 const TABLES_OPEN: usize = 256;
 
-/// fjall's threads for flushes and compactions. With more than one the first leaves every compaction to
-/// the others by putting it back into the queue, again and again until one of them takes it: a core is
-/// lost for as long as they compact. The only flushes are those of our ticks, which can wait.
+/// The number of fjall's flush and compaction threads. With several, the first keeps requeueing each compaction until
+/// another takes it, which wastes a core while they compact. One suffices, because the only flushes are those of our
+/// ticks, which can wait.
 const THREADS: usize = 1;
 
 pub(super) struct Keyspaces {
@@ -36,7 +36,7 @@ pub(super) struct Keyspaces {
     pub(super) pace: Mutex<Pace>,
 }
 
-/// What the last tick saw, and how many more have work.
+/// The table statistics at the last tick, and the number of ticks that must still rotate.
 #[derive(Default)]
 pub(super) struct Pace {
     tables: (usize, usize, u64),
@@ -67,11 +67,11 @@ impl Keyspaces {
         let small = || KeyspaceCreateOptions::default().max_memtable_size(4 << 20);
         let meta = database.keyspace("meta", small)?;
         let tick = database.keyspace("tick", small)?;
-        // Blocks are verified as they are read. A start needs all of these, and damage has to show before it begins.
+        // Reading verifies the blocks. Startup needs all metadata, so detect any damage now.
         for pair in meta.iter() {
             pair.into_inner()?;
         }
-        // Tables that a killed process left for deletion go with the first ticks.
+        // The first ticks delete the obsolete tables that a killed process left.
         let pace = Pace {
             left: TICKS_AFTER_CHANGE,
             ..Pace::default()
@@ -122,7 +122,7 @@ impl Keyspaces {
             pace.tables = tables;
             pace.left = TICKS_AFTER_CHANGE;
         }
-        // Behind a compaction: after four rotations that wait fjall would hold up whoever asks for more.
+        // Flushes queue behind a compaction, and fjall blocks the caller once four rotations are waiting.
         if pace.left == 0 || self.database.outstanding_flushes() > 0 {
             return Ok(());
         }

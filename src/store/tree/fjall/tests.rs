@@ -1,11 +1,11 @@
-//! What fjall must show by itself: kills, flipped bits, failed writes, room given back, idleness.
+//! Tests specific to fjall: kills, bit flips, failed writes, space reclamation and idle behaviour.
 
 use super::*;
 use crate::store::tree::contract::{ingest, open, pair};
 
 #[test]
 fn fjall_keeps_what_it_returned_when_it_is_killed() {
-    // The files as they lie while it runs are what a kill leaves; nothing is closed or flushed.
+    // Copying the files of an open tree simulates a kill, since nothing is closed or flushed.
     let directory = tempfile::tempdir().unwrap();
     let tree = open(directory.path());
     for round in 0..12u32 {
@@ -173,7 +173,7 @@ fn flipped_bits_of_tables_are_never_served() {
                 for (key, value) in changes.iter().step_by(7) {
                     match tree.get(key) {
                         Ok(found) => assert_eq!(found, *value, "byte {at} of {}", path.display()),
-                        // A damaged filter kept keys back that every walk met.
+                        // Regression: a damaged filter made lookups fail for keys that a scan could read.
                         Err(error) => assert!(pairs.is_err(), "byte {at}: {error}"),
                     }
                 }
@@ -189,7 +189,7 @@ fn flipped_bits_of_tables_are_never_served() {
     assert!(refused > 3, "{refused} flips were noticed");
 }
 
-/// A start reads the metadata: damage in it came up only then, as a failure that nothing could mend.
+/// Regression test: damaged metadata was detected only later in startup, with an error that salvage could not repair.
 #[test]
 fn damaged_metadata_is_found_when_the_tree_opens() {
     let directory = tempfile::tempdir().unwrap();
@@ -218,7 +218,7 @@ fn damaged_metadata_is_found_when_the_tree_opens() {
     };
     let whole = std::fs::read(table).unwrap();
     let mut flipped = whole.clone();
-    // Its one block of data is the first.
+    // The file starts with its only data block.
     flipped[2_000] ^= 4;
     std::fs::write(table, &flipped).unwrap();
     let opened = FjallTree::open(directory.path(), FjallConfig::default());
@@ -272,7 +272,7 @@ fn ticks_start_a_merge_that_no_ingestion_has_requested() {
     let tree = open(directory.path());
     let open = tree.readable().unwrap();
     for _ in 0..20 {
-        // Below fjall, so that its worker is not told.
+        // Bypass fjall, so that its worker is not notified.
         let mut ingestion = open.data.tree.ingestion().unwrap();
         ingestion.write("k", "v").unwrap();
         ingestion.finish().unwrap();
