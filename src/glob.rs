@@ -11,8 +11,8 @@
 
 /// Whether all of `text` matches `pattern`.
 ///
-/// As in Redis, the empty text matches the empty pattern alone, not even `*`: KEYS and SCAN look at
-/// that for themselves.
+/// As in Redis, the empty text matches only the empty pattern, and not even `*`. KEYS and SCAN handle that case
+/// themselves.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_folded(pattern, text, |byte| byte)
 }
@@ -28,7 +28,7 @@ fn matches_folded(pattern: &[u8], text: &[u8], fold: impl Fn(u8) -> u8 + Copy) -
     }
     let mut pattern = pattern;
     let mut text = text;
-    // What to go back to: the pattern after the last `*`, and the text it was last tried on.
+    // The backtracking point: the pattern after the last `*`, and the text on which it was last tried.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         if let Some(after_star) = pattern.strip_prefix(b"*") {
@@ -43,7 +43,7 @@ fn matches_folded(pattern: &[u8], text: &[u8], fold: impl Fn(u8) -> u8 + Copy) -
             if pattern.is_empty() {
                 return true;
             }
-            // The `*` would have to take even more, leaving less than nothing for the rest.
+            // Backtracking cannot help, because a longer match for `*` leaves even less text.
             return false;
         };
         if let Some(pattern_rest) = take_token(pattern, *byte, fold) {
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The definition, as plain as it can be said: exponential, and so fit for short input only.
+    /// The naive recursive definition. It takes exponential time, so it suits only short input.
     fn model(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern, text) {
             ([], text) => text.is_empty(),
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn many_stars_cost_a_product_not_a_power() {
-        // Recursion would take 2^n steps on these; they must end before anyone notices.
+        // A recursive matcher would need 2^n steps for these.
         let text = vec![b'a'; 20_000];
         let stars = b"a*".repeat(1000);
         assert!(matches(&stars, &text));

@@ -14,8 +14,8 @@ pub enum Clock {
     System,
     /// Wall milliseconds set by hand; shared by all clones.
     Manual(Arc<AtomicU64>),
-    /// The clocks of one machine in a simulation: monotonic time is the runtime's, which stands still
-    /// unless all wait; wall time is so much beside it.
+    /// The clocks of a simulated machine. Monotonic time is the runtime's, which advances only when all tasks are
+    /// waiting. Wall time adds this offset in milliseconds.
     #[cfg(feature = "simulation")]
     Simulated(Arc<AtomicU64>),
 }
@@ -71,7 +71,7 @@ thread_local! {
     static BEGAN: std::cell::Cell<Option<tokio::time::Instant>> = const { std::cell::Cell::new(None) };
 }
 
-/// A simulation begins on this thread: its runtime's present moment is zero.
+/// Starts simulated time on this thread, at zero.
 #[cfg(feature = "simulation")]
 pub fn begin_simulation() -> tokio::time::Instant {
     let now = tokio::time::Instant::now();

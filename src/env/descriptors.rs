@@ -1,14 +1,12 @@
-//! File descriptors: one for each client, and enough beside them for the node itself, whose log and tree open files
-//! as they go.
+//! The file descriptor limit: one per client, plus a reserve for the node, whose storage opens files while it runs.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors that are not clients': the tree's tables, links to other nodes, the http port, log, runtimes of
-/// threads.
+/// The descriptors reserved for LSM tables, peer links, the HTTP port, the commit log and thread runtimes.
 const OURS: u64 = 1_000;
 
-/// Raises the limit of the process for so many clients, as Redis does. The error is how many there is room for, if
-/// the system refuses.
+/// Raises the process's limit to allow this many clients, as Redis does. If the system refuses, the error holds the
+/// number of clients that fit.
 pub fn make_room(clients: u32) -> Result<(), u32> {
     let wanted = u64::from(clients) + OURS;
     let limit = getrlimit(Resource::Nofile);
@@ -28,7 +26,7 @@ pub fn make_room(clients: u32) -> Result<(), u32> {
     if room < clients { Err(room) } else { Ok(()) }
 }
 
-/// Where there are few, clients have half of them.
+/// The number of clients that a limit allows. Under a low limit, clients get half of the descriptors.
 fn clients_within(descriptors: u64) -> u32 {
     let room = descriptors - OURS.min(descriptors / 2);
     u32::try_from(room.max(1)).unwrap_or(u32::MAX)

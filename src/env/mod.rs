@@ -1,5 +1,5 @@
-//! The one gate to time, chance and tasks. Everything below the shell takes them as arguments; the
-//! shell takes them from here, so that a simulator can put its own in their place.
+//! The only access to time, randomness, sockets and tasks. Pure code takes these as arguments. Drivers get them from
+//! here, so that the simulator can replace them.
 #![allow(
     clippy::disallowed_methods,
     reason = "this is the gate that the lint guards"

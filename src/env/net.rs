@@ -21,7 +21,7 @@ pub use stream::{
 };
 pub use tls::{HandedTls, TlsStream};
 
-/// Stands for both ends of a Unix socket. Its clients count as local.
+/// The address reported for both ends of a Unix socket. Its clients count as local.
 pub(crate) const UNIX_ADDRESS: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
@@ -54,24 +54,24 @@ fn with_socket(
     socket.map_or(Ok(()), |socket| set(&SockRef::from(socket)))
 }
 
-/// The stream ends after the next write. Both travel together, so a client that checks its connection before the next
-/// request finds it closed.
+/// Delays the next write until the stream closes. The data and the FIN then arrive together, so a client that checks
+/// its connection before the next request finds it closed.
 pub fn end_with_next(stream: &Stream) -> io::Result<()> {
     with_socket(stream, cork)
 }
 
-/// The stream ends once the other side's system has acknowledged nothing of what was sent for so long.
+/// Closes the stream if sent data stays unacknowledged for `time` (`TCP_USER_TIMEOUT`).
 pub fn end_when_unheard(stream: &Stream, time: Duration) -> io::Result<()> {
     with_socket(stream, |socket| wait_unheard(socket, time))
 }
 
-/// What the other side has not acknowledged when the stream is dropped is not sent again. In the simulated network it
-/// arrives before anything that is sent on a new stream.
+/// Discards unacknowledged data when the stream is dropped, instead of retransmitting it. In the simulated network,
+/// that data arrives before anything sent on a new stream.
 pub fn forget_unsent(stream: &Stream) -> io::Result<()> {
     with_socket(stream, |socket| socket.set_linger(Some(Duration::ZERO)))
 }
 
-/// Small writes go out at once, and a silent peer is probed.
+/// Enables `TCP_NODELAY`, linear retransmission timeouts and keepalive.
 pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> {
     with_socket(stream, |socket| {
         socket.set_tcp_nodelay(true)?;
@@ -80,8 +80,8 @@ pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> 
     })
 }
 
-/// Reads what is there, or would block. A short read has drained the socket, so it clears the readiness, which saves a
-/// system call.
+/// Reads the available bytes, or fails with `WouldBlock`. A short read has drained the socket, so this clears the
+/// readiness flag, which saves a system call.
 fn read_available(socket: &TcpStream, into: &mut Vec<u8>) -> io::Result<usize> {
     let mut read = Err(io::ErrorKind::WouldBlock.into());
     let looked = socket.try_io(Interest::READABLE, || {
@@ -105,13 +105,13 @@ fn cork(socket: &SockRef<'_>) -> io::Result<()> {
     socket.set_tcp_cork(true)
 }
 
-/// Elsewhere the end follows at once.
+/// Other systems lack `TCP_CORK`, so the FIN follows separately.
 #[cfg(not(target_os = "linux"))]
 fn cork(_socket: &SockRef<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the other side closed, or shut its half? That shows behind bytes which nobody has read yet, too.
+/// Whether the other side has closed or half-closed the connection, even if unread bytes remain.
 fn is_shut(stream: &TcpStream) -> bool {
     is_read_closed(stream.ready(Interest::READABLE))
 }
@@ -121,13 +121,12 @@ fn is_read_closed(ready: impl Future<Output = io::Result<Ready>>) -> bool {
     matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
 }
 
-/// What is sent may remain unacknowledged for so long.
 #[cfg(target_os = "linux")]
 fn wait_unheard(socket: &SockRef<'_>, time: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(time))
 }
 
-/// Elsewhere the system has its own mind.
+/// Other systems keep their default timeout.
 #[cfg(not(target_os = "linux"))]
 fn wait_unheard(_socket: &SockRef<'_>, _time: Duration) -> io::Result<()> {
     Ok(())

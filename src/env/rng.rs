@@ -1,4 +1,4 @@
-//! Chance: seeded generators, handed out by whoever needs one.
+//! Randomness: seeded generators for sampling, and system randomness for IDs and keys.
 
 use std::sync::OnceLock;
 
@@ -35,21 +35,21 @@ impl Sampler {
     }
 }
 
-/// 64 bits from the system's generator: actors.
+/// 64 bits from the system's generator, as used for actor IDs.
 pub fn random_u64() -> u64 {
     let mut bytes = [0; 8];
     fill(&mut bytes);
     u64::from_le_bytes(bytes)
 }
 
-/// 128 bits from the system's generator: node ids, cluster ids and keys.
+/// 128 bits from the system's generator, as used for node IDs, cluster IDs and keys.
 pub fn random_u128() -> u128 {
     let mut bytes = [0; 16];
     fill(&mut bytes);
     u128::from_le_bytes(bytes)
 }
 
-/// 128 bits that no other process has. A simulation, where all nodes are one process, has the same in every run.
+/// A random number that identifies this process. It is always 0 in a simulation, where all nodes share one process.
 pub fn process_number() -> u128 {
     static NUMBER: OnceLock<u128> = OnceLock::new();
     #[cfg(feature = "simulation")]
@@ -79,7 +79,7 @@ thread_local! {
     static SEEDED: std::cell::RefCell<Option<SmallRng>> = const { std::cell::RefCell::new(None) };
 }
 
-/// What this thread takes for the system's chance comes from a seed; `None`: from the system again.
+/// Replaces this thread's system randomness with a seeded generator. `None` restores it.
 #[cfg(feature = "simulation")]
 pub fn seed_thread(seed: Option<u64>) {
     SEEDED.set(seed.map(SmallRng::seed_from_u64));

@@ -17,20 +17,19 @@ where
     builder.stack_size(STACK_BYTES).spawn(run)
 }
 
-/// How much of a processor a thread takes beside another one that wants it, too.
+/// A thread's CPU share when it competes with a normal thread. The value is the nice level.
 #[derive(Clone, Copy, Debug)]
 pub enum Share {
-    /// A third of what that takes: work without which the disk grows.
+    /// A third of a normal share, for work that keeps disk usage from growing.
     Third = 5,
-    /// A tenth: work that may take long.
+    /// A tenth of a normal share, for work that is not urgent.
     Tenth = 10,
 }
 
-/// From now on this thread leaves the processor to others of the machine that want it. Where threads have no
-/// priority of their own it does nothing.
+/// Lowers the calling thread's priority. Does nothing on systems without per-thread priorities.
 pub fn stand_back(share: Share) {
     #[cfg(target_os = "linux")]
-    // Refused, it works as before.
+    // If this fails, the thread keeps its priority.
     let _ = rustix::process::nice(share as i32);
 }
 
@@ -42,42 +41,42 @@ where
     tokio::task::spawn_local(future)
 }
 
-/// How long one thread has been on a processor, for any thread to read.
+/// The CPU time of one thread, which any thread can read.
 #[derive(Debug)]
 pub struct ProcessorTime(File);
 
 impl ProcessorTime {
-    /// Of the calling thread; `None`: this system does not tell.
+    /// Tracks the calling thread. `None` if the system does not report its CPU time.
     pub fn of_this_thread() -> Option<Self> {
         let time = Self(File::open("/proc/thread-self/schedstat").ok()?);
         time.nanoseconds().map(|_| time)
     }
 
-    /// Since the thread began.
+    /// The CPU time since the thread started.
     pub fn nanoseconds(&self) -> Option<u64> {
         field(&self.0, 0)
     }
 }
 
-/// How long the processors of this machine have had nothing to do, all together.
+/// The total idle time of this machine's CPUs.
 #[derive(Debug)]
 pub struct IdleTime(File);
 
 impl IdleTime {
-    /// `None`: this system does not tell. Some sandboxes have the file, and always say zero.
+    /// Returns `None` if the system does not report idle time. Some sandboxes have the file, but always report zero.
     pub fn of_this_machine() -> Option<Self> {
         let time = Self(File::open("/proc/uptime").ok()?);
         time.nanoseconds().filter(|idle| *idle > 0).map(|_| time)
     }
 
-    /// Since the machine began, in steps of ten milliseconds.
+    /// The idle time since boot, with a resolution of 10 ms.
     pub fn nanoseconds(&self) -> Option<u64> {
         let seconds: f64 = field(&self.0, 1)?;
         Some((seconds * 1e9) as u64)
     }
 }
 
-/// One of the numbers in a short file of the system, as it is now.
+/// Rereads a short `/proc` file, and parses the field at index `place`.
 fn field<T: FromStr>(file: &File, place: usize) -> Option<T> {
     let mut text = [0; 64];
     let length = file.read_at(&mut text, 0).ok()?;

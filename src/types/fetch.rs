@@ -1,18 +1,18 @@
-//! Asks for memory that will be needed, and does not wait for it. A line that is far takes 200 ns to come; many that are
-//! asked for together take 10 ns each (`docs/internals/decisions/0016-prefetch.md`). Hints and nothing else.
+//! Memory prefetch hints, which never affect results. One cache miss takes about 200 ns, but many overlapping ones take
+//! about 10 ns each (`docs/internals/decisions/0016-prefetch.md`).
 
 use prefetch_index::prefetch_index;
 
-/// Of a line of memory, on the processors that matter.
+/// The size of a cache line on common CPUs.
 const LINE_BYTES: usize = 64;
 
-/// The line in which a value begins.
+/// Prefetches the first cache line of a value.
 #[inline]
 pub fn fetch<T>(value: &T) {
     prefetch_index(std::slice::from_ref(value), 0);
 }
 
-/// The lines of all these values, none of which is much longer than one.
+/// Prefetches a slice whose items are not much larger than a cache line.
 #[inline]
 pub fn fetch_all<T>(values: &[T]) {
     let step = (LINE_BYTES / size_of::<T>()).max(1);

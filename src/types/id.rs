@@ -1,21 +1,21 @@
-//! Newtypes for everything that is counted or named by a number, so that no two can be swapped.
+//! Newtypes for numeric IDs, so that the compiler catches mix-ups.
 
 use std::fmt;
 
-/// Who mints dots: a node in one life of its process. 64 random bits, taken anew at every start, so
-/// that a node which lost data can never mint under a history that it no longer has.
+/// The identity under which a node writes: 64 random bits, chosen at every start. A node that has lost data thus never
+/// continues a history that it no longer has.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actor(pub u64);
 
-/// An actor's place in the node's persisted table of actors: what records and frames hold.
+/// An actor's index in the node's persisted actor table. Records and frames use it in place of the ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActorIndex(pub u32);
 
-/// A node, for ever: 128 random bits, kept in its data directory.
+/// A node's permanent ID: 128 random bits, stored in its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u128);
 
-/// A cluster, for ever: 128 random bits, made by the node that founded it. On every peer frame.
+/// A cluster's permanent ID: 128 random bits, chosen by the node that created it. Every peer frame carries it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
 
@@ -27,7 +27,7 @@ pub struct Slot(pub u16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(pub u16);
 
-/// Keyed 64-bit hash of a whole key: its place inside the partition.
+/// The keyed 64-bit hash of an entire key, which orders it within its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 

@@ -1,12 +1,12 @@
-//! From a key to its slot: CRC16 of the hash tag, as the Redis Cluster specification defines it, so
-//! that a stock cluster client and we agree about who owns a key.
+//! Maps a key to its slot by the CRC16 of its hash tag. This follows the Redis Cluster specification, so standard
+//! cluster clients compute the same slots.
 
 use super::Slot;
 
 /// Number of slots of a Redis Cluster.
 pub const SLOTS: u16 = 16_384;
 
-/// Redis's `proto-max-bulk-len`: no key and no value is longer.
+/// The maximum length of a key or value: Redis's `proto-max-bulk-len`.
 pub const MAX_BULK_BYTES: usize = 512 * 1024 * 1024;
 
 /// CRC16-XMODEM (polynomial 0x1021, start 0), eight tables for eight bytes a step.
@@ -74,8 +74,8 @@ pub fn crc16(bytes: &[u8]) -> u16 {
     crc
 }
 
-/// The part of a key that decides its slot: what stands between the first `{` and the next `}`, when
-/// there is something between them; otherwise the whole key.
+/// The part of a key that determines its slot: the bytes between the first `{` and the next `}`, if there are any, and
+/// otherwise the entire key.
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else {
         return key;

@@ -1,7 +1,7 @@
-//! Ground: the ids and limits that every layer speaks of. Newtypes only; nothing here acts.
+//! Basic types and helpers that every layer uses: IDs, times and limits.
 //!
-//! The words are those of the project's vocabulary: a *key* hashes to a *slot* as in Redis Cluster,
-//! a slot belongs to a *partition*, and inside a partition records are ordered by *token*.
+//! A *key* hashes to a *slot*, as in Redis Cluster. Each slot belongs to a *partition*, whose records are ordered by
+//! *token*.
 
 mod digits;
 pub(crate) mod event_classes;

@@ -1,5 +1,5 @@
-//! Times that are stored or sent. Deadlines inside a process use [`std::time::Instant`] instead, and
-//! nobody here asks a clock: that is `env`'s.
+//! Timestamps that are stored or sent. Deadlines within a process use [`std::time::Instant`] instead. Only `env` reads
+//! clocks.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallMs(pub u64);
 
-/// By UTC, to the second.
+/// Formats the time in UTC, to the second.
 impl fmt::Display for WallMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0 / 1_000;
@@ -20,8 +20,8 @@ impl fmt::Display for WallMs {
     }
 }
 
-/// Year, month and day, so many days after 1970-01-01. Reckoned from the first of March of the year 0: a leap day is
-/// the last of its year then, and all is alike again after 400 years, or 146,097 days.
+/// Converts days since 1970-01-01 to (year, month, day). It counts from 1 March of year 0, so that a leap day is the
+/// last day of its year. The calendar repeats every 400 years, or 146,097 days.
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (ages, day) = (days / 146_097, days % 146_097);
@@ -39,8 +39,8 @@ fn date(days: u64) -> (u64, u64, u64) {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonoMs(pub u64);
 
-/// A hybrid logical time: 48 bits of milliseconds, 16 bits of counter. Monotone on a node, also
-/// across restarts, and the second half of every dot.
+/// A hybrid logical timestamp: 48 bits of milliseconds and a 16-bit counter. It is monotonic on each node, even across
+/// restarts. Every dot contains one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hlc(pub u64);
 

@@ -1,9 +1,9 @@
-//! A network in memory, one per thread, for the simulator: connections that behave as TCP's do. Bytes
-//! of one direction arrive in order, or not at all; how long they take, and which directions are cut,
-//! whoever runs the simulation says. An [`End`] is a number: all state is the thread's network.
+//! The simulator's in-memory network, with TCP-like connections. Each thread has its own. Bytes arrive in order or not
+//! at all, and the simulation controls the delays and which directions are cut. An [`End`] is only an ID: all state is
+//! in the thread's [`Network`].
 //!
-//! What is always true: what was read had been written at the other end, in that order; a cut direction
-//! delivers nothing until it is healed, then what waited; after a reset both ends fail.
+//! Invariants: one end reads only what the other wrote, in order. A cut direction delivers nothing until it is healed,
+//! and then delivers the queued data. After a reset, both ends fail.
 
 #![allow(
     clippy::indexing_slicing,
@@ -24,7 +24,7 @@ pub use ends::{connect, listen};
 
 use crate::env::rng::Sampler;
 
-/// The address that every end has: loopback, as protected mode wants it.
+/// The address of every end. It is loopback, so that protected mode accepts it.
 pub const NOWHERE: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
 
 /// A machine.
@@ -38,14 +38,14 @@ pub struct End {
     side: usize,
 }
 
-/// Where connections arrive; nobody listens any more when it is dropped.
+/// A listener, which stops listening when it is dropped.
 #[derive(Debug)]
 pub struct Port {
     address: String,
     number: u64,
 }
 
-/// What is on its way in one direction.
+/// Data or a control signal in transit.
 #[derive(Debug)]
 enum Parcel {
     Bytes(Vec<u8>),
@@ -56,10 +56,10 @@ enum Parcel {
 /// One direction of a connection.
 #[derive(Debug, Default)]
 struct Direction {
-    /// Parcels in order; of them, so many have had their time and wait for a cut to heal.
+    /// The parcels in transit, in order. The first `late` are overdue, and wait for a cut to heal.
     flight: VecDeque<Parcel>,
     late: usize,
-    /// Nothing arrives before what was sent before it.
+    /// The latest scheduled arrival. Later parcels must not overtake it.
     last_ms: u64,
     arrived: Vec<u8>,
     /// The sender is done.
@@ -70,7 +70,7 @@ struct Direction {
 #[derive(Debug)]
 struct Connection {
     hosts: [Host; 2],
-    /// By the side that writes.
+    /// Indexed by the side that writes.
     directions: [Direction; 2],
     open: [bool; 2],
     reset: [bool; 2],
@@ -84,16 +84,16 @@ struct Listening {
     waker: Option<Waker>,
 }
 
-/// How long a link takes, in milliseconds: at least, and so much more by chance.
+/// The latency of a link, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delay {
-    /// At least.
+    /// The minimum latency.
     pub least_ms: u64,
-    /// Up to so much more.
+    /// The maximum random jitter that is added.
     pub more_ms: u64,
 }
 
-/// See the module's head.
+/// The state of a simulated network.
 #[derive(Debug)]
 pub struct Network {
     now_ms: u64,
@@ -118,7 +118,7 @@ thread_local! {
     static NETWORK: RefCell<Option<Network>> = const { RefCell::new(None) };
 }
 
-/// Gives this thread a network, an empty one.
+/// Installs an empty network on this thread.
 pub fn install(seed: u64, usual: Delay) {
     let network = Network {
         now_ms: 0,
@@ -139,18 +139,18 @@ pub fn install(seed: u64, usual: Delay) {
     NETWORK.set(Some(network));
 }
 
-/// Takes it away again.
+/// Removes this thread's network.
 pub fn remove() {
     let network = NETWORK.take();
     drop(network);
 }
 
-/// Has this thread a network?
+/// Whether this thread has a simulated network.
 pub fn is_installed() -> bool {
     NETWORK.with_borrow(Option::is_some)
 }
 
-/// Does something with the thread's network; nothing if there is none.
+/// Calls `act` with this thread's network. Returns the default value if there is none.
 pub fn with<T: Default>(act: impl FnOnce(&mut Network) -> T) -> T {
     NETWORK.with_borrow_mut(|network| network.as_mut().map(act).unwrap_or_default())
 }
@@ -161,12 +161,12 @@ impl Network {
         self.numbers
     }
 
-    /// The machine whose tasks run now.
+    /// Sets the machine whose tasks are running.
     pub fn set_current(&mut self, host: Host) {
         self.current = host;
     }
 
-    /// How long a link takes from now on; `None`: as usual.
+    /// Sets the latency of one direction. `None` restores the default.
     pub fn set_delay(&mut self, from: Host, to: Host, delay: Option<Delay>) {
         match delay {
             Some(delay) => self.delays.insert((from, to), delay),
@@ -183,12 +183,12 @@ impl Network {
         !self.cut.contains(&(from, to)) && !self.gone.contains(&from) && !self.gone.contains(&to)
     }
 
-    /// Nothing goes from one machine to another any more.
+    /// Blocks all traffic in one direction.
     pub fn cut(&mut self, from: Host, to: Host) {
         self.cut.insert((from, to));
     }
 
-    /// It does again: what waited sets out anew.
+    /// Unblocks a direction, and reschedules the parcels that were waiting.
     pub fn heal(&mut self, from: Host, to: Host) {
         self.cut.remove(&(from, to));
         let mut again = Vec::new();
@@ -210,7 +210,7 @@ impl Network {
         }
     }
 
-    /// A machine loses its power: what it had sent and was sent is lost, and nobody is told.
+    /// Simulates a power loss. Data in transit to or from the machine is lost, and its peers are not notified.
     pub fn lose_power(&mut self, host: Host) {
         self.gone.insert(host);
         self.listening.retain(|_, port| port.host != host);
@@ -227,13 +227,13 @@ impl Network {
         }
     }
 
-    /// It has power again: whoever still speaks to a former life is told that it is over.
+    /// Restores power, and resets the machine's old connections. Returns the tasks to wake.
     pub fn regain_power(&mut self, host: Host) -> Vec<Waker> {
         self.gone.remove(&host);
         self.reset_if(|hosts| hosts.contains(&host))
     }
 
-    /// Breaks the connections between two machines: what is on its way is lost.
+    /// Resets all connections between two machines, dropping the data in transit. Returns the tasks to wake.
     pub fn reset(&mut self, one: Host, other: Host) -> Vec<Waker> {
         self.reset_if(|hosts| hosts == [one, other] || hosts == [other, one])
     }
@@ -258,7 +258,7 @@ impl Network {
         self.due.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Time passes; whom to wake.
+    /// Advances time and delivers the parcels that are due. Returns the tasks to wake.
     pub fn advance(&mut self, now_ms: u64) -> Vec<Waker> {
         self.now_ms = self.now_ms.max(now_ms);
         let mut wakers = Vec::new();
@@ -286,7 +286,7 @@ impl Network {
             direction.late = (direction.late + 1).min(direction.flight.len());
             return;
         }
-        // What was overtaken by a loss of power has no parcel any more.
+        // A power loss may have dropped the parcel after it was scheduled.
         let Some(parcel) = direction.flight.pop_front() else {
             return;
         };

@@ -48,7 +48,7 @@ pub enum Handed {
     Tls(HandedTls),
     /// A Unix socket.
     Unix(std::os::unix::net::UnixStream),
-    /// An end, which stays where it is.
+    /// A simulated end, which stays on its thread.
     #[cfg(feature = "simulation")]
     Simulated(End),
 }
@@ -64,7 +64,7 @@ pub fn hand_over(stream: Stream) -> io::Result<Handed> {
     })
 }
 
-/// Takes it onto this thread's.
+/// Registers a stream from [`hand_over`] with this thread's runtime.
 pub fn take_over(handed: Handed) -> io::Result<Stream> {
     Ok(match handed {
         Handed::Tcp(stream) => Stream::Tcp(TcpStream::from_std(stream)?),
@@ -75,12 +75,12 @@ pub fn take_over(handed: Handed) -> io::Result<Stream> {
     })
 }
 
-/// A stream of the system.
+/// Wraps a TCP socket.
 pub fn of_tcp(stream: TcpStream) -> Stream {
     Stream::Tcp(stream)
 }
 
-/// A listener that is bound already.
+/// Wraps a listener that is already bound.
 pub fn listen(listener: std::net::TcpListener) -> io::Result<Listener> {
     listener.set_nonblocking(true)?;
     Ok(Listener::Tcp(TcpListener::from_std(listener)?))
@@ -97,7 +97,8 @@ pub fn has_ended(stream: &Stream) -> bool {
     }
 }
 
-/// Reads what is there, or would block. After a short read, the next call would block without a system call.
+/// Reads the available bytes, or fails with `WouldBlock`. After a short TCP read, the next call fails without a system
+/// call.
 pub fn read_there(stream: &Stream, into: &mut Vec<u8>) -> io::Result<usize> {
     match stream {
         Stream::Tcp(stream) => super::read_available(stream, into),
@@ -138,7 +139,7 @@ impl Listener {
 }
 
 impl Stream {
-    /// Connects: over the simulated network where this thread has one.
+    /// Connects to `address`, over the simulated network if this thread has one.
     pub async fn connect(address: &str) -> io::Result<Self> {
         #[cfg(feature = "simulation")]
         if simulated::is_installed() {
@@ -166,12 +167,12 @@ impl Stream {
         }
     }
 
-    /// Do small writes go out at once?
+    /// Whether `TCP_NODELAY` is set. Always true without a TCP socket.
     pub fn nodelay(&self) -> io::Result<bool> {
         self.socket().map_or(Ok(true), TcpStream::nodelay)
     }
 
-    /// Reads what is there, or would block.
+    /// Reads the available bytes, or fails with `WouldBlock`.
     pub fn try_read_buf(&self, into: &mut impl BufMut) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_read_buf(into),
@@ -206,7 +207,7 @@ impl Stream {
         std::future::poll_fn(|context| self.poll_read_ready(context)).await
     }
 
-    /// The same as a poll.
+    /// The polling form of [`Self::readable`].
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(stream) => stream.poll_read_ready(context),

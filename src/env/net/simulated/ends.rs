@@ -1,4 +1,4 @@
-//! What tasks hold of the simulated network: ends of connections, ports, and the way to them.
+//! The socket interface of the simulated network: listening, connecting, reading and writing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use super::{End, Host, Listening, NETWORK, Parcel, Port, with};
 use crate::env::clock::sleep;
 
-/// A SYN that was lost is sent again after so long.
+/// The retransmission interval of a lost SYN.
 const RETRANSMIT: Duration = Duration::from_secs(1);
 
-/// Listens at an address, on the machine that now runs.
+/// Listens at an address on the current machine.
 pub fn listen(address: &str) -> Port {
     let number = with(|network| {
         let number = network.number();
@@ -30,12 +30,12 @@ pub fn listen(address: &str) -> Port {
     }
 }
 
-/// Connects from the machine that now runs.
+/// Connects from the current machine.
 pub async fn connect(address: &str) -> io::Result<End> {
     let from = with(|network| network.current);
     loop {
         let to = with(|network| network.listening.get(address).map(|port| port.host));
-        // Nobody listens: the machine is that of the port's number, which says so unless it is cut.
+        // Without a listener, the machine named in the address refuses the connection, unless the link is cut.
         let host = to.or_else(|| host_of(address)).unwrap_or(from);
         let (there, back) = with(|network| (network.delay(from, host), network.delay(host, from)));
         sleep(Duration::from_millis(there)).await;
@@ -45,7 +45,7 @@ pub async fn connect(address: &str) -> io::Result<End> {
             continue;
         }
         let met = with(|network| network.meet(from, address));
-        // Whoever dials may give up below; who listens has a connection all the same.
+        // The listener gets the connection even if the dialer is cancelled during the sleep below.
         let end = met.map(|(end, waker)| {
             waker.into_iter().for_each(Waker::wake);
             end
@@ -62,7 +62,7 @@ fn host_of(address: &str) -> Option<Host> {
 }
 
 impl End {
-    /// Reads at most so much, or would block; nothing: the other side has closed.
+    /// Reads up to `most` bytes, or fails with `WouldBlock`. An empty result means that the other side has closed.
     pub fn try_read(&self, most: usize) -> io::Result<Vec<u8>> {
         NETWORK.with_borrow_mut(|network| match network {
             Some(network) => network.read(self.connection, self.side, most),
@@ -70,7 +70,7 @@ impl End {
         })
     }
 
-    /// Writes: a simulated socket takes everything.
+    /// Writes all bytes. A simulated socket never blocks.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         NETWORK.with_borrow_mut(|network| match network {
             Some(network) => {
@@ -87,7 +87,7 @@ impl End {
         with(|network| network.has_ended(self.connection, self.side))
     }
 
-    /// Is there something to read, or an end to be noticed?
+    /// Ready when there is data to read, or the connection has ended.
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
         let ready = NETWORK.with_borrow_mut(|network| {
             network
@@ -104,7 +104,7 @@ impl End {
 
 impl Drop for End {
     fn drop(&mut self) {
-        // The thread's network may be going itself.
+        // The thread's network may itself be in the middle of being dropped.
         let _ = NETWORK.try_with(|network| {
             if let Ok(mut network) = network.try_borrow_mut()
                 && let Some(network) = network.as_mut()
@@ -146,7 +146,7 @@ impl Drop for Port {
                 None
             }
         });
-        // Its ends close now that the network is free again.
+        // Dropping the queued ends borrows the network, so it must happen outside `with`.
         drop(gone);
     }
 }

@@ -1,4 +1,4 @@
-//! What an end does to its connection: writes, reads, waits, closes.
+//! Operations on one side of a simulated connection: write, read, poll and close.
 
 use std::io;
 use std::task::Context;
@@ -75,14 +75,14 @@ impl Network {
             self.connections.remove(&id);
             return;
         }
-        // Whoever closes without having read everything resets, as TCP does.
+        // As in TCP, closing with unread data resets the connection.
         let unread = !connection.directions[1 - side].arrived.is_empty();
         let parcel = if unread {
             Parcel::Reset
         } else {
             Parcel::Closed
         };
-        // An end that was reset has nobody to tell.
+        // This fails after a reset, when there is no peer to notify.
         let _ = self.send(id, side, parcel);
     }
 }
