@@ -1,7 +1,7 @@
 //! Wire format of anti-entropy.
 //!
-//! Rows and their hashes as bytes, format version 1, frozen by `tests/fixtures/antientropy_v1.hex`.
-//! Decoding is total: whatever a peer sends is understood or refused.
+//! This is format version 1, frozen by `tests/fixtures/antientropy_v1.hex`. The decoders never
+//! panic, whatever a peer sends.
 //!
 //! ```text
 //!   rows     1, count, rows
@@ -18,13 +18,13 @@ use crate::version::wire::{Reader, WireError, put_varint};
 
 const VERSION: u8 = 1;
 
-/// Why bytes are neither rows nor hashes.
+/// An error in decoding rows or hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadHashes {
     /// Written by a version that this build does not know.
     #[error("Merkle hash message of unknown version {0}")]
     Version(u8),
-    /// The bytes end early, go on too long, or ask for too much.
+    /// The input is truncated, has trailing bytes, or requests too many hashes.
     #[error("malformed Merkle hash message")]
     Malformed,
 }

@@ -1,14 +1,14 @@
 //! Compares the Merkle trees of one partition before a partition sync.
 //!
-//! The trees of one partition, compared at once: before an exchange that is to miss nothing. What is on its way is a
-//! difference here as well; it costs the comparison of some keys.
+//! Such a sync must miss nothing, so differences are not rechecked. A write in flight counts as a
+//! difference, which only costs comparing a few more keys.
 
 use super::row::{Below, Row, take_some};
 use super::tree::{FAN, UNREADY};
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, PartitionId};
 
-/// See the module's head.
+/// A single pass from a partition's roots down to the leaves that differ.
 #[derive(Clone, Debug)]
 pub struct Descent {
     todo: Vec<Row>,
@@ -16,7 +16,7 @@ pub struct Descent {
 }
 
 impl Descent {
-    /// Begins at the roots of its databases.
+    /// Starts at the roots of the partition's databases.
     pub fn new(partition: PartitionId) -> Self {
         Self {
             todo: vec![Row::Databases(partition)],
@@ -29,12 +29,13 @@ impl Descent {
         self.todo.push(Row::Groups(partition, Database::INTERNAL));
     }
 
-    /// What is to be looked at next; nothing: that was all.
+    /// The next rows to compare. Empty when the comparison is complete.
     pub fn rows(&mut self) -> Vec<Row> {
         take_some(&mut self.todo)
     }
 
-    /// What both sides hold of these rows. False: one of them has no tree.
+    /// Compares both sides' hashes for `rows`. Returns false if either side has no tree, or the
+    /// number of hashes is wrong.
     pub fn looked(&mut self, rows: &[Row], ours: &[u64], theirs: &[u64]) -> bool {
         let below = rows
             .iter()
@@ -53,7 +54,7 @@ impl Descent {
             .filter(|(_, (ours, theirs))| ours != theirs)
         {
             match below {
-                // All leaves at once: a trip costs more than their bytes.
+                // Skip the group level: a round trip costs more than requesting all leaves.
                 Below::Row(Row::Groups(partition, database)) => {
                     let groups = 0..FAN as u8;
                     let rows = groups.map(|group| Row::Leaves(partition, database, group));

@@ -1,7 +1,7 @@
 //! The anti-entropy state machine: schedules and runs Merkle tree comparisons.
 //!
-//! Whom this node compares its trees with, and when; and one comparison, from the roots to what an
-//! exchange is to repair.
+//! One comparison runs at a time. It descends from the roots to the leaves that a partition sync
+//! must repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,93 +10,94 @@ use super::tree::UNREADY;
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, MonoMs, NodeId, PartitionId};
 
-/// Leaves that differ are looked at again after this: what was on its way, or was missed and is being
-/// made up for, has arrived by then.
+/// The delay before differing leaves are rechecked. By then, writes that were in flight or being
+/// resent have arrived.
 pub const LOOK_AGAIN_MS: u64 = 500;
 
-/// A leaf that has differed by something else at so many looks holds a key that is written all the
-/// time. It is exchanged, so that what else may differ there does not hide behind it.
+/// A leaf whose difference keeps changing for this many checks has a hot key. It is synced anyway,
+/// because that key could mask a real difference.
 const LOOKS_MAX: u8 = 4;
 
 /// Leaves that one comparison repairs; the next one finds the rest.
 const SUSPECTS_MAX: usize = 1 << 16;
 
-/// A node that can be reached again is compared with after this and as much again at most: what it has
-/// missed is on its way to it.
+/// A newly reachable peer is compared after one to two times this delay, so that the writes that it
+/// missed can arrive first.
 const SOON_MS: u64 = 1000;
 
-/// What a step is told beside its input.
+/// The time, randomness and settings for one step.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// The monotonic time.
     pub now: MonoMs,
-    /// Random, new for each step.
+    /// Fresh random bits.
     pub bits: u64,
     /// Time between two comparisons with one node, on average.
     pub interval_ms: u64,
 }
 
-/// What has happened.
+/// An event for the anti-entropy machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// With whom this node can exchange what: roots of the partitions that both own.
+    /// The reachable peers, each with the root rows of the partitions that it shares with this
+    /// node.
     Shared(BTreeMap<NodeId, Vec<Row>>),
-    /// All are to be compared with now.
+    /// Requests an immediate comparison with every peer.
     Wanted,
-    /// What both hold of the rows that were looked at, in their order.
+    /// Both sides' hashes for an [`Effect::Look`], in row order.
     Looked {
-        /// Which look.
+        /// The request ID.
         look: u64,
-        /// Here.
+        /// The local hashes.
         ours: Vec<u64>,
-        /// There.
+        /// The peer's hashes.
         theirs: Vec<u64>,
     },
     /// There was no answer.
     Failed {
-        /// Which look.
+        /// The request ID.
         look: u64,
     },
     /// The deadline has passed.
     Ticked {
-        /// No comparison is to begin: repairs are under way, or it is not the time.
+        /// Start no comparison, because repairs are running or are not allowed now.
         rests: bool,
     },
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask a node for its hashes, and read ours when they have come.
+    /// Request a peer's hashes, and read the local ones when they arrive.
     Look {
-        /// For [`Input::Looked`].
+        /// The request ID, for [`Input::Looked`].
         look: u64,
-        /// Whom.
+        /// The peer.
         with: NodeId,
-        /// For which.
+        /// The rows to compare.
         rows: Vec<Row>,
     },
-    /// Exchange these leaves: they differ.
+    /// Sync the leaves that differ.
     Repair {
-        /// With whom.
+        /// The peer to sync with.
         with: NodeId,
-        /// What.
+        /// The partition to sync.
         partition: PartitionId,
-        /// Where.
+        /// The differing leaves.
         leaves: Leaves,
-        /// Nothing else may differ in that partition. Not so where some of it was passed over: repaired, it is not
-        /// yet equal.
+        /// Whether these are all of the partition's differences. If part of it was skipped, the
+        /// replicas may still differ after the repair.
         all: bool,
     },
     /// A comparison is over.
     Compared {
-        /// With whom.
+        /// The peer.
         with: NodeId,
-        /// Leaves that are to be repaired.
+        /// The number of leaves to repair.
         leaves: usize,
-        /// Partitions that could not be compared, since a tree was not ready.
+        /// The number of partitions that were skipped because a tree was not ready.
         unready: usize,
-        /// Partitions of which both hold the same; of the others it is not known, or they are repaired.
+        /// The partitions that are known to be equal. The others were skipped or need a repair.
         equal: Vec<PartitionId>,
     },
 }
@@ -112,21 +113,21 @@ struct Peer {
 struct Round {
     with: NodeId,
     todo: Vec<Row>,
-    /// What is being looked at, under the last look's number.
+    /// The rows of the outstanding request.
     asked: Vec<Row>,
-    /// Looks at the same leaves that are over.
+    /// The number of completed checks of the leaves.
     looks: u8,
-    /// The next is due then.
+    /// When the next check is due.
     again_at: Option<MonoMs>,
-    /// Leaves that differ, and by what.
+    /// The leaves to recheck, each with the XOR of both sides' hashes.
     suspects: BTreeMap<Leaf, u64>,
     confirmed: Vec<Leaf>,
     unready: usize,
-    /// Not all of these was compared, or something differs.
+    /// The partitions that differ or were not fully compared.
     open: BTreeSet<PartitionId>,
 }
 
-/// See the module's head.
+/// Compares this node's Merkle trees with each peer's in turn.
 #[derive(Debug, Default)]
 pub struct Comparer {
     peers: BTreeMap<NodeId, Peer>,
@@ -145,7 +146,7 @@ impl Comparer {
         }
     }
 
-    /// Takes one input.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, at: Moment, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Shared(shared) => self.shared(at, shared),
@@ -198,7 +199,7 @@ impl Comparer {
         }
     }
 
-    /// Looks at what is left, or goes on to what follows from it.
+    /// Requests the next rows. If none remain, schedules a recheck or reports the result.
     fn go_on(&mut self, at: Moment, effects: &mut Vec<Effect>) {
         let Some(round) = &mut self.round else {
             return;
@@ -275,7 +276,7 @@ impl Comparer {
 }
 
 impl Round {
-    /// One hash: by what both sides differ, and whether both have one.
+    /// Handles one pair of hashes, given their XOR and whether both are ready.
     fn take(&mut self, below: Below, (difference, ready): (u64, bool), includes_internal: bool) {
         let differs = ready && difference != 0;
         let is_full = self.suspects.len() >= SUSPECTS_MAX;

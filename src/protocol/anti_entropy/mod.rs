@@ -1,27 +1,28 @@
 //! Anti-entropy: replicas compare Merkle trees to find the keys that differ.
 //!
-//! Anti-entropy (paper, section 4.7): owners of a partition find out what they hold differently without
-//! telling each other what they hold, and repair just that. `docs/internals/anti-entropy.md` is the long form.
+//! They then repair only those keys, without listing the others (the Dynamo paper, section 4.7).
+//! See `docs/internals/anti-entropy.md` for details.
 //!
 //! ```text
-//!  asker                                        other owner
-//!   ├── roots of the partitions we share ────────▶│
-//!   │◀────────────────────── their hashes ────────┤   equal: that was all
+//!  initiator                                    other owner
+//!   ├── roots of the shared partitions ──────────▶│
+//!   │◀────────────────────── their hashes ────────┤   if they are equal, stop
 //!   ├── databases, groups, leaves that differ ───▶│
 //!   │◀─────────────────────────────── ... ────────┤
-//!   ┆ half a second: what was on its way arrives   ┆
-//!   ├── the suspects once more ──────────────────▶│
-//!   │◀════ an exchange of the leaves that still differ, and by the same ════▶│
+//!   ┆ wait half a second for writes in flight     ┆
+//!   ├── the differing leaves again ──────────────▶│
+//!   │◀══ sync leaves with the same difference ═══▶│
 //! ```
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! - A hash is the XOR of what each key below it adds ([`contribution`]), so that a write changes it in
-//!   O(1), and the XOR of two sides' hashes is that of the keys that differ. Two looks that find the
-//!   same difference have found keys that stand still; a write on its way changes it.
-//! - Nothing is decided by a hash but where to look: what is repaired is compared key by key and merged
+//! - A hash is the XOR of the [`contribution`] of each key below it. A write thus updates it in
+//!   O(1), and the XOR of two replicas' hashes depends only on the keys that differ. The same XOR
+//!   in two checks means a lasting difference, because a write in flight would have changed it.
+//! - Hashes only decide where to look. The repair compares and merges key by key
 //!   (`protocol::partition_sync`).
-//! - A tree that is not built, or of data that is not whole, says [`UNREADY`] and is passed over.
+//! - A tree that is not built yet, or whose replica is rebuilding, reports [`UNREADY`] and is
+//!   skipped.
 
 mod codec;
 mod descent;

@@ -1,7 +1,6 @@
 //! A row of Merkle tree hashes, the unit of comparison.
 //!
-//! What one node asks another about: hashes that stand side by side, from the roots of partitions down to
-//! leaves.
+//! A row is a run of sibling hashes at one level, from partition roots down to leaves.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +8,20 @@ use super::tree::FAN;
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, PartitionId};
 
-/// Databases that a partition is asked about: as many as SELECT may know.
+/// The databases compared per partition: as many as SELECT can address.
 pub const DATABASES: usize = 16;
 
-/// Hashes that are asked for at a time: 32 KiB of answer.
+/// The maximum hashes per request, which makes a 32 KiB reply.
 pub const HASHES_MAX: usize = 4096;
 
-/// Hashes that stand side by side.
+/// Identifies a run of sibling hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Row {
-    /// Of so many whole partitions, from this one on.
+    /// The roots of consecutive partitions: the first, and their number.
     Partitions(PartitionId, u16),
-    /// Of the databases of a partition.
+    /// The roots of a partition's databases.
     Databases(PartitionId),
-    /// The groups of leaves of one database in it.
+    /// The leaf groups of one database in a partition.
     Groups(PartitionId, Database),
     /// The leaves of one group.
     Leaves(PartitionId, Database, u8),
@@ -31,20 +30,20 @@ pub enum Row {
 /// A leaf of a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leaf {
-    /// Of which partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// Of which database.
+    /// The database.
     pub database: Database,
-    /// Its place, by tokens.
+    /// The leaf's index, in token order.
     pub number: u16,
 }
 
-/// What stands below one hash of a row.
+/// The children of one hash in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Below {
     /// More hashes.
     Row(Row),
-    /// Keys: the hash was a leaf's.
+    /// The hash is a leaf, with only keys below it.
     Leaf(Leaf),
 }
 
@@ -58,7 +57,7 @@ impl Row {
         }
     }
 
-    /// What stands below one of them.
+    /// The children of the hash at index `place`.
     pub fn below(self, place: usize) -> Below {
         let row = match self {
             Self::Partitions(first, _) => {
@@ -80,7 +79,7 @@ impl Row {
 }
 
 impl Row {
-    /// The partitions that it is of.
+    /// The partitions that the row covers.
     pub fn partitions(self) -> impl Iterator<Item = PartitionId> {
         let (first, count) = match self {
             Self::Partitions(first, count) => (first, count),
@@ -91,7 +90,6 @@ impl Row {
 }
 
 impl Below {
-    /// The partition that it is in.
     pub(super) fn partition(self) -> PartitionId {
         match self {
             Self::Leaf(leaf) => leaf.partition,
@@ -106,14 +104,14 @@ impl Below {
 }
 
 impl Leaf {
-    /// The row that it stands in.
+    /// The row that contains this leaf.
     pub fn row(self) -> Row {
         let group = self.number / FAN as u16;
         Row::Leaves(self.partition, self.database, group as u8)
     }
 }
 
-/// Takes out as many rows, the last ones first, as may be asked for at a time.
+/// Pops as many rows as fit in one request.
 pub(super) fn take_some(todo: &mut Vec<Row>) -> Vec<Row> {
     let (mut some, mut hashes) = (Vec::new(), 0);
     while let Some(row) = todo.pop_if(|row| hashes + row.width() <= HASHES_MAX) {
@@ -123,7 +121,7 @@ pub(super) fn take_some(todo: &mut Vec<Row>) -> Vec<Row> {
     some
 }
 
-/// The same leaves by partition.
+/// Groups leaves by partition.
 pub(super) fn by_partition(leaves: &[Leaf]) -> BTreeMap<PartitionId, Leaves> {
     let mut all: BTreeMap<PartitionId, Leaves> = BTreeMap::new();
     for leaf in leaves {

@@ -1,7 +1,7 @@
 //! Tests of Merkle tree comparison.
 //!
-//! Two sides with their trees, written to while they are compared: what differs is found, what stands
-//! still alone, and what is equal costs the roots.
+//! Two replicas are compared under concurrent writes. Lasting differences must be found, writes in
+//! flight ignored, and equal replicas must exchange only roots.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::types::{Database, MonoMs, NodeId, PartitionId, Token, hex};
 const PEER: NodeId = NodeId(2);
 const PARTITIONS: u16 = 4;
 
-/// A key: its partition, its place there.
+/// A key's partition and location.
 type Key = (PartitionId, Place);
 
 fn key(n: u32) -> Key {
@@ -24,7 +24,7 @@ fn key(n: u32) -> Key {
     (partition, Place { database, token })
 }
 
-/// What one side holds: a digest for each key, and the trees that follow from it.
+/// One replica: a digest for each key, and the resulting trees.
 #[derive(Clone, Default)]
 struct Side {
     held: BTreeMap<Key, u64>,
@@ -95,7 +95,7 @@ impl World {
         effects
     }
 
-    /// One comparison; `meanwhile` runs before each look.
+    /// Runs one comparison, and calls `meanwhile` before each request.
     fn compare(&mut self, mut meanwhile: impl FnMut(&mut Self)) -> Compared {
         let mut repaired: BTreeMap<PartitionId, Leaves> = BTreeMap::new();
         let mut queue = VecDeque::new();
@@ -184,7 +184,7 @@ fn one_key_of_many_costs_one_leaf() {
     assert!(world.hashes * 8 < 1_024, "{} hashes", world.hashes);
 }
 
-/// F4 and trap 22: a tree over live writes always differs somewhere.
+/// Counterexample F4: under continuous writes, the trees always differ somewhere.
 #[test]
 fn what_is_on_its_way_is_no_difference() {
     let side = filled(2_000);
@@ -192,7 +192,7 @@ fn what_is_on_its_way_is_no_difference() {
     world.theirs.write(key(5), 99);
     let mut n = 1_000;
     world.theirs.write(key(n), u64::from(n) + 70_000);
-    // Before each look one more write has reached the other side, and not ours; the one before has.
+    // Before each request, the previous write reaches us, and a new one reaches only the peer.
     let compared = world.compare(|world| {
         world.ours.write(key(n), u64::from(n) + 70_000);
         n += 1;
@@ -214,11 +214,11 @@ fn a_key_that_is_always_written_hides_nothing_for_ever() {
     assert!(compared.has(key(5)));
 }
 
-/// More differed than one comparison takes. Of a partition one database was repaired and another passed over, and once
-/// that was done it counted as equal: its keys there were dead for whoever lacked them.
+/// With too many differences, a comparison may repair one database of a partition and skip another.
+/// If the partition then counted as equal, the adopted floor would mark the skipped keys as dead.
 #[test]
 fn a_partition_that_was_looked_at_in_part_is_not_equal_once_repaired() {
-    /// With three databases each they have 129 trees: one more than are looked at together.
+    /// With three databases each, this makes 129 trees, one more than fit in a request.
     const MANY: u16 = 43;
     let mut tree = HashTree::default();
     (0..LEAVES as u16).for_each(|leaf| tree.fill(leaf, u64::from(leaf) + 1));
@@ -250,7 +250,8 @@ fn a_partition_that_was_looked_at_in_part_is_not_equal_once_repaired() {
     assert!(!whole.is_empty() && !parted.is_empty());
 }
 
-/// What an exchange looks at before it reads.
+/// Runs the comparison that precedes a sync. Returns the differing leaves and the number of
+/// requests.
 fn differing(world: &World, partition: PartitionId) -> Option<(Leaves, usize)> {
     let (mut descent, mut looks) = (Descent::new(partition), 0);
     loop {
@@ -306,7 +307,7 @@ fn what_is_not_ready_is_passed_over() {
         &mut effects,
     );
     let due = machine.deadline().expect("soon").0;
-    // It is not the time: nothing begins.
+    // No comparison starts while repairs are paused.
     machine.step(at(due), Input::Ticked { rests: true }, &mut effects);
     assert_eq!(effects, []);
     machine.step(at(due), Input::Ticked { rests: false }, &mut effects);
@@ -330,12 +331,12 @@ fn what_is_not_ready_is_passed_over() {
         equal: vec![PartitionId(1)],
     };
     assert_eq!(effects, [compared]);
-    // Late and double answers are nobody's.
+    // Late and duplicate replies are ignored.
     effects.clear();
     machine.step(at(due), looked, &mut effects);
     machine.step(at(due), Input::Failed { look: 1 }, &mut effects);
     assert_eq!(effects, []);
-    // Who is gone is not waited for.
+    // A peer that is gone leaves no deadline.
     machine.step(at(due), Input::Shared(BTreeMap::new()), &mut effects);
     assert_eq!(machine.deadline(), None);
 }
@@ -391,7 +392,7 @@ fn version_1_is_frozen() {
     assert_eq!(lines, [hex(&first), hex(&second)]);
     assert_eq!(decode_rows(&first), Ok(rows.to_vec()));
     assert_eq!(decode_rows(&[2, 0]), Err(BadHashes::Version(2)));
-    // No row reaches beyond a tree, and none asks for more than fits.
+    // A group out of range, and a request for too many hashes.
     assert_eq!(decode_rows(&[1, 1, 3, 0, 0, 32]), Err(BadHashes::Malformed));
     assert_eq!(
         decode_rows(&[1, 1, 0, 0, 0x81, 0x20]),

@@ -1,22 +1,22 @@
 //! The Merkle tree.
 //!
-//! The hash tree of one database in one partition. Its leaves are ranges of tokens, a fixed number of
-//! them; what stands above a leaf is the XOR of what stands below. The root is kept, since it is asked for
-//! again and again; the level between is worked out, which is seldom wanted.
+//! Each database of a partition has one tree. Its leaves cover a fixed number of token ranges, and
+//! an inner hash is the XOR of its children. The root is stored, because it is read often. The
+//! middle level is rarely needed, and is computed on demand.
 
 use crate::protocol::partition_sync::{LEAVES, leaf_of};
 use crate::types::{Database, Token, fetch};
 
-/// Hashes below one hash.
+/// The number of children of an inner hash.
 pub const FAN: usize = 32;
 
 const _: () = assert!(FAN * FAN == LEAVES, "one level between root and leaves");
 
-/// In the place of a hash: there is none yet. A real one that comes out so is taken for unready, once in
-/// 2^64 times, and passed over until the next write below it.
+/// Marks a hash that is not available yet. A real hash has this value once in 2^64 times, and is
+/// then skipped until the next write below it.
 pub const UNREADY: u64 = u64::MAX;
 
-/// See the module's head.
+/// The Merkle tree of one database in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct HashTree {
@@ -34,7 +34,7 @@ impl Default for HashTree {
 }
 
 impl HashTree {
-    /// A key's contribution comes, or goes.
+    /// Adds or removes a key's contribution.
     #[inline]
     pub fn toggle(&mut self, token: Token, contribution: u64) {
         if let Some(hash) = self.leaves.get_mut(usize::from(leaf_of(token))) {
@@ -43,7 +43,7 @@ impl HashTree {
         }
     }
 
-    /// Asks for what a key's contribution will change.
+    /// Prefetches the cache lines that [`Self::toggle`] will change for this token.
     #[inline]
     pub fn fetch(&self, token: Token) {
         fetch(&self.root);
@@ -52,13 +52,13 @@ impl HashTree {
         }
     }
 
-    /// The leaves that have something, by their number.
+    /// The index and hash of each nonzero leaf.
     pub fn filled(&self) -> impl Iterator<Item = (u16, u64)> {
         let all = (0..).zip(self.leaves);
         all.filter(|(_, hash)| *hash != 0)
     }
 
-    /// Puts a leaf back, as [`Self::filled`] has named it.
+    /// Restores a leaf that [`Self::filled`] returned.
     pub fn fill(&mut self, number: u16, hash: u64) {
         if let Some(leaf) = self.leaves.get_mut(usize::from(number)) {
             self.root ^= *leaf ^ hash;
@@ -87,9 +87,9 @@ fn xor(hashes: &[u64]) -> u64 {
     hashes.iter().fold(0, |sum, hash| sum ^ hash)
 }
 
-/// What a key adds to its leaf: a hash of its place and of the digest of its live dots, tombstones
-/// among them. A key without any is as good as missing. Clients choose neither tokens, which are keyed,
-/// nor dots, so a mixer is enough.
+/// A key's contribution to its leaf: a hash of its location and of the digest of its live dots,
+/// including tombstones. A key without live dots contributes 0, like a missing key. A simple mixer
+/// is enough, because clients control neither dots nor the keyed tokens.
 #[inline]
 pub fn contribution(database: Database, token: Token, digest: u64) -> u64 {
     if digest == 0 {

@@ -1,22 +1,22 @@
 //! Wire format of collection sync.
 //!
-//! Questions and answers as bytes, version 1, frozen by `tests/fixtures/cells_v1.hex`. Actors are written
-//! with their own names, once for each part that speaks of them: these go from any node to any other,
-//! whatever else it has been told. Reading is total, and allocates no more than the bytes can fill.
+//! This is version 1, frozen by `tests/fixtures/cells_v1.hex`. Each part lists the full IDs of its
+//! actors, so a message does not depend on earlier ones. The decoders never panic, and allocate in
+//! proportion to their input.
 //!
 //! ```text
-//!  question = version (1)  what  database  key length, key  ...
-//!    what 1, look
-//!    what 2, compare:  part (what both have heard of)  from (8)  count, count × (kind, to (8), digest (8))
-//!    what 3, take:     part (on what it rests)  part (the cells)
-//!  answer   = version (1)  what  ...
-//!    what 1, heard:    part
-//!    what 2, held:     compared  part (cells without values)
-//!    what 3, taken:    0 or 1
-//!  part     = count, count × actor (8)  length, delta; its actors are places in the list before it
+//!  question = version (1)  tag  database  key length, key  ...
+//!    tag 1, look
+//!    tag 2, compare:  part (common history)  from (8)  count, count × (kind, to (8), digest (8))
+//!    tag 3, take:     part (base history)  part (the cells)
+//!  answer   = version (1)  tag  ...
+//!    tag 1, heard:    part
+//!    tag 2, held:     compared  part (cells without values)
+//!    tag 3, taken:    0 or 1
+//!  part     = count, count × actor (8)  length, delta; the delta's actors index this list
 //! ```
 //!
-//! A stretch begins behind the one before it, or with its kind.
+//! Each range starts right after the previous one, or at 0 if it starts a new kind.
 
 use std::convert::Infallible;
 
@@ -31,13 +31,13 @@ use crate::version::wire::{Reader, WireError, put_varint};
 
 const VERSION: u8 = 1;
 
-/// Why bytes are no question or answer.
+/// An error in decoding a collection sync message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadCells {
     /// Written by a version that this build does not know.
     #[error("collection sync request of unknown version {0}")]
     Version(u8),
-    /// The bytes end early, go on too long, or are out of order.
+    /// The input is truncated, has trailing bytes, or is out of order.
     #[error("malformed collection sync request")]
     Malformed,
 }
@@ -84,7 +84,7 @@ fn put_history(out: &mut Vec<u8>, history: &History, actors: &[Actor]) {
     put_part(out, part, actors);
 }
 
-/// Our number of an actor; `None`: it could not be given one.
+/// Maps an actor to its local index. Returns `None` if it cannot assign one.
 type Intern<'a> = dyn FnMut(Actor) -> Option<ActorIndex> + 'a;
 
 fn take_part(reader: &mut Reader<'_>, intern: &mut Intern<'_>) -> Result<Delta, BadCells> {
@@ -153,7 +153,7 @@ pub fn encode_question(
     }
 }
 
-/// Which key a question is about.
+/// Decodes only the database and key of a request.
 pub fn take_name(bytes: &[u8]) -> Result<(Database, &[u8]), BadCells> {
     let (mut reader, _) = begin(bytes)?;
     let database = Database(reader.byte()?);
@@ -161,7 +161,7 @@ pub fn take_name(bytes: &[u8]) -> Result<(Database, &[u8]), BadCells> {
     Ok((database, reader.bytes(length)?))
 }
 
-/// The question that `bytes` are; `intern` gives its actors our numbers.
+/// Decodes a request. `intern` maps its actors to local indexes.
 pub fn decode_question(bytes: &[u8], intern: &mut Intern<'_>) -> Result<Question, BadCells> {
     let (mut reader, what) = begin(bytes)?;
     reader.byte()?;
@@ -229,7 +229,7 @@ pub fn encode_answer(answer: Answer, actors: &[Actor], out: &mut Vec<u8>) {
     }
 }
 
-/// The answer that `bytes` are.
+/// Decodes a reply. `intern` maps its actors to local indexes.
 pub fn decode_answer(bytes: &[u8], intern: &mut Intern<'_>) -> Result<Answer, BadCells> {
     let (mut reader, what) = begin(bytes)?;
     let answer = match what {

@@ -1,30 +1,30 @@
 //! Collection sync: repairs a large collection element by element.
 //!
-//! How one copy of a large collection is told what it lacks of another: cell by cell, so that a missing
-//! member of a million costs some ten kilobytes, and no copy ever travels in one piece (paper, section
-//! 4.7, below the leaf of the hash tree).
+//! This extends anti-entropy (the Dynamo paper, section 4.7) below the Merkle leaf. The collection
+//! is never sent in one piece, and one missing member in a million costs tens of kilobytes. A
+//! *cell* is one element with its versions.
 //!
 //! ```text
 //!  sender                                              receiver
 //!   ├── Look ───────────────────────────────────────────▶│
-//!   │◀────────────────────────────── Heard: of what ─────┤
-//!   ├── Compare: a digest for each stretch of its cells ▶│
-//!   │◀──────────── Held: its cells where digests differ ─┤
-//!   ├── Take: what of these is gone ────────────────────▶│
-//!   ├── Take: what it has not heard of, the oldest first ▶│ ... until it has heard of all
+//!   │◀─────────────────────── Heard: its causal history ─┤
+//!   ├── Compare: a digest for each range of elements ───▶│
+//!   │◀───────── Held: its elements where digests differ ─┤
+//!   ├── Take: the removals among those elements ────────▶│
+//!   ├── Take: the unseen writes, oldest first ──────────▶│ repeated until it has seen all
 //! ```
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! - Digests are over dots that both sides have heard of: where these differ, one side has removed
-//!   something. What one side has not heard of is known by the clocks alone.
-//! - What is gone is told first, then what is new, by its time. So at every moment the receiver's clock
-//!   covers a beginning of what happened, and its cells are those of that beginning: a transfer that is
-//!   cut removes nothing, brings nothing back, and goes on from where it stood.
-//! - Each [`Question::Take`] says on what it rests. A receiver that has not heard of that any more, its
-//!   copy being evicted or given up meanwhile, refuses: it would take the rest for removed. A sender that has not
-//!   heard any more of what it had when it began says nothing more.
-//! - It only goes one way. Whoever wants both sides equal asks both to send.
+//! - Digests cover only the dots that both sides have seen, so a difference means that one side has
+//!   removed something. The causal histories alone identify unseen writes.
+//! - Removals are sent first, then new writes in time order. The receiver thus always has a prefix
+//!   of the history, with the elements of that prefix. An interrupted transfer loses nothing,
+//!   resurrects nothing, and can resume.
+//! - Each [`Question::Take`] names the history that it builds on. A receiver that has since evicted
+//!   or released its copy refuses it, because the missing elements would look removed. A sender
+//!   that has lost part of its initial history stops too.
+//! - A sync is one-way. To make two replicas equal, run it in both directions.
 
 mod codec;
 mod sender;
@@ -39,59 +39,59 @@ pub use codec::{
 };
 pub use sender::{Sender, Step};
 
-/// A collection with fewer cells travels as one record: it costs less than to ask.
+/// A collection with fewer elements is sent as one record, which is cheaper than a sync.
 pub const LARGE_CELLS: usize = 1_024;
 
-/// Cells that are listed in one answer, but for those of the last stretch.
+/// An answer ends after the range in which it reaches this many elements.
 const LISTED_MAX: usize = 4_096;
 
-/// A stretch of a collection and the digest of it.
+/// A range of a collection, with its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// Of which cells.
+    /// The type of the elements.
     pub kind: Kind,
-    /// The first place.
+    /// The first position.
     pub from: u64,
-    /// The last one.
+    /// The last position, inclusive.
     pub to: u64,
-    /// Of the dots there that both sides have heard of.
+    /// The digest of the dots in this range that both sides have seen.
     pub digest: u64,
 }
 
-/// What the sender says.
+/// A request from the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Of what has the receiver heard?
+    /// Asks for the receiver's causal history.
     Look,
-    /// Which of these stretches differ, and what is there?
+    /// Asks for the receiver's elements in the ranges whose digests differ.
     Compare {
-        /// What both have heard of.
+        /// The history that both sides have seen.
         within: History,
-        /// One after the other.
+        /// Consecutive ranges.
         stretches: Vec<Stretch>,
     },
-    /// Some cells as they are.
+    /// Asks the receiver to merge the current state of some elements.
     Take {
-        /// The receiver has heard of this, or refuses.
+        /// The history that the receiver must have seen. Otherwise it refuses.
         base: History,
-        /// The cells, and what has been heard of with them.
+        /// The elements, and the history that they bring.
         delta: Delta,
     },
 }
 
-/// What the receiver answers.
+/// A reply from the receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Of this.
+    /// The receiver's causal history.
     Heard(History),
-    /// What stands in stretches that differ.
+    /// The receiver's elements in the ranges that differ.
     Held {
-        /// So many stretches were compared.
+        /// The number of ranges that it compared.
         compared: usize,
         /// Names and dots, without values.
         cells: Vec<Cell>,
     },
-    /// Did it take the cells?
+    /// Whether the receiver merged the elements.
     Taken(bool),
 }
 

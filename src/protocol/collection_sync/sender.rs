@@ -1,7 +1,6 @@
 //! The sender's state machine of collection sync.
 //!
-//! The side that has something to tell. It is shown its own copy with each step, as it is by then: the
-//! copy may change in between.
+//! The caller passes the current local copy to each step, because it may change between steps.
 
 use super::{Answer, Question, Stretch};
 use crate::record::collection::{Brief, delta::Delta};
@@ -9,30 +8,32 @@ use crate::record::{Cell, Collection, Kind};
 use crate::types::{Actor, Hlc};
 use crate::version::{Dot, History};
 
-/// Cells looked at in one step: half a millisecond under the partition's lock, on either side.
+/// The elements scanned per step. This holds the partition lock for about half a millisecond, on
+/// either side.
 const STEP_CELLS: usize = 32_768;
 
-/// Cells told in one question, and bytes of their names and values beyond which no more are added.
+/// A `Take` request ends at this many elements, or once their names and values reach `TOLD_BYTES`.
 const TOLD_CELLS: usize = 1_024;
 const TOLD_BYTES: usize = 64 << 10;
 
-/// Cells that are remembered as lacking, the oldest of all: some megabytes. The others are found again.
+/// How many missing elements are queued, oldest first. They take a few megabytes. Another scan
+/// finds the rest.
 const LACKING_MAX: usize = 65_536;
 
-/// What is to be done next.
+/// The caller's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask the receiver, and come back with its answer.
+    /// Send this request, and call again with the answer.
     Ask(Question),
-    /// Let others have the lock, and come back.
+    /// Release the lock for other work, and call again.
     Again,
-    /// The receiver has heard of all that this copy had when it began.
+    /// The receiver has seen everything that this copy had at the start.
     Done,
-    /// One of the copies is not what it was.
+    /// The sync was abandoned, because one side has lost its copy or the answer was invalid.
     GivenUp,
 }
 
-/// Where the cells are walked over; `None`: behind the last.
+/// A scan position, or `None` at the end.
 type At = Option<(Kind, u64)>;
 
 const FIRST: At = Some((Kind::String, 0));
@@ -45,7 +46,7 @@ enum Phase {
     Telling,
 }
 
-/// A cell that the receiver lacks, by the oldest of its dots that are new there.
+/// An element that the receiver lacks. It sorts by its oldest dot that the receiver has not seen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lacking {
     dot: Dot,
@@ -53,33 +54,35 @@ struct Lacking {
     name: Brief,
 }
 
-/// See the module's head.
+/// Sends one replica the parts of a collection that it lacks.
 #[derive(Debug)]
 pub struct Sender {
-    /// This copy had heard of so much when it began.
+    /// The local history at the start.
     heard: History,
-    /// Of this part of it the receiver is to hear.
+    /// The part of that history that the receiver must end up with.
     upto: History,
-    /// Of this part it has.
+    /// The part that the receiver has so far.
     told: History,
     phase: Phase,
-    /// Asked about at present.
+    /// The ranges of the outstanding `Compare` request.
     stretches: Vec<Stretch>,
     /// Sorted, the oldest last.
     lacking: Vec<Lacking>,
-    /// There are more.
+    /// Whether `lacking` was truncated.
     is_cut: bool,
-    /// Among these are cells of which the receiver has something that is gone.
+    /// Whether a queued element also carries a removal of one of the receiver's versions.
     waits: bool,
-    /// Some of them were forgotten. What is deleted before it is found again only the receiver has.
+    /// Whether truncation may have dropped such an element. If it is then deleted here, only
+    /// another comparison can find it.
     compares: bool,
-    /// What it will have heard of with its answer.
+    /// The receiver's history once it accepts the outstanding `Take` request.
     telling: Option<History>,
 }
 
 impl Sender {
-    /// For a copy that has `heard` of so much. The receiver is to hear of `upto`, which is what concerns the
-    /// collection: whoever compares its own copy with the receiver's waits for all that this has heard of.
+    /// Starts a sync from a copy with the history `heard`. Only `upto`, the part that concerns the
+    /// collection, is sent. A reader that compares its copy with the receiver's waits for all of
+    /// the receiver's history, so it must not be inflated.
     pub fn new(heard: History, upto: History) -> Self {
         Self {
             heard,
@@ -95,14 +98,15 @@ impl Sender {
         }
     }
 
-    /// Goes on, with the answer to what was asked last. This copy has `heard` of so much by now.
+    /// Advances the sync, given the current local history and collection, and the answer to the
+    /// last request.
     pub fn step(
         &mut self,
         (heard, ours): (&History, &Collection),
         actors: &[Actor],
         answer: Option<Answer>,
     ) -> Step {
-        // It was evicted since, or given away: what is not here any more would pass for removed.
+        // The copy was evicted or released. Its missing elements would look removed.
         if !heard.includes(&self.heard) {
             return Step::GivenUp;
         }
@@ -139,7 +143,7 @@ impl Sender {
     }
 
     fn compare(&mut self, ours: &Collection, actors: &[Actor], mut at: At) -> Step {
-        // A receiver that has heard of nothing has nothing to lose.
+        // Without a common history, there are no removals to find.
         if at.is_none() || self.told.is_empty() {
             self.phase = Phase::Gathering(FIRST);
             return Step::Again;
@@ -166,8 +170,9 @@ impl Sender {
         })
     }
 
-    /// Of the receiver's cells those that have something which is gone here. What is also new there
-    /// waits until it is told with the rest, by its name: by then there may be no such cell here.
+    /// Returns the local state of the receiver's elements that have a version removed here. An
+    /// element that also has a new version is queued with the additions instead. It is queued by
+    /// name, because it may be deleted here before its turn.
     fn gone(&mut self, ours: &Collection, theirs: &[Cell]) -> Vec<Cell> {
         let mut gone = Vec::new();
         for cell in theirs {
@@ -178,7 +183,7 @@ impl Sender {
             if dead.peek().is_none() {
                 continue;
             }
-            // Perhaps nothing but the floor says so.
+            // These dots may be covered only by the floor, so add them to the history to send.
             dead.for_each(|dot| self.upto.insert_dot(dot));
             let dots = here.versions.iter().map(|version| version.dot);
             let new = dots.filter(|dot| self.upto.covers(*dot) && !self.told.covers(*dot));
@@ -200,10 +205,10 @@ impl Sender {
         gone
     }
 
-    /// Puts in order what the receiver lacks, and forgets the newest of what is too much.
+    /// Sorts the queue and truncates it to the oldest [`LACKING_MAX`] elements.
     fn cut(&mut self) {
         self.lacking.sort_unstable_by(|a, b| b.cmp(a));
-        // What waits is met once more where all is looked at.
+        // The full scan finds the elements that the comparison has already queued.
         self.lacking.dedup();
         let newest = self.lacking.len().saturating_sub(LACKING_MAX);
         self.lacking.drain(..newest);
@@ -255,8 +260,7 @@ impl Sender {
         Step::Again
     }
 
-    /// The next cells that the receiver lacks. It has heard with them of all that happened before the
-    /// first that is still to come.
+    /// Sends the next missing elements, with the history up to just before the first unsent one.
     fn tell_lacking(&mut self, ours: &Collection) -> Step {
         let (mut cells, mut bytes, mut last) = (Vec::new(), 0, Hlc(0));
         while cells.len() < TOLD_CELLS
@@ -271,7 +275,7 @@ impl Sender {
         }
         let heard = match self.lacking.last() {
             Some(next) => self.upto.through(Hlc(next.dot.hlc.0.saturating_sub(1))),
-            // Others of the same time may be among those that are found again.
+            // Truncation may have dropped other elements with the same timestamp.
             None if self.is_cut => self.upto.through(Hlc(last.0.saturating_sub(1))),
             None => self.upto.clone(),
         };
@@ -287,7 +291,7 @@ impl Sender {
         cells.sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
         cells.dedup_by(|a, b| (a.kind, &a.element) == (b.kind, &b.element));
         let mut history = heard.common(&self.upto);
-        // Also what was written since: its own delta may still be on its way.
+        // Include versions written since the start, whose own deltas may still be in flight.
         for version in cells.iter().flat_map(|cell| &cell.versions) {
             history.insert_dot(version.dot);
         }
@@ -299,12 +303,13 @@ impl Sender {
     }
 }
 
-/// Cells of a stretch: with the root of all of them what is compared and what is listed cost the same.
+/// The elements per range. About the square root of the total balances the cost of the digests
+/// against that of listing a range.
 fn stretch_cells(all: usize) -> usize {
     (all / 2).isqrt().max(16)
 }
 
-/// The next place of the next kind that has one.
+/// The position after `to`, which may be the start of the next kind.
 fn behind(kind: Kind, to: u64) -> At {
     match to.checked_add(1) {
         Some(next) => Some((kind, next)),

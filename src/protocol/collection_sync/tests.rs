@@ -1,7 +1,7 @@
 //! Tests of collection sync.
 //!
-//! Two copies of a collection that have heard of different things, and what the one tells the other: for
-//! how many bytes, and what a cut in the middle leaves.
+//! They sync two copies with different histories, and check the bytes sent and the effect of an
+//! interruption.
 
 use proptest::prelude::*;
 
@@ -21,7 +21,7 @@ fn actors() -> ActorTable {
 struct Copy {
     actor: ActorIndex,
     set: Collection,
-    /// Of its partition.
+    /// The floor of its partition.
     floor: Floor,
 }
 
@@ -56,7 +56,7 @@ impl Copy {
         }
     }
 
-    /// Puts a member anew, or removes it, and another copy hears of that alone.
+    /// Adds a member again or removes it, and replicates only that write to `other`.
     fn change(&mut self, name: &str, at: u64, stays: bool, other: &mut Self) {
         let mint = mint(self.set.clock(), self.actor, Hlc(at), true);
         let mut history = History::default();
@@ -80,7 +80,7 @@ impl Copy {
         self.set.digest(actors().entries())
     }
 
-    /// Takes in all of another copy: what [`Sender`] is to come to.
+    /// Merges all of `other`. A [`Sender`] must produce the same result.
     fn hear(&mut self, other: &Self) {
         let whole = other.set.record().into();
         self.set.merge(Floor::NONE, whole, Floor::NONE, &actors());
@@ -90,7 +90,7 @@ impl Copy {
         self.set.element(Kind::Set, name.as_bytes()).is_some()
     }
 
-    /// As a node answers.
+    /// Handles a request as a receiving node does.
     fn answer(&mut self, question: Question) -> Answer {
         match question {
             Question::Look => Answer::Heard(self.set.clock().clone()),
@@ -109,7 +109,8 @@ impl Copy {
     }
 }
 
-/// One tells the other, in bytes, until so many questions were asked: how many bytes, and how it ended.
+/// Runs a sync through the codec for at most `questions` requests. Returns the bytes sent and the
+/// last step.
 fn tell(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
     let table = actors();
     let mut intern = |actor| table.index(actor);
@@ -137,7 +138,7 @@ fn tell(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
     }
 }
 
-/// One tells the other all, and `meanwhile` something happens after each step, which it is given the number of.
+/// Runs a full sync, and calls `meanwhile` with the step number after each step.
 fn tell_while(
     from: &mut Copy,
     to: &mut Copy,
@@ -185,7 +186,7 @@ fn one_missing_member_of_a_million_costs_less_than_64_kb() {
     );
 }
 
-/// What rests on a copy that is not there any more would remove all that the copy had.
+/// If it accepted the rest, the elements that it has evicted would look removed.
 #[test]
 fn a_copy_that_has_gone_meanwhile_takes_nothing() {
     let mut a = Copy::new(0);
@@ -202,14 +203,14 @@ fn a_copy_that_has_gone_meanwhile_takes_nothing() {
     let mut evicted = Copy::new(1);
     assert_eq!(evicted.answer(next), Answer::Taken(false));
     assert!(evicted.set.is_empty() && evicted.set.clock().is_empty());
-    // The copy that was cut goes on from where it stood.
+    // An interrupted receiver resumes where it stopped.
     let (bytes, _) = tell(&a, &mut b, usize::MAX);
     assert_eq!(b.set.len(), 5_000);
     let (whole, _) = tell(&a, &mut evicted, usize::MAX);
     assert!(bytes < whole, "{bytes} bytes for the rest, {whole} for all");
 }
 
-/// A node that evicts a copy while it tells it, or gives it away, has removed nothing.
+/// Evicting or releasing the sender's copy during a sync must not remove elements at the receiver.
 #[test]
 fn who_has_no_copy_any_more_tells_no_more() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
@@ -236,8 +237,8 @@ fn who_has_no_copy_any_more_tells_no_more() {
     }
 }
 
-/// How far a node knows its partition came with the cells. Whoever compared its own copy with the receiver's
-/// waited until it had heard of that, too.
+/// If the entire floor entered the receiver's history, a reader that compares with the receiver
+/// would wait for all of it.
 #[test]
 fn of_the_floor_only_what_it_has_killed_is_told() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
@@ -253,8 +254,8 @@ fn of_the_floor_only_what_it_has_killed_is_told() {
     assert_eq!(b.set.clock().top(b.actor), Some(Hlc(3_000)));
 }
 
-/// What is new at one node and old at the other waits until it is told with the rest. Deleted or written again before
-/// that, it left its old version alive: who had missed the first change did not hear of that with the second.
+/// A rewritten element is queued with the additions, and may change again before its turn. That
+/// second delta does not cover the receiver's old version, so the sync must still remove it.
 #[test]
 fn what_changes_while_it_waits_leaves_nothing_old() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
@@ -281,7 +282,7 @@ fn what_changes_while_it_waits_leaves_nothing_old() {
     }
 }
 
-/// The same of more than is remembered.
+/// Like the previous test, but with more elements than the queue holds.
 #[test]
 fn what_is_deleted_before_its_turn_leaves_nothing_old() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
@@ -303,8 +304,8 @@ fn what_is_deleted_before_its_turn_leaves_nothing_old() {
     assert_eq!(b.digest(), a.digest());
 }
 
-/// Planted: the clock comes before its cells. What a cut leaves then counts all that was not told yet for
-/// removed, and takes it from whoever has it.
+/// Injected bug: the history is sent ahead of its elements. After an interruption, the unsent
+/// elements look removed, and a merge deletes them from other replicas.
 #[test]
 fn a_clock_before_its_cells_would_lose_them() {
     let mut a = Copy::new(0);
@@ -402,7 +403,7 @@ fn version_1_is_frozen() {
 enum Event {
     Add(bool, u8),
     Remove(bool, u8),
-    /// One of them hears all that the other knows.
+    /// One copy merges the other.
     Hear(bool),
 }
 
@@ -416,8 +417,8 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 proptest! {
-    /// However far it got, nothing is lost and nothing comes back: what both are together is what they
-    /// were together before. At the end the receiver has what a merge of the whole would have given it.
+    /// An interrupted sync does not change the merge of the two copies. A finished sync leaves the
+    /// receiver equal to that merge.
     #[test]
     fn telling_is_merging_and_may_be_cut_anywhere(events in events(), cut in 0usize..12) {
         let mut copies = [Copy::new(0), Copy::new(1)];

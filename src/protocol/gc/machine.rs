@@ -9,22 +9,25 @@ use crate::version::Floor;
 /// Floors by partition.
 pub type Floors = BTreeMap<PartitionId, Floor>;
 
-/// What is due when a period is over.
+/// The floors that the driver must act on at the end of a period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Goes to the log.
+    /// The floors to log.
     pub keep: Floors,
-    /// Is on the disk: rests on nothing that a crash could take, and holds from now on.
+    /// The floors to use from now on. They are on disk, as are the writes that they cover.
     pub adopt: Floors,
 }
 
-/// See the module's head. What is learned ripens for a period before it is logged. Whoever drives this ends a period
-/// only when all is in the log that was there when it began, and on the disk what was kept then.
+/// Advances this node's floors. A learned floor waits for a full period, is then logged, and takes
+/// effect one period later.
+///
+/// The driver may end a period only when all writes from before its start are logged, and the
+/// floors logged at its start are on disk.
 #[derive(Clone, Debug, Default)]
 pub struct Rising {
-    /// By another owner, when the comparison that is under way began.
+    /// The floors that each peer reported at the start of the running comparison.
     told: BTreeMap<NodeId, Floors>,
-    /// The same of partitions that differed, until they are repaired.
+    /// The reported floors of partitions that differed, held until their sync ends.
     differing: BTreeMap<(NodeId, PartitionId), Floor>,
     learned: Floors,
     ripe: Floors,
@@ -32,12 +35,12 @@ pub struct Rising {
 }
 
 impl Rising {
-    /// A comparison begins: so far the other owner knows its partitions.
+    /// Records the floors that a peer reported at the start of a comparison.
     pub fn told(&mut self, by: NodeId, floors: Floors) {
         self.told.insert(by, floors);
     }
 
-    /// Of this partition something differs and is exchanged.
+    /// Records that a partition differs, so its floor must wait for the sync.
     pub fn repairs(&mut self, with: NodeId, partition: PartitionId) {
         let told = self.told.get_mut(&with);
         if is_planted(Wrong::FloorBeforeExchange) {
@@ -51,14 +54,15 @@ impl Rising {
         }
     }
 
-    /// That exchange has ended; `done`: both sides hold what either held.
+    /// Ends a sync. Learns the peer's floor if `done`, that is, if both sides have merged all
+    /// differences.
     pub fn repaired(&mut self, with: NodeId, partition: PartitionId, done: bool) {
         if let Some(floor) = self.differing.remove(&(with, partition)).filter(|_| done) {
             learn(&mut self.learned, partition, &floor);
         }
     }
 
-    /// The comparison is over. Of these partitions both sides hold the same.
+    /// Ends a comparison, and learns the peer's floors for the `equal` partitions.
     pub fn compared(&mut self, with: NodeId, equal: &[PartitionId]) {
         let told = self.told.remove(&with).unwrap_or_default();
         for partition in equal {
@@ -68,7 +72,8 @@ impl Rising {
         }
     }
 
-    /// A period is over; `own`: what this node has minted, where it has dropped nothing.
+    /// Ends a period. `own` covers this node's own writes, in the partitions where it has dropped
+    /// no record.
     pub fn period(&mut self, own: &Floors) -> Due {
         if is_planted(Wrong::ForgetsWhenAllAgree) {
             return Due::default();

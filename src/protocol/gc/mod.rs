@@ -1,45 +1,54 @@
 //! Tombstone garbage collection (GC): a watermark ("floor") says which tombstones can be dropped.
 //!
-//! Forgetting by knowing. What was deleted must be remembered as long as an old copy of it may come back; this
-//! is how an owner finds out when that is over, without asking anybody for permission.
+//! A delete must be remembered for as long as an old copy of the value can return. Each owner
+//! decides locally when it no longer needs the tombstone for that.
 //!
-//! Each owner of a partition has a *floor*: a vector actor → hlc. It says that this owner knows every write of
-//! the partition that the actor has named up to there: the write is live here, or something superseded it. So
-//! the floor is a part of the history of every key, also of keys that have no record, and a dead record at or
-//! below it says nothing more: it is dropped. An old copy that comes later is refused, whichever way it takes.
+//! Each owner of a partition has a *floor*, which maps actors to hybrid times. The owner has seen
+//! all of an actor's writes to the partition up to that time: each is either live here or
+//! superseded. The floor is thus part of every key's causal history, even if the key has no record.
+//! A tombstone at or below the floor adds no information and is dropped. An old copy is still
+//! rejected, by whatever path it arrives.
 //!
 //! ```text
 //!   owner                                          other owner
-//!    ├── how far do you know this partition? ───────▶│
-//!    │◀──────────────────────────── its floor, S ────┤  its own writes: up to now
-//!    ├── hash trees; what differs is exchanged ─────▶│  `protocol::anti_entropy`, `exchange`
+//!    ├── request the partition's floor ─────────────▶│
+//!    │◀──────────────────────────── its floor, S ────┤  includes its own writes
+//!    ├── compare Merkle trees, sync differences ────▶│  `anti_entropy`, `partition_sync`
 //!    ┆                                               │
-//!    floor := floor ∨ S      a while later, once it is in the log behind all that it rests on
+//!    floor := floor ∨ S      later, once S is logged after all the writes that it covers
 //! ```
 //!
-//! # What is always true
+//! # Invariant
 //!
-//! A copy *claims* a write if its history or its floor covers it and the write is not live there. Every claim is
-//! right: the write was superseded.
+//! A replica *considers a write dead* if its history or floor covers the write and the write is not
+//! live there. Every write that a replica considers dead was in fact superseded.
 //!
-//! *Proof*, by what can happen to a copy. (1) Whoever names a write has it: its own entry rises under the
-//! partition's lock, and only while it has dropped no record there. (2) Two copies merge: a version stays unless
-//! the other side claims it, and those claims are right. (3) This copy has compared the partition with another,
-//! begun after that one's floor S was read, and all that differed was exchanged. Take a write that S covers. At
-//! the moment of the comparison it was live on both sides, or on neither; if on neither, the other side claimed it.
-//! So taking S over claims nothing new that is wrong. (4) A dead record at or below the floor is dropped: the same
-//! writes are claimed as before. (5) Whoever drops other records, or has lost some, has no floor. (6) A crash takes the
-//! end of the log: a floor stands there behind all that it rests on, and is gone with it. ∎
+//! *Proof*, by the events that can change a replica:
 //!
-//! - *Nothing acknowledged is lost*: a merge drops what is claimed, and that was superseded.
-//! - *Nothing comes back*: who has acknowledged a delete claims what it deleted, for good; its floor goes with
-//!   whatever it says of a key ([`Record::absorb`](crate::record::Record::absorb)), and R + W > N.
-//! - *Nobody is waited for.* An owner that is away stops its own entry and no other: what it wrote last and
-//!   others have deleted meanwhile is remembered until it is back. Nothing is given up in return; when it comes
-//!   back with old copies, the others' floors tell it that they are dead.
+//! 1. It writes. A node has its own writes: it raises its own entry under the partition lock, and
+//!    only while it has dropped no record of the partition.
+//! 2. It merges another copy. A version stays unless the other side considers it dead, which by
+//!    induction is correct.
+//! 3. It adopts a peer's floor S. It has synced all differences in a comparison that began after S
+//!    was read. Each write that S covers was then live on both sides or on neither. If on neither,
+//!    the peer already considered it dead.
+//! 4. It drops a tombstone at or below the floor. It considers the same writes dead as before.
+//! 5. It drops or loses other records. It then has no floor.
+//! 6. It crashes and loses the end of its log. A floor is logged after the writes that it covers,
+//!    so it is lost with them. ∎
 //!
-//! `docs/internals/tombstone-gc.md` is the long form;
-//! `docs/internals/decisions/0013-gc-watermarks-without-rounds.md` the road not taken.
+//! It follows that:
+//!
+//! - *No acknowledged write is lost.* A merge drops only superseded writes.
+//! - *No deleted value returns.* A replica that acknowledged a delete considers the deleted writes
+//!   dead forever. Its floor accompanies its replies about a key
+//!   ([`Record::absorb`](crate::record::Record::absorb)), and R + W > N.
+//! - *GC does not wait for unreachable owners.* Such an owner stalls only its own entry, so only
+//!   the tombstones of its last writes stay until it returns. This costs no safety: the other
+//!   owners' floors then show that its old copies are dead.
+//!
+//! See `docs/internals/tombstone-gc.md` for details, and
+//! `docs/internals/decisions/0013-gc-watermarks-without-rounds.md` for the rejected alternative.
 
 mod machine;
 

@@ -1,7 +1,6 @@
 //! The store of hints.
 //!
-//! The book itself: which hints are kept, what they cost, and to whom each is owed. Taking a hint
-//! in is here; giving it back is `delivery`.
+//! It accepts hints, and tracks their size and recipients. The `delivery` module sends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +17,11 @@ use super::{
 };
 use crate::types::{Database, Hlc, MonoMs, NodeId, PartitionId, Token};
 
-/// A hint's place in the book, in the order of taking; the first is the oldest.
+/// Identifies a stored hint. IDs increase, so the lowest is the oldest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HintId(pub(super) u64);
 
-/// What a fallback keeps for the owners it stands in for.
+/// The hints that a fallback stores for unreachable owners.
 #[derive(Debug)]
 pub struct HintBook {
     pub(super) limits: HintLimits,
@@ -30,7 +29,7 @@ pub struct HintBook {
     pub(super) owners: Owners,
     pub(super) hints: BTreeMap<HintId, Held>,
     names: BTreeMap<Name, HintId>,
-    /// Where something has changed since [`Self::take_changed`].
+    /// The locations whose hints have changed since the last [`Self::take_changed`].
     pub(super) changed: BTreeSet<HintPlace>,
     pub(super) lanes: BTreeMap<NodeId, Lane>,
     pub(super) flights: BTreeMap<Delivery, Flight>,
@@ -45,13 +44,12 @@ pub struct HintBook {
 }
 
 impl HintBook {
-    /// An empty book of a node that knows who owns what. A node with a log uses
-    /// [`Replay`](super::Replay).
+    /// Creates an empty store. Use [`Replay`](super::Replay) to recover one from a log.
     pub fn new(limits: HintLimits, owners: Owners) -> Self {
         Self::with_faults(limits, owners, HintFaults::default())
     }
 
-    /// The same with planted bugs, for the simulator to catch.
+    /// Like [`Self::new`], but with injected bugs.
     pub fn with_faults(limits: HintLimits, owners: Owners, faults: HintFaults) -> Self {
         Self {
             limits,
@@ -73,11 +71,12 @@ impl HintBook {
         }
     }
 
-    /// Takes a hint in, merged with what is kept under its name. Nothing is sent for it: whoever
-    /// hints has just failed to reach the owner. It waits for a belief or for the next look.
+    /// Stores a hint, merging it with any hint for the same owner and key. Sends nothing, because
+    /// the coordinator has just failed to reach the owner. Delivery waits for the owner to be
+    /// marked up, or for the next periodic check.
     ///
-    /// The entry is to be logged also when the hint brought nothing new: the one that holds the
-    /// same may still be on its way to the log by another thread.
+    /// The caller must log the entry even if the hint adds nothing, because another thread may not
+    /// yet have logged the earlier entry.
     pub fn take(&mut self, hint: Hint) -> Taken {
         if check(&hint.record, hint.is_delta).is_err() {
             return self.refuse(Refusal::Malformed);
@@ -144,7 +143,7 @@ impl HintBook {
         Taken::Stored(entry)
     }
 
-    /// Puts a delta beside the hint that it belongs to.
+    /// Appends a delta of cost `more` to a stored hint, without merging it yet.
     fn add(&mut self, id: HintId, hint: Hint, more: u64) -> Taken {
         if self.bytes + more > self.limits.max_bytes {
             return self.refuse(Refusal::Full);
@@ -162,8 +161,8 @@ impl HintBook {
         Taken::Stored(Entry::Added { version, hint })
     }
 
-    /// Keeps a hint that is not here yet, within the bound or, from a log, beyond it: what was
-    /// acknowledged stays.
+    /// Inserts a new hint without checking the size limit, because replay must keep every
+    /// acknowledged hint.
     pub(super) fn keep(&mut self, version: u64, hint: Hint) {
         let id = HintId(self.next_hint);
         self.next_hint += 1;
@@ -185,14 +184,14 @@ impl HintBook {
         self.owe(id, Pace::Held, false);
     }
 
-    /// Versions begin above this one.
+    /// Makes all future versions greater than `version`.
     pub(super) fn versions_above(&mut self, version: u64) {
         self.next_version = self.next_version.max(version + 1);
     }
 
-    /// Works out anew to whom a hint is owed. Who is owed it already keeps its progress, unless the
-    /// hint has `changed`: then an acknowledgement is worth nothing any more, and what is on its
-    /// way will be found out of date. New lanes begin at `pace`.
+    /// Recomputes a hint's recipients and queues it for them. Existing recipients keep their
+    /// progress. If the hint has `changed`, earlier acknowledgements no longer count, and a
+    /// delivery in flight is found stale when it completes. New queues start at `pace`.
     pub(super) fn owe(&mut self, id: HintId, pace: Pace, changed: bool) {
         let Some(held) = self.hints.get_mut(&id) else {
             return;
@@ -225,7 +224,7 @@ impl HintBook {
         }
     }
 
-    /// Lets a hint go.
+    /// Removes a hint, and returns the removal to log.
     pub(super) fn remove(&mut self, id: HintId) -> Option<Removed> {
         let held = self.hints.remove(&id)?;
         let name = Name::of_hint(&held.hint);
@@ -265,12 +264,12 @@ impl HintBook {
         self.bytes -= saved;
     }
 
-    /// Where hints have come, changed or gone since this was asked last.
+    /// Returns the locations where hints were added, changed or removed since the last call.
     pub fn take_changed(&mut self) -> Vec<HintPlace> {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
 
-    /// The log entries that the hints of one place could be rebuilt from.
+    /// The log entries that would rebuild the hints at `place`.
     pub fn entries_at(&mut self, place: HintPlace) -> Vec<Entry> {
         let mut entries = Vec::new();
         let names = self.names.range(Name::first(place)..);
@@ -284,7 +283,7 @@ impl HintBook {
         entries
     }
 
-    /// Is nothing kept?
+    /// Whether the store has no hints.
     pub fn is_empty(&self) -> bool {
         self.hints.is_empty()
     }
@@ -295,7 +294,7 @@ impl HintBook {
         self.hints.values().map(|held| &held.hint)
     }
 
-    /// Figures for operators.
+    /// The current metrics.
     pub fn metrics(&self, now: Hlc) -> HintMetrics {
         HintMetrics {
             count: self.hints.len() as u64,
@@ -306,7 +305,7 @@ impl HintBook {
         }
     }
 
-    /// Age of the oldest hint; 0 without any, or if the clock stands before it.
+    /// The age of the oldest hint, or 0 if there is none or its time is in the future.
     pub(super) fn oldest_age_ms(&self, now: Hlc) -> u64 {
         self.hints.first_key_value().map_or(0, |(_, held)| {
             now.wall().0.saturating_sub(held.hint.taken.wall().0)
@@ -325,7 +324,8 @@ impl HintBook {
     }
 }
 
-/// To whom a hint is owed. A hint of a layout that this node has not heard of waits for it.
+/// The recipients of a hint. A hint from a newer layout has none until this node learns that
+/// layout.
 fn owed_to(owners: &Owners, hint: &Hint, faults: HintFaults) -> SmallVec<[NodeId; 1]> {
     let intended_serves = owners.layout() == hint.layout && owners.owns(hint.owner, hint.partition);
     if intended_serves || faults.intended_only {

@@ -1,13 +1,13 @@
 //! Delivers hints to their owners.
 //!
-//! Giving hints back: paced by a window for each node, resumed after a failure, looked at when the
-//! node starts, when an owner is believed up, when the layouts change, and on a timer, whatever
-//! the traffic.
+//! Each recipient has a send window. Delivery starts, or resumes after a failure, at startup, when
+//! an owner is marked up, when the layouts change, and on a timer. It does not depend on client
+//! traffic.
 //!
 //! ```text
 //!                 BelievedUp
 //!        .------------------------------------.
-//!        |   look            Delivered        v
+//!        |   timer           Delivered        v
 //!   Held ----------> Probing ----------> Flowing
 //!     ^   one hint      |     a window       |
 //!     '---- Failed -----+---- Failed --------'
@@ -19,11 +19,12 @@ use super::lane::Pace;
 use super::{Delivery, Effect, Input, Owners};
 use crate::types::{Hlc, MonoMs, NodeId};
 
-/// How often everything is looked at: long against what a refused connection costs, short against
-/// an outage. A belief in an owner's return starts its delivery at once.
+/// The interval between periodic delivery attempts. It is long compared with the cost of a refused
+/// connection, and short compared with an outage. Delivery also starts as soon as an owner is
+/// marked up.
 pub const LOOK_PERIOD_MS: u64 = 10_000;
 
-/// One sending on its way, for as long as that takes: its caller hears what becomes of it.
+/// A delivery in flight. It has no timeout, because the driver always reports the result.
 #[derive(Debug)]
 pub(super) struct Flight {
     to: NodeId,
@@ -33,7 +34,7 @@ pub(super) struct Flight {
 }
 
 impl HintBook {
-    /// Takes in what happened and says what to do about it.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Started { hlc } => self.look(now, hlc, effects),
@@ -54,7 +55,7 @@ impl HintBook {
         }
     }
 
-    /// When to tick next; none before the start.
+    /// When [`Input::Ticked`] is next due, or `None` before the start.
     pub fn deadline(&self) -> Option<MonoMs> {
         self.look_at
     }
@@ -118,7 +119,8 @@ impl HintBook {
         let unconditionally = self.faults.delete_unconditionally;
         if let Some(held) = self.hints.get_mut(&flight.hint) {
             let is_current = held.version == flight.version || unconditionally;
-            // Owed no more, or owed anew since the node gave the partition up: not this answer.
+            // Ignore the reply if the node has lost the partition since, even if it has regained
+            // it.
             if let Some(progress) = held.progress(to)
                 && *progress == Progress::Sent(delivery)
             {
@@ -153,7 +155,7 @@ impl HintBook {
         }
     }
 
-    /// Takes a flight off the way; none if it was answered before, or went to somebody else.
+    /// Ends a delivery. Returns `None` if it has already ended or went to another node.
     fn land(&mut self, delivery: Delivery, to: NodeId) -> Option<Flight> {
         if self.flights.get(&delivery)?.to != to {
             return None;
@@ -165,14 +167,14 @@ impl HintBook {
         Some(flight)
     }
 
-    /// Removes the hint if nobody waits for it any more.
+    /// Removes the hint if all its recipients have acknowledged it.
     fn settle(&mut self, id: HintId, effects: &mut Vec<Effect>) {
         if self.hints.get(&id).is_some_and(Held::is_delivered) {
             effects.extend(self.remove(id).map(Effect::Remove));
         }
     }
 
-    /// Sends to a node what its window holds.
+    /// Sends hints to a node until its window is full.
     fn fill(&mut self, to: NodeId, effects: &mut Vec<Effect>) {
         loop {
             let Some(lane) = self.lanes.get_mut(&to) else {
@@ -211,7 +213,7 @@ impl HintBook {
         }
     }
 
-    /// The planted bug: hints that are too old simply go.
+    /// Injected bug: drops old hints undelivered.
     fn drop_old(&mut self, hlc: Hlc, effects: &mut Vec<Effect>) {
         while !self.hints.is_empty() && self.oldest_age_ms(hlc) >= self.limits.alarm_age_ms {
             let Some((&id, _)) = self.hints.first_key_value() else {

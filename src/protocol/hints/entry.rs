@@ -1,20 +1,19 @@
 //! The log format of a hint.
 //!
-//! A hint in the commit log (kind 4), version 1. Frozen: `tests/fixtures/hint_v1_*.hex` must open
-//! for ever.
+//! This is commit log entry kind 4, version 1. The format is frozen: `tests/fixtures/hint_v1_*.hex`
+//! must always decode.
 //!
 //! ```text
-//!   1 | what | owner u128 | partition u16 | database u8 | token u64 | version | key length, key
-//!   what = 1, kept:     ... | layout | taken u64 | record length, record
-//!   what = 3, the same of a delta
-//!   what = 4, added: a delta, to be joined to what is kept under lower versions
-//!   what = 2, removed:  ...
+//!   1 | kind | owner u128 | partition u16 | database u8 | token u64 | version | key length, key
+//!   kind = 1, kept:        ... | layout | taken u64 | record length, record
+//!   kind = 2, removed:     ...
+//!   kind = 3, kept delta:  like 1, but the record is a delta
+//!   kind = 4, added:       like 3, but the delta merges into the lower versions
 //! ```
 //!
-//! Fixed integers are little-endian, others LEB128. A kept entry holds the resulting hint, whole, so
-//! that it stands for all earlier ones of its name; an added one holds what came, and stands for itself.
-//! `version` says which is later, since the threads of a node may log in another order than that in which
-//! the book took.
+//! Fixed-width integers are little-endian, and the others are LEB128. A kept entry holds the full
+//! merged hint, and replaces all earlier entries for its owner and key. An added entry holds only
+//! the new delta. `version` orders the entries, because threads may log them out of order.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -32,19 +31,19 @@ const REMOVED: u8 = 2;
 const KEPT_DELTA: u8 = 3;
 const ADDED: u8 = 4;
 
-/// What the log keeps of hints.
+/// A commit log entry for a hint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// The hint as it stands with this version.
+    /// The full state of a hint at this version.
     Kept {
         /// Rises with every change of any hint of this node.
         version: u64,
-        /// All of it.
+        /// The merged hint.
         hint: Hint,
     },
-    /// What has been added to the hint of this name.
+    /// A delta added to the hint with the same owner and key.
     Added {
-        /// As that of a kept one.
+        /// The hint's new version, from the same counter as in [`Entry::Kept`].
         version: u64,
         /// A delta.
         hint: Hint,
@@ -53,7 +52,7 @@ pub enum Entry {
     Removed(Removed),
 }
 
-/// A hint that was delivered: its name, and the version up to which it is gone.
+/// Identifies a delivered hint, and the version up to which it is removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removed {
     /// The owner it was meant for.
@@ -70,19 +69,19 @@ pub struct Removed {
     pub version: u64,
 }
 
-/// Why bytes are no entry.
+/// An error in decoding an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EntryError {
     /// Written by a later version of this program, or damaged.
     #[error("the entry has unknown format version {0}")]
     UnknownFormat(u8),
-    /// An entry of a sort that the format does not have.
+    /// The entry kind is not part of the format.
     #[error("the entry has unknown kind {0}")]
     UnknownSort(u8),
     /// The bytes end too early.
     #[error("the entry is truncated")]
     Truncated,
-    /// Spelled in another way than the one there is, or with bytes left over.
+    /// The encoding is not canonical, or has trailing bytes.
     #[error("the entry has a non-canonical encoding")]
     NotCanonical,
     /// The record inside does not decode.
@@ -146,7 +145,7 @@ pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
     }
 }
 
-/// The entry that the bytes stand for. Copies no more than the bytes there are.
+/// Decodes an entry. It copies no more bytes than the input has.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     let mut reader = Reader::new(bytes);
     let format = reader.byte()?;
@@ -202,7 +201,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     whole(&reader, entry)
 }
 
-/// The entry, if nothing is left behind it.
+/// Returns `entry` unless there are trailing bytes.
 fn whole(reader: &Reader<'_>, entry: Entry) -> Result<Entry, EntryError> {
     if reader.is_empty() {
         Ok(entry)
@@ -211,7 +210,7 @@ fn whole(reader: &Reader<'_>, entry: Entry) -> Result<Entry, EntryError> {
     }
 }
 
-/// Whether the bytes are a record, or a delta, without building one where that can be avoided.
+/// Validates an encoded record or delta, without a full decode where possible.
 pub(super) fn check(bytes: &[u8], is_delta: bool) -> Result<(), CodecError> {
     if is_delta {
         return Delta::decode(bytes).map(drop);

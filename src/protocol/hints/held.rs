@@ -7,11 +7,12 @@ use super::join::{Added, joined};
 use super::{Delivery, Hint, Removed};
 use crate::types::{Database, NodeId, PartitionId, Token};
 
-/// What a hint costs beside its key and record: two allocations, its place among the hints, the
-/// names and the lanes. Charged to the bound, so that many small hints are bounded too.
+/// The memory that a hint needs besides its key and record: two allocations, and its entries in the
+/// maps and queues. It counts against the size limit, so that the limit also bounds many small
+/// hints.
 pub const HINT_OVERHEAD_BYTES: u64 = 400;
 
-/// What there is one hint of, in the order of the tree.
+/// The unique key of a hint. It sorts in LSM tree order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) owner: NodeId,
@@ -21,7 +22,8 @@ pub(super) struct Name {
     pub(super) key: Bytes,
 }
 
-/// Where a hint is kept: its name but for the key. Nobody can aim for two keys of one token.
+/// The storage location of a hint: its identity without the key. Clients cannot construct keys with
+/// equal tokens.
 pub type HintPlace = (NodeId, PartitionId, Database, Token);
 
 impl Name {
@@ -29,7 +31,7 @@ impl Name {
         (self.owner, self.partition, self.database, self.token)
     }
 
-    /// The first that a place can have.
+    /// The lowest name at a location.
     pub(super) fn first((owner, partition, database, token): HintPlace) -> Self {
         Self {
             owner,
@@ -61,18 +63,18 @@ impl Name {
     }
 }
 
-/// How far the delivery to one node has come.
+/// The delivery state of a hint for one recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// In the node's lane.
+    /// Queued.
     Waiting,
-    /// On its way, in the version that the flight says.
+    /// In flight. The delivery records which version was sent.
     Sent(Delivery),
     /// The node has the version that is held now.
     Acknowledged,
 }
 
-/// A hint as the book keeps it.
+/// A stored hint and its delivery state.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) hint: Hint,
@@ -86,14 +88,15 @@ impl Held {
         cost(&self.hint.key, &self.hint.record) + self.added.bytes()
     }
 
-    /// Makes one of all that is kept, which is what others see; how many bytes that saves.
+    /// Merges the pending deltas into the hint, and returns the bytes saved. Call it before
+    /// exposing the hint.
     pub(super) fn join(&mut self) -> u64 {
         if self.added.is_empty() {
             return 0;
         }
         let before = self.bytes();
         let kept = (&self.hint.record, self.hint.is_delta);
-        // Each part was looked at when it came.
+        // Every part was validated on arrival.
         if let Some(all) = joined(std::iter::once(kept).chain(self.added.parts())) {
             (self.hint.record, self.hint.is_delta) = all;
             self.added = Added::default();
@@ -123,7 +126,7 @@ impl Held {
     }
 }
 
-/// What a hint counts towards the bound.
+/// The size of a hint, as counted against the limit.
 pub(super) fn cost(key: &Bytes, record: &Bytes) -> u64 {
     key.len() as u64 + record.len() as u64 + HINT_OVERHEAD_BYTES
 }

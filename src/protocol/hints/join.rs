@@ -1,8 +1,7 @@
 //! Combines the hints of one key.
 //!
-//! Several hints of one key in one. What a write has changed of a collection is kept as it came, and joined when
-//! the hint is to be seen, or once there is as much of it as of the hint: so a write costs what it brings,
-//! however much is kept.
+//! Collection deltas are stored as they arrive. They are merged when the hint is read, or when they
+//! reach the hint's size. So the amortized cost of a write depends only on its own size.
 
 use bytes::Bytes;
 
@@ -11,10 +10,10 @@ use crate::record::collection::delta::Delta;
 use crate::record::{Record, decode, encode};
 use crate::version::Floor;
 
-/// What a delta costs beside its bytes for as long as it is not joined.
+/// The memory overhead of an unmerged delta.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// Deltas that came after a hint, and are not part of it yet.
+/// Deltas that are not yet merged into their hint.
 #[derive(Debug, Default)]
 pub(super) struct Added {
     deltas: Vec<Bytes>,
@@ -26,12 +25,12 @@ impl Added {
         self.deltas.is_empty()
     }
 
-    /// What they cost.
+    /// Their total size, including overhead.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// What one more would cost, if it may wait beside this hint.
+    /// The cost of storing `delta` unmerged, or `None` if it is time to merge.
     pub(super) fn room(&self, beside: &Hint, delta: &Bytes) -> Option<u64> {
         let more = delta.len() as u64 + OVERHEAD_BYTES;
         (self.bytes + more < beside.record.len() as u64).then_some(more)
@@ -42,14 +41,15 @@ impl Added {
         self.deltas.push(delta);
     }
 
-    /// All of them, with what they are.
+    /// The deltas as `(bytes, is_delta)` pairs, for [`joined`].
     pub(super) fn parts(&self) -> impl Iterator<Item = (&Bytes, bool)> {
         self.deltas.iter().map(|delta| (delta, true))
     }
 }
 
-/// All in one, and whether that is a delta: with a record it is one. Hints have no floor: they are whole in
-/// themselves. `None`: some bytes are neither.
+/// Merges `(bytes, is_delta)` pairs into one. The result is a delta only if all parts are. Hints
+/// are self-contained, so no floor applies. Returns `None` if there is no part, or one cannot be
+/// decoded.
 pub(super) fn joined<'b>(parts: impl Iterator<Item = (&'b Bytes, bool)>) -> Option<(Bytes, bool)> {
     let (mut whole, mut deltas) = (None::<Record>, Vec::new());
     for (bytes, is_delta) in parts {

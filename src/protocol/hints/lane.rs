@@ -1,18 +1,17 @@
 //! The delivery queue of hints for one node.
 //!
-//! The way to one node: which hints wait for it, and how much is on its way. A node that failed is
-//! left alone until the next look, and then asked with one hint before the rest follows, so that
-//! nobody sends a window at a node that is down.
+//! After a failure, delivery pauses until the next periodic attempt. That attempt probes with one
+//! hint, to avoid sending a full window to a node that is down.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::book::HintId;
 
-/// How readily a node is sent to.
+/// The flow control state for one recipient.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// Not until the next look, or until it is believed up.
+    /// Paused until the next periodic attempt, or until the node is marked up.
     #[default]
     Held,
     /// One at a time, until one is acknowledged.
@@ -22,14 +21,14 @@ pub(crate) enum Pace {
 }
 
 impl Pace {
-    /// A look at everything: who was held is tried.
+    /// Starts probing if delivery is paused. Called on each periodic attempt.
     pub(crate) fn look(&mut self) {
         if *self == Self::Held {
             *self = Self::Probing;
         }
     }
 
-    /// It acknowledged something.
+    /// Ends probing after an acknowledgement.
     pub(crate) fn acknowledged(&mut self) {
         if *self == Self::Probing {
             *self = Self::Flowing;
@@ -37,18 +36,18 @@ impl Pace {
     }
 }
 
-/// The hints owed to one node.
+/// The delivery queue for one recipient.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     pub(super) pace: Pace,
-    /// Owed and not on their way.
+    /// The hints that are waiting to be sent.
     pub(super) waiting: BTreeSet<HintId>,
-    /// On their way.
+    /// The number of hints in flight.
     pub(super) sent: usize,
     /// Their bytes.
     pub(super) sent_bytes: u64,
-    /// The last one sent: the next look goes on behind it, so that a hint which is refused each
-    /// time does not stand before all others.
+    /// The last hint sent. Delivery resumes after it, so a hint that is always refused blocks no
+    /// other.
     pub(super) last: HintId,
 }
 

@@ -1,7 +1,6 @@
 //! Hinted handoff: a fallback node keeps writes for an unreachable owner and delivers them later.
 //!
-//! Hinted handoff (Dynamo, section 4.6): what a fallback keeps for an owner that could not be
-//! reached, and how it gives it back.
+//! See section 4.6 of the Dynamo paper.
 //!
 //! ```text
 //!   coordinator          fallback F                        owner A (down, later up)
@@ -20,13 +19,13 @@
 //!      |                    | Remove: logged, gone              |
 //! ```
 //!
-//! Always:
-//! - A hint goes only once each node that it is owed to has acknowledged the version that is held
-//!   now. Never by age: age raises an alarm. Never by force: a full book refuses new hints.
-//! - It is owed to its intended owner while the layout is the one it was taken in, and to every
-//!   current owner once the layout has changed; the intended one may have left or moved.
-//! - One hint per (owner, key): further ones merge into it, and its version rises. What that costs, in time
-//!   and in the log, is what came, not what is kept.
+//! Invariants:
+//! - A hint is removed only after all its recipients have acknowledged its current version. An old
+//!   hint raises an alarm and a full store refuses new hints, but neither drops a hint.
+//! - The recipient is the intended owner while the layout is unchanged. After a layout change, all
+//!   current owners are recipients, because the intended one may have left or moved.
+//! - There is one hint per (owner, key). Later hints merge into it and raise its version. The cost
+//!   in time and log space depends on the size of the new hint, not of the stored one.
 
 mod book;
 mod delivery;
@@ -49,7 +48,7 @@ pub(crate) use lane::Pace;
 pub use owners::Owners;
 pub use replay::Replay;
 
-/// What a fallback keeps: a record, or what has changed of one, and for whom.
+/// A record or delta that a fallback stores for an unreachable owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hint {
     /// The owner that could not be reached.
@@ -62,34 +61,34 @@ pub struct Hint {
     pub token: Token,
     /// The key.
     pub key: Bytes,
-    /// The whole record, encoded, with this node's indexes of actors; or a delta of it.
+    /// The encoded record or delta, with this node's actor indexes.
     pub record: Bytes,
-    /// It is a delta: it speaks of the cells that it names, and of no others.
+    /// Whether `record` is a delta, which says nothing about the elements that it omits.
     pub is_delta: bool,
-    /// Number of the layout by which `owner` is an owner. Of merged hints, the lowest.
+    /// The number of the layout in which `owner` owns the key. A merge keeps the lowest.
     pub layout: u64,
-    /// When it was taken, by this node's clock; its age counts from here. Of merged hints, the
-    /// earliest.
+    /// When this node stored the hint, which determines its age. A merge keeps the earliest.
     pub taken: Hlc,
 }
 
-/// The bounds of a book.
+/// The limits of a [`HintBook`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HintLimits {
-    /// Bytes of all hints, each with [`HINT_OVERHEAD_BYTES`]; beyond, new ones are refused.
+    /// The maximum total size, counting [`HINT_OVERHEAD_BYTES`] per hint. Hints beyond it are
+    /// refused.
     pub max_bytes: u64,
-    /// Bytes on the way to one node at a time. One hint always goes, however long.
+    /// The maximum bytes in flight to one node. A single hint may exceed it.
     pub window_bytes: u64,
-    /// Milliseconds from which the oldest hint raises an alarm, once in every such span.
+    /// The age at which the oldest hint raises an alarm, and the interval between alarms.
     pub alarm_age_ms: u64,
 }
 
 impl Default for HintLimits {
     fn default() -> Self {
         Self {
-            // An hour of some 70 KB/s for one unreachable owner; a small part of a small node.
+            // About an hour of writes at 70 KB/s, and a small share of a small node's memory.
             max_bytes: 256 << 20,
-            // A round trip of 1 ms then allows 1 GB/s: the admission control paces, not this.
+            // Allows 1 GB/s at a round trip of 1 ms, so the throttle is what limits the rate.
             window_bytes: 1 << 20,
             // Longer than a restart or a deployment, shorter than a night.
             alarm_age_ms: 3_600_000,
@@ -97,44 +96,45 @@ impl Default for HintLimits {
     }
 }
 
-/// Planted bugs: what the simulator must catch. All off, always, outside of it.
+/// Injected bugs that the simulator must catch. All are off in production.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HintFaults {
     /// An acknowledgement removes the hint, though it has changed since it was sent.
     pub delete_unconditionally: bool,
     /// A hint older than the alarm is dropped.
     pub drop_by_age: bool,
-    /// Only the intended owner is ever asked, whatever the layout.
+    /// Hints go only to the intended owner, even after a layout change.
     pub intended_only: bool,
 }
 
-/// What became of a hint that was offered.
+/// The result of storing a hint.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// Kept. It counts once this entry (its version in it) is durable in the log, and not before.
+    /// Stored. It counts towards W only once this entry, which includes its version, is durable in
+    /// the log.
     Stored(Entry),
-    /// Not kept; the book is as it was. Does not count towards W.
+    /// Refused. The store is unchanged, and the hint does not count towards W.
     Refused(Refusal),
 }
 
 /// Why a hint was not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The book is at its bound in bytes.
+    /// The store has reached its size limit.
     Full,
-    /// The record's bytes are no record.
+    /// The record cannot be decoded.
     Malformed,
 }
 
-/// Names one sending of one hint, in this life of the book.
+/// Identifies one delivery attempt. It is unique until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Delivery(pub u64);
 
-/// What happened.
+/// An event for the hint store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The node serves: whatever the log brought back is looked at. The clock is the node's own.
+    /// The node has started serving. Delivery of the hints recovered from the log begins.
     Started {
         /// The node's hybrid time.
         hlc: Hlc,
@@ -144,59 +144,62 @@ pub enum Input {
         /// The node's hybrid time.
         hlc: Hlc,
     },
-    /// The failure detector takes this node to be up (again).
+    /// The failure detector marked this node up.
     BelievedUp(NodeId),
-    /// The live layouts changed: who owns what from now on. Hints are re-targeted.
+    /// The live layouts changed. The recipients of all hints are recomputed.
     OwnersChanged(Owners),
-    /// The node has the hint in its log. Said once per delivery, or [`Input::Failed`] is; nothing else ends one.
+    /// The recipient has logged the hint. Every delivery must end with this input or
+    /// [`Input::Failed`], exactly once.
     Delivered {
-        /// Which sending.
+        /// The delivery attempt.
         delivery: Delivery,
-        /// By whom.
+        /// The recipient.
         to: NodeId,
     },
     /// The node refused, or the link broke before it answered.
     Failed {
-        /// Which sending.
+        /// The delivery attempt.
         delivery: Delivery,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
     },
 }
 
-/// What the caller is to do.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send the hint as a write of a replica; the receiver merges it and never mints. `to` may be
-    /// this node itself, once it has become an owner: then merge it here, and answer when durable.
+    /// Send the hint as a replica write, which the recipient merges without assigning a version. If
+    /// this node has become an owner, `to` may be itself: merge locally, and report once that is
+    /// durable.
     Deliver {
-        /// Which sending the answer is to name.
+        /// The ID to report the result under.
         delivery: Delivery,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The hint to send.
         hint: Hint,
     },
-    /// Log the removal. Nothing waits for it: a hint that comes back is delivered once more.
-    /// The partition has dropped a record here, which bounds what the next mint may extend.
+    /// Log the removal. There is no need to wait: a hint that reappears after a crash is delivered
+    /// again. This node has now dropped a record of the partition, which limits the history that
+    /// its next write may extend.
     Remove(Removed),
-    /// Tell the operator: a hint has waited this long, and an owner is short of a copy.
+    /// Warn the operator that a hint is old, so an owner still lacks a write.
     Alarm {
         /// Age of the oldest hint in milliseconds.
         oldest_age_ms: u64,
     },
 }
 
-/// Figures for operators.
+/// Metrics of the hint store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HintMetrics {
     /// Hints kept now.
     pub count: u64,
-    /// Their bytes, as the bound counts them.
+    /// Their size, as counted against the limit.
     pub bytes: u64,
     /// Age of the oldest in milliseconds; 0 without any.
     pub oldest_age_ms: u64,
-    /// Hints delivered to all whom they were owed to, since the start.
+    /// Hints delivered to all their recipients since the start.
     pub delivered: u64,
     /// Hints refused since the start.
     pub refused: u64,

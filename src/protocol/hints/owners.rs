@@ -1,7 +1,7 @@
 //! A snapshot of partition ownership.
 //!
-//! Who owns which partition: the part of the ring that hints and missed lists ask for, as a value
-//! that the caller makes anew whenever the live layouts change.
+//! This is the part of the ring that hints and missed lists need. The caller builds a new snapshot
+//! whenever the live layouts change.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Rebuilds the store of hints from the commit log.
 //!
-//! From the log back to the book. The entries may come in any order that keeps a hint's removal
-//! behind its keeping, and as often as the log likes: a tree that holds some of them already, and a
-//! start that was cut short, give the same book.
+//! Entries may repeat and come in any order, as long as a removal follows the entries that it
+//! removes. The result is thus the same if the LSM tree already holds some of them, or if an
+//! earlier recovery was interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,21 +15,21 @@ use super::{Entry, Hint, HintBook, HintFaults, HintLimits, Owners};
 pub struct Replay {
     kept: BTreeMap<Name, Known>,
     last_version: u64,
-    /// What has ever been there: the tree may have it still.
+    /// Every location that has held a hint. The LSM tree may still have an entry for it.
     seen: BTreeSet<HintPlace>,
 }
 
-/// What the log has of one hint.
+/// The replayed state of one hint.
 #[derive(Debug, Default)]
 struct Known {
-    /// As it stood with this version.
+    /// The latest full state, with its version.
     whole: Option<(u64, Hint)>,
-    /// What came later.
+    /// The later deltas, by version.
     added: BTreeMap<u64, Hint>,
 }
 
 impl Known {
-    /// Is an entry of this version part of what is known?
+    /// Whether the full state already includes this version.
     fn has(&self, version: u64) -> bool {
         self.whole
             .as_ref()
@@ -41,13 +41,13 @@ impl Known {
         self.added.retain(|added, _| *added > version);
     }
 
-    /// All in one, with its version.
+    /// The merged hint, with its version.
     fn joined(self) -> Option<(u64, Hint)> {
         let mut parts: Vec<(u64, Hint)> = self.whole.into_iter().chain(self.added).collect();
         let (version, mut last) = parts.pop()?;
         if !parts.is_empty() {
             let all = parts.iter().map(|(_, hint)| hint).chain([&last]);
-            // Entries whose records do not decode do not come here.
+            // `decode_entry` has already validated the records.
             let (record, is_delta) = joined(all.map(|hint| (&hint.record, hint.is_delta)))?;
             (last.record, last.is_delta) = (record, is_delta);
         }
@@ -60,8 +60,8 @@ impl Known {
 }
 
 impl Replay {
-    /// The next entry of the log. Of a name the highest version stands, with what was added to it, and goes
-    /// only with a removal of that version.
+    /// Applies the next log entry. Each hint keeps its latest full state and all later deltas. A
+    /// removal drops only the versions up to its own.
     pub fn apply(&mut self, entry: Entry) {
         match entry {
             Entry::Kept { version, hint } => {
@@ -98,12 +98,13 @@ impl Replay {
         self.kept.entry(name).or_default()
     }
 
-    /// The book. It holds all that was kept, also beyond the bound, and refuses until that is gone.
+    /// Builds the store. It keeps all recovered hints, even above the size limit, and refuses new
+    /// ones until there is room.
     pub fn finish(self, limits: HintLimits, owners: Owners) -> HintBook {
         self.finish_with_faults(limits, owners, HintFaults::default())
     }
 
-    /// The same with planted bugs, for the simulator to catch.
+    /// Like [`Self::finish`], but with injected bugs.
     pub fn finish_with_faults(
         self,
         limits: HintLimits,

@@ -1,7 +1,7 @@
 //! The log format of a missed key.
 //!
-//! A note in the commit log (kind 8), version 1. Frozen: `tests/fixtures/missed_v1_*.hex` must open
-//! for ever.
+//! This is commit log entry kind 8, version 1. The format is frozen:
+//! `tests/fixtures/missed_v1_*.hex` must always decode.
 //!
 //! ```text
 //!   1 | sort | owner u128 | sequence | ...
@@ -11,8 +11,8 @@
 //!   sort = 4, partition forgotten:  partition u16, if noted up to the sequence
 //! ```
 //!
-//! Fixed integers are little-endian, all others LEB128. Sequences are the owner's own; because what
-//! is forgotten is told by them, the entries mean the same in any order.
+//! Fixed-width integers are little-endian, and the others are LEB128. Each owner has its own
+//! sequence numbers. Removals refer to them, so entries can be replayed in any order.
 
 use std::borrow::Cow;
 
@@ -32,66 +32,66 @@ const FORGOTTEN: u8 = 2;
 const PARTITIONS_NOTED: u8 = 3;
 const PARTITION_FORGOTTEN: u8 = 4;
 
-/// What the log keeps of missed lists.
+/// A commit log entry for a missed list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// The owner lacks the record of this key.
     Noted {
-        /// Who.
+        /// The owner that missed the write.
         owner: NodeId,
-        /// Of the owner's notes, which.
+        /// The note's sequence number.
         sequence: u64,
-        /// Where the key stands.
+        /// The key's location.
         place: Place,
         /// The key.
         key: Cow<'a, [u8]>,
     },
-    /// The owner lacks none of the keys noted up to this sequence.
+    /// Removes the owner's key notes up to a sequence number.
     Forgotten {
-        /// Who.
+        /// The owner that the notes were for.
         owner: NodeId,
-        /// Up to here.
+        /// The last sequence number to remove.
         sequence: u64,
     },
-    /// These partitions are to be exchanged with the owner.
+    /// These partitions need a sync with the owner.
     PartitionsNoted {
-        /// Who.
+        /// The owner to sync with.
         owner: NodeId,
-        /// Of the owner's notes, which.
+        /// The note's sequence number.
         sequence: u64,
-        /// Which, rising; at most [`PARTITIONS_MAX`].
+        /// At most [`PARTITIONS_MAX`] partitions, in ascending order.
         partitions: Vec<PartitionId>,
     },
-    /// A partition that was noted up to this sequence was exchanged.
+    /// Removes a partition's notes up to a sequence number, normally after a sync.
     PartitionForgotten {
-        /// Who.
+        /// The owner that the notes were for.
         owner: NodeId,
-        /// Up to here.
+        /// The last sequence number to remove.
         sequence: u64,
-        /// Which.
+        /// The partition.
         partition: PartitionId,
     },
 }
 
-/// Why bytes are no entry.
+/// An error in decoding an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EntryError {
     /// Written by a later version of this program, or damaged.
     #[error("the entry has unknown format version {0}")]
     UnknownFormat(u8),
-    /// An entry of a sort that the format does not have.
+    /// The entry kind is not part of the format.
     #[error("the entry has unknown kind {0}")]
     UnknownSort(u8),
     /// The bytes end too early.
     #[error("the entry is truncated")]
     Truncated,
-    /// Unsorted, out of range, spelled in another way than the one there is, or with bytes left.
+    /// The entry is unsorted, out of range or not canonical, or has trailing bytes.
     #[error("the entry has a non-canonical encoding")]
     NotCanonical,
 }
 
 impl Entry<'_> {
-    /// The same with a key of its own.
+    /// Returns the entry with an owned key.
     pub fn into_owned(self) -> Entry<'static> {
         match self {
             Self::Noted {
@@ -181,7 +181,7 @@ pub fn encode_entry(entry: &Entry<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// The entry that the bytes stand for, borrowing its key.
+/// Decodes an entry. Its key borrows from `bytes`.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry<'_>, EntryError> {
     let mut reader = Reader::new(bytes);
     let format = reader.byte()?;

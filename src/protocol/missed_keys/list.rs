@@ -1,6 +1,7 @@
 //! The list of missed keys.
 //!
-//! The list itself: noting, and becoming partitions when there is too much. Sending is `resend`.
+//! It adds notes, and collapses them into partition syncs on overflow. The `resend` module sends
+//! them.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,14 +14,14 @@ use super::{Entry, MissedFaults, MissedLimits, MissedMetrics, Place};
 use crate::protocol::hints::Owners;
 use crate::types::{MonoMs, NodeId, PartitionId};
 
-/// A longer key is not noted; its partition is. Notes then fit their blocks, and nobody fills a
-/// list with a few keys of 512 MB.
+/// The longest key that gets a note. A longer key schedules a sync of its partition. So every note
+/// fits in a block, and a few 512 MB keys cannot fill the list.
 pub const NOTED_KEY_MAX: usize = 4096;
 
-/// Positions in a queue have 32 bits, which a quarter of this keeps far from their end.
+/// A quarter of the range of the queue's 32-bit positions, which keeps them unique.
 const OWNER_BYTES_MAX: u64 = 1 << 30;
 
-/// What a coordinator could not deliver, by owner.
+/// The keys and partitions that a coordinator could not deliver, by owner.
 #[derive(Debug)]
 pub struct MissedList {
     limits: MissedLimits,
@@ -34,13 +35,12 @@ pub struct MissedList {
 }
 
 impl MissedList {
-    /// An empty list of a node that knows who owns what. A node with a log uses
-    /// [`Replay`](super::Replay).
+    /// Creates an empty list. Use [`Replay`](super::Replay) to recover one from a log.
     pub fn new(limits: MissedLimits, owners: Owners) -> Self {
         Self::with_faults(limits, owners, MissedFaults::default())
     }
 
-    /// The same with planted bugs, for the simulator to catch.
+    /// Like [`Self::new`], but with injected bugs.
     pub fn with_faults(limits: MissedLimits, owners: Owners, faults: MissedFaults) -> Self {
         let owner_bytes = limits.owner_bytes.min(OWNER_BYTES_MAX);
         Self {
@@ -55,10 +55,10 @@ impl MissedList {
         }
     }
 
-    /// Notes that the owner lacks the record of this key, as it now stands in this node's table.
-    /// The entries, in this order, are to be logged with the group that holds the record; none, if
-    /// the key stands already: its note is in an earlier group, or in one that another thread
-    /// commits at this moment.
+    /// Notes that `owner` lacks this node's current record of the key. The caller must log the
+    /// returned entries, in order, in the record's commit group. There are none if the key is
+    /// already queued: its note is then in an earlier group, or in one that another thread is
+    /// committing.
     pub fn note<'a>(
         &mut self,
         owner: NodeId,
@@ -91,14 +91,13 @@ impl MissedList {
         }]
     }
 
-    /// Notes that a partition is to be exchanged with this owner; the entry is to be logged.
+    /// Schedules a partition sync with `owner`. The caller must log the returned entry.
     pub fn note_partition(&mut self, owner: NodeId, partition: PartitionId) -> Entry<'static> {
         let notes = self.lists.entry(owner).or_default();
         note_partitions(notes, owner, vec![partition])
     }
 
-    /// Whether the owner is known to lack this key's record, or to lack an exchange of its
-    /// partition.
+    /// Whether the key, or a sync of its partition, is pending for `owner`.
     pub fn is_noted(&self, owner: NodeId, place: Place, key: &[u8]) -> bool {
         self.lists.get(&owner).is_some_and(|notes| {
             let exchanging = notes.exchanging.map(|(partition, _)| partition);
@@ -108,7 +107,7 @@ impl MissedList {
         })
     }
 
-    /// All that is noted now, by owner. No key is copied, so that this takes next to no time however many there are.
+    /// A snapshot of each owner's notes. It copies no keys, so it is cheap even for a long list.
     pub fn noted(&self) -> Vec<Noted> {
         let noted = self.lists.iter().map(|(owner, notes)| {
             let partitions = notes.partitions.iter();
@@ -122,7 +121,7 @@ impl MissedList {
         noted.collect()
     }
 
-    /// Owners that lack something, with how many keys and partitions.
+    /// Each owner that has notes, with its number of keys and of partitions.
     pub fn by_owner(&self) -> impl Iterator<Item = (NodeId, u64, u64)> + '_ {
         let lacking = self.lists.iter().filter(|(_, notes)| !notes.is_empty());
         lacking.map(|(owner, notes)| {
@@ -131,7 +130,7 @@ impl MissedList {
         })
     }
 
-    /// Figures for operators.
+    /// The current metrics.
     pub fn metrics(&self) -> MissedMetrics {
         let mut metrics = MissedMetrics {
             delivered: self.delivered,
@@ -148,7 +147,7 @@ impl MissedList {
     }
 }
 
-/// What was noted for one owner at one moment.
+/// A snapshot of one owner's notes.
 #[derive(Debug)]
 pub struct Noted {
     owner: NodeId,
@@ -177,8 +176,8 @@ impl Noted {
     }
 }
 
-/// The keys become their partitions, and one more. What is on its way is given up: its answers are
-/// not waited for, since the exchanges cover it.
+/// Replaces all key notes with syncs of their partitions and of `partition`. Batches in flight are
+/// abandoned, because the syncs cover them.
 fn collapse<'a>(
     notes: &mut OwnerNotes,
     owner: NodeId,

@@ -1,31 +1,31 @@
 //! Missed keys: the keys that a replica missed when no fallback could take a hint.
 //!
-//! Missed lists: what a coordinator could not deliver to an owner, so that the owner can be brought
-//! up to date on its return without comparing everything.
+//! The coordinator records each missed key in a *note*, so that it can update the owner on its
+//! return without a full comparison.
 //!
-//! The paper's fallbacks (section 4.6) need a node to stand in. Three nodes at N = 3 have none, so
-//! every restart would cost a whole anti-entropy. A note names a key, not a value: what is sent at
-//! last is the record as it stands then, so a key written a thousand times is sent once.
+//! Hinted handoff (the Dynamo paper, section 4.6) needs a fallback. Three nodes with N = 3 have
+//! none, so every restart would need a full anti-entropy pass. A note holds only the key. The
+//! record is read when it is sent, so a key written a thousand times is sent once.
 //!
 //! ```text
 //!   write of k, owner C down
-//!     note(C, k) ── logged with the group that holds k; does not count towards W
-//!     note(C, k) ── stands already: nothing to do, nothing to log
-//!   C believed up
+//!     note(C, k) ── logged in the same commit group as k; does not count towards W
+//!     note(C, k) ── already queued: nothing to do or log
+//!   C marked up
 //!     SendCurrent [k, ...] ──> C merges, logs
-//!       note(C, k) while that is on its way: k stands once more, behind
-//!     Delivered ──> Forget: everything noted up to there, in one entry
-//!   too many keys for the bound
-//!     they become "exchange partition p with C", a few bytes for each partition
+//!       note(C, k) while k is in flight: k is queued again
+//!     Delivered ──> one Forgotten entry removes all notes up to the end of the batch
+//!   size limit reached
+//!     the keys collapse into "sync partition p with C", a few bytes per partition
 //! ```
 //!
-//! Always:
-//! - A note goes only once the owner has acknowledged a record read after the note was made, or an
-//!   exchange begun after it.
-//! - Notes of an owner leave in the order in which they came, so that one number forgets them.
-//! - What is noted of a partition that its owner loses is owed to those who own it now, unless this node
-//!   was an owner itself: then the change of layouts exchanges it.
-//! - At most [`MissedLimits::owner_bytes`] are kept for one owner.
+//! Invariants:
+//! - A note is removed only after the owner has acknowledged a record that was read, or a sync that
+//!   began, after the note was made.
+//! - An owner's notes are removed in FIFO order, so one sequence number records the progress.
+//! - If an owner loses a partition, its notes pass to the current owners. They are dropped instead
+//!   if this node was an owner itself, because rebalancing then syncs the partition.
+//! - One owner's notes take at most [`MissedLimits::owner_bytes`].
 
 mod entry;
 mod list;
@@ -46,31 +46,32 @@ pub use queue::{INDEX_BYTES, NOTE_HEAD_BYTES};
 pub use replay::Replay;
 pub use resend::LOOK_PERIOD_MS;
 
-/// Where a key stands: what a record is ordered by.
+/// The location of a key, by which records are sorted.
 pub type Place = (PartitionId, Database, Token);
 
-/// The bound of a list.
+/// The size limit of a [`MissedList`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MissedLimits {
-    /// Bytes of notes for one owner; beyond, they become partitions. At most 1 GiB.
+    /// The maximum size of one owner's notes, capped at 1 GiB. Beyond it, they collapse into
+    /// partition syncs.
     pub owner_bytes: u64,
 }
 
 impl Default for MissedLimits {
     fn default() -> Self {
         Self {
-            // A million keys of some 40 bytes. More is what anti-entropy is for.
+            // About a million 40-byte keys. Larger differences are a job for anti-entropy.
             owner_bytes: 64 << 20,
         }
     }
 }
 
-/// Planted bugs: what the simulator must catch. All off, always, outside of it.
+/// Injected bugs that the simulator must catch. All are off in production.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MissedFaults {
     /// A key whose record is on its way is not noted again.
     pub ignore_while_sent: bool,
-    /// Beyond the bound notes go, and no exchange stands in for them.
+    /// On overflow, notes are dropped without scheduling a partition sync.
     pub drop_on_overflow: bool,
 }
 
@@ -87,96 +88,98 @@ pub struct MissedKey {
     pub key: Bytes,
 }
 
-/// Names one sending, in this life of the list.
+/// Identifies one batch in flight. It is unique until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Batch(pub u64);
 
-/// What happened.
+/// An event for the missed list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The node serves: whatever the log brought back is looked at.
+    /// The node has started serving. Delivery of the notes recovered from the log begins.
     Started,
     /// The deadline has come.
     Ticked,
-    /// The failure detector takes this node to be up (again).
+    /// The failure detector marked this node up.
     BelievedUp(NodeId),
     /// The live layouts changed, or are known for the first time.
     OwnersChanged {
-        /// Who owns what now.
+        /// The current owners.
         owners: Owners,
         /// This node.
         me: NodeId,
     },
-    /// The node has all records of the batch in its log. Said once per batch, or
-    /// [`Input::Failed`] is; nothing else ends one.
+    /// The recipient has logged all records of the batch. Every batch must end with this input or
+    /// [`Input::Failed`], exactly once.
     Delivered {
-        /// Which sending.
+        /// The batch.
         batch: Batch,
-        /// By whom.
+        /// The recipient.
         to: NodeId,
     },
-    /// The node refused any of it, or the link broke.
+    /// The recipient refused part of the batch, or the link broke.
     Failed {
-        /// Which sending.
+        /// The batch.
         batch: Batch,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
     },
-    /// The exchange has found and repaired every difference.
+    /// A partition sync has repaired every difference.
     Exchanged {
-        /// Which partition.
+        /// The synced partition.
         partition: PartitionId,
-        /// With whom.
+        /// The peer of the sync.
         to: NodeId,
     },
-    /// The exchange ended early.
+    /// A partition sync ended early.
     ExchangeFailed {
-        /// Which partition.
+        /// The partition of the sync.
         partition: PartitionId,
-        /// With whom.
+        /// The peer of the sync.
         to: NodeId,
     },
 }
 
-/// What the caller is to do.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Read these records now and send them, as writes of a replica. Where a key has none any more, what it had is dead
-    /// by the floor, and that is sent. By reading only now, the list vouches for everything noted so far. For a key that
-    /// cannot be read or taken [`MissedList::note_partition`] stands in, and the batch goes on.
+    /// Read these records now, so that they include every write noted so far, and send them as
+    /// replica writes. If a key's record has been garbage-collected, send that its versions up to
+    /// the floor are dead. If a key cannot be read or merged, call [`MissedList::note_partition`]
+    /// and continue the batch.
     SendCurrent {
-        /// Which sending the answer is to name.
+        /// The ID to report the result under.
         batch: Batch,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// Whose records.
+        /// The keys to send.
         keys: Vec<MissedKey>,
     },
-    /// Compare this partition with the node, beginning now, and repair what differs.
+    /// Start a new sync of this partition with the owner.
     ExchangePartition {
-        /// With whom.
+        /// The owner to sync with.
         to: NodeId,
-        /// Which partition.
+        /// The partition to sync.
         partition: PartitionId,
     },
-    /// Log it, in the order of effects. Nothing waits for it: a note that comes back is sent once more.
+    /// Log this entry, in effect order. There is no need to wait: a note that reappears after a
+    /// crash is sent again.
     Log(Entry<'static>),
 }
 
-/// Figures for operators.
+/// Metrics of the missed list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MissedMetrics {
-    /// Owners for whom something is noted.
+    /// Owners that have notes.
     pub owners: u64,
     /// Keys noted now.
     pub keys: u64,
-    /// Partitions to be exchanged, for all owners together.
+    /// Pending partition syncs, summed over all owners.
     pub partitions: u64,
-    /// Bytes of all notes, as the bound counts them.
+    /// The size of all notes, as counted against the limit.
     pub bytes: u64,
     /// Keys whose records were acknowledged, since the start.
     pub delivered: u64,
-    /// Times that an owner's notes became partitions, since the start.
+    /// How often an owner's notes have collapsed into partition syncs since the start.
     pub collapsed: u64,
 }
 

@@ -12,13 +12,13 @@ use crate::types::{NodeId, PartitionId};
 /// Keys in one batch: enough to amortise its round trip and its entry in the log.
 pub const BATCH_KEYS: usize = 256;
 
-/// Bytes of keys in one batch, beyond which it ends; the records are the caller's to bound.
+/// A batch ends once its keys reach this size. The driver limits the size of the records.
 pub const BATCH_BYTES: usize = 64 << 10;
 
-/// Batches on the way to one owner at a time: the next is being read while one is on the wire.
+/// The maximum batches in flight to one owner. Having several lets reading overlap with sending.
 pub const BATCHES_MAX: usize = 4;
 
-/// Keys on their way. Batches are retired in order, so that one sequence tells what is gone.
+/// A batch in flight. Batches are retired in order, so one sequence number records the progress.
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) batch: Batch,
@@ -32,9 +32,9 @@ pub(super) struct OwnerNotes {
     pub(super) pace: Pace,
     pub(super) queue: NoteQueue,
     pub(super) sent: VecDeque<Sent>,
-    /// Partitions to exchange, each with the sequence of its note.
+    /// The partitions to sync, each with the sequence number of its note.
     pub(super) partitions: BTreeMap<PartitionId, u64>,
-    /// The one that is being exchanged.
+    /// The partition whose sync is running.
     pub(super) exchanging: Option<(PartitionId, u64)>,
     pub(super) last_sequence: u64,
 }
@@ -53,7 +53,7 @@ impl OwnerNotes {
         self.last_sequence
     }
 
-    /// Marks a batch as acknowledged. `false` if it is not on its way (any more).
+    /// Marks a batch as acknowledged. Returns false if it is not in flight.
     pub(super) fn acknowledge(&mut self, batch: Batch) -> bool {
         let sent = self.sent.iter_mut().find(|sent| sent.batch == batch);
         let Some(sent) = sent else {
@@ -64,15 +64,16 @@ impl OwnerNotes {
         true
     }
 
-    /// Gives up what is on its way: it is all sent once more, when its time comes.
+    /// Pauses delivery and abandons the batches in flight. Their keys are resent on the next
+    /// attempt.
     pub(super) fn hold(&mut self) {
         self.pace = Pace::Held;
         self.sent.clear();
         self.queue.rewind();
     }
 
-    /// Forgets the batches that are acknowledged, as far as none before them is missing. Says how
-    /// many keys that was.
+    /// Removes the acknowledged batches at the front of the queue, and returns their number of
+    /// keys.
     pub(super) fn retire(&mut self, owner: NodeId, effects: &mut Vec<Effect>) -> u64 {
         let mut up_to = None;
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.is_acknowledged) {
@@ -85,7 +86,7 @@ impl OwnerNotes {
         self.queue.forget(sequence)
     }
 
-    /// Sends what the pace allows. Keys of partitions that the owner owns no more go unsent.
+    /// Sends as much as flow control allows. Drops the keys of partitions that the owner has lost.
     pub(super) fn fill(
         &mut self,
         owner: NodeId,
@@ -97,7 +98,7 @@ impl OwnerNotes {
             let batch = Batch(*next_batch);
             *next_batch += 1;
             let keys_max = if self.pace == Pace::Probing {
-                1 // it may well be lost, and each loss may leave its keys standing twice
+                1 // a probe often fails, and each failure can leave its keys queued twice
             } else {
                 BATCH_KEYS
             };
@@ -123,7 +124,8 @@ impl OwnerNotes {
     fn may_send(&self) -> bool {
         match self.pace {
             Pace::Held => false,
-            // An exchange may take hours, or not end at all where a disk does not give a record: no key waits for one.
+            // Keys never wait for a sync, which may take hours, or never end if a record is
+            // unreadable.
             Pace::Probing => self.sent.is_empty(),
             Pace::Flowing => self.sent.len() < BATCHES_MAX,
         }
@@ -177,7 +179,8 @@ impl OwnerNotes {
         }
     }
 
-    /// The exchange has ended. What was noted since it began stands on its own.
+    /// Ends a successful sync. Notes made since it began remain. Returns false if it was not
+    /// running.
     pub(super) fn exchanged(
         &mut self,
         owner: NodeId,
@@ -193,7 +196,7 @@ impl OwnerNotes {
         true
     }
 
-    /// The exchange broke off: it is begun once more, when its time comes.
+    /// Queues a failed sync again. Returns false if it was not running.
     pub(super) fn exchange_failed(&mut self, partition: PartitionId) -> bool {
         let ended = self.exchanging.take_if(|(other, _)| *other == partition);
         let Some((_, sequence)) = ended else {
@@ -203,7 +206,7 @@ impl OwnerNotes {
         true
     }
 
-    /// Takes out what is noted of partitions that the owner owns no more.
+    /// Moves the notes of partitions that `owner` has lost into `strays`.
     pub(super) fn disown(
         &mut self,
         owner: NodeId,
@@ -228,7 +231,7 @@ impl OwnerNotes {
             self.queue = kept;
             self.hold();
         }
-        // One that is under way ends by itself: its answer must not be taken for that of a later one.
+        // Let a running sync finish, so that its result is not mistaken for that of a later sync.
         strays.partitions.extend(
             self.exchanging
                 .map(|(partition, _)| partition)
@@ -237,7 +240,8 @@ impl OwnerNotes {
         for (partition, sequence) in self.partitions.extract_if(.., |id, _| is_stray(*id)) {
             strays.partitions.insert(partition);
             match &mut self.exchanging {
-                // Should that fail its note stands again: the log must not have forgotten it.
+                // If the running sync fails, its note is queued again, so the log must still have
+                // it.
                 Some((under_way, noted)) if *under_way == partition => *noted = sequence,
                 _ => effects.push(forget_partition(owner, partition, sequence)),
             }
@@ -245,7 +249,7 @@ impl OwnerNotes {
     }
 }
 
-/// Notes whose owner owns their partition no more.
+/// Notes for partitions that their owner has lost.
 #[derive(Debug, Default)]
 pub(super) struct Strays {
     pub(super) keys: Vec<(Place, Box<[u8]>)>,

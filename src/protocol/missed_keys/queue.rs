@@ -1,5 +1,7 @@
-//! A compact queue of missed keys. The noted keys of one owner: a queue of bytes in blocks, and an index of four bytes
-//! a key, so that a million keys are a few hundred allocations.
+//! A compact queue of one owner's missed keys.
+//!
+//! Notes are packed into blocks and indexed by four-byte positions, so a million keys need only a
+//! few hundred allocations.
 //!
 //! ```text
 //!   blocks   [ · · · a b c ][ d e f g h ][ i j           ]
@@ -9,10 +11,10 @@
 //!   a note   partition u16 | database u8 | token u64 | key length u16 | step | key
 //! ```
 //!
-//! `step` is by how much the note's sequence exceeds that of the one before, LEB128 and nearly
-//! always one byte. A note costs [`NOTE_HEAD_BYTES`] and its key in the queue, and at most
-//! [`INDEX_BYTES`] in the index: 26 bytes and the key. A key that is noted again while it is on its
-//! way stands twice; the index knows the later one, and the earlier one is passed over.
+//! `step` is the difference from the previous note's sequence number. It is LEB128, and nearly
+//! always one byte. Besides its key, a note takes [`NOTE_HEAD_BYTES`] in the queue and at most
+//! [`INDEX_BYTES`] in the index, 26 bytes in all. A key that is noted again while in flight appears
+//! twice. The index points to the later note, and the earlier one is skipped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,16 +26,18 @@ use super::Place;
 use crate::types::{Database, PartitionId, Token};
 use crate::version::wire::{Reader, WireError, put_varint};
 
-/// What a note costs in the queue beside its key.
+/// The size of a note in the queue, excluding its key.
 pub const NOTE_HEAD_BYTES: u64 = 14;
 
-/// What a key costs in the index at most: a position and a tag, in a table at least 7/16 full.
+/// The maximum index space per key: a position and a tag, in a hash table that is at least 7/16
+/// full.
 pub const INDEX_BYTES: u64 = 12;
 
-/// A block ends where its next note would not fit; an offset then fits 16 bits.
+/// The maximum block size, so that an offset fits in 16 bits. A note never spans blocks.
 const BLOCK_BYTES: usize = 65_535;
 
-/// A block's number modulo 2^16, and an offset in it. Bounds on an owner's bytes keep it unique.
+/// A block number modulo 2^16, and an offset in that block. The size limit per owner keeps it
+/// unique.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Position(u32);
 
@@ -51,7 +55,7 @@ impl Position {
     }
 }
 
-/// Between two notes: where the next one stands, and the sequence of the one before.
+/// The position of the next note, and the sequence number of the previous one.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     at: Position,
@@ -64,11 +68,11 @@ pub(super) struct Note<'a> {
     pub(super) sequence: u64,
     pub(super) place: Place,
     pub(super) key: &'a [u8],
-    /// Whether the same key stands further behind.
+    /// Whether the queue has a later note for the same key.
     pub(super) is_superseded: bool,
 }
 
-/// Where a note stands, and how long it is.
+/// A parsed note, with its start and end positions.
 struct Found<'a> {
     place: Place,
     key: &'a [u8],
@@ -84,12 +88,12 @@ struct Blocks {
     first: u16,
 }
 
-/// All notes of a queue as they stood at one moment: for whoever takes longer over them than the queue can wait.
+/// A snapshot of a queue, so that a slow reader does not block it.
 #[derive(Debug)]
 pub(super) struct Notes(Blocks, Cursor);
 
 impl Notes {
-    /// Each with its sequence, in order.
+    /// The notes in order, with their sequence numbers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Place, &[u8])> + '_ {
         let notes = self.0.walk(self.1);
         notes.map(|(sequence, found)| (sequence, found.place, found.key))
@@ -108,12 +112,12 @@ pub(super) struct NoteQueue {
 }
 
 impl NoteQueue {
-    /// Bytes as the bound counts them.
+    /// The size, as counted against the limit.
     pub(super) fn bytes(&self) -> u64 {
         self.queue_bytes + self.index.len() as u64 * INDEX_BYTES
     }
 
-    /// What one more note of this key would add.
+    /// The size that a new note for this key would add.
     pub(super) fn cost(key: &[u8]) -> u64 {
         NOTE_HEAD_BYTES + key.len() as u64 + INDEX_BYTES
     }
@@ -132,7 +136,7 @@ impl NoteQueue {
         self.last_sequence
     }
 
-    /// Whether the key is noted, and whether that is for a record not read yet.
+    /// The state of the key's latest note, if it has one.
     pub(super) fn find(&self, place: Place, key: &[u8]) -> Option<Standing> {
         let position = self.index.find(hash(place), |position| {
             self.blocks.names(*position, place, key)
@@ -165,7 +169,7 @@ impl NoteQueue {
         }
     }
 
-    /// The next note that was not sent, counted as sent from now on.
+    /// Returns the next unsent note, and marks it as sent.
     pub(super) fn send(&mut self) -> Option<Note<'_>> {
         let found = self.blocks.read(self.unsent.at)?;
         let sequence = self.unsent.before + found.step;
@@ -176,17 +180,16 @@ impl NoteQueue {
         Some(note(&self.blocks, &self.index, &found, sequence))
     }
 
-    /// The next note that [`NoteQueue::send`] will give.
     pub(super) fn has_unsent(&self) -> bool {
         self.blocks.read(self.unsent.at).is_some()
     }
 
-    /// Nothing is on its way: all counts as not sent.
+    /// Marks all notes as unsent.
     pub(super) fn rewind(&mut self) {
         self.unsent = self.head;
     }
 
-    /// Drops the notes up to this sequence. Says how many keys that was.
+    /// Drops the notes up to this sequence number, and returns the number of keys removed.
     pub(super) fn forget(&mut self, up_to: u64) -> u64 {
         let before = self.index.len();
         while let Some(found) = self.blocks.read(self.head.at) {
@@ -238,12 +241,12 @@ impl NoteQueue {
         notes.map(|(sequence, found)| note(&self.blocks, &self.index, &found, sequence))
     }
 
-    /// The same, whatever becomes of the queue. No note is copied.
+    /// Takes a snapshot without copying any note.
     pub(super) fn notes(&self) -> Notes {
         Notes(self.blocks.clone(), self.head)
     }
 
-    /// Bytes that are really allocated, for the test of the figures above.
+    /// The bytes actually allocated, for testing the size constants.
     #[cfg(test)]
     pub(super) fn allocated(&self) -> usize {
         let blocks = self.blocks.blocks.iter().map(|block| block.capacity());
@@ -251,7 +254,7 @@ impl NoteQueue {
     }
 }
 
-/// How a noted key stands.
+/// The delivery state of a noted key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// Its record will be read.
@@ -277,12 +280,12 @@ fn note<'a>(
 }
 
 impl Blocks {
-    /// How far behind the first block's start.
+    /// The distance from the start of the first block, for comparing positions.
     fn order(&self, position: Position) -> u32 {
         position.0.wrapping_sub(u32::from(self.first) << 16)
     }
 
-    /// Appends a note; tells where it stands and how many bytes it took.
+    /// Appends a note, and returns its position and size.
     fn push(
         &mut self,
         (partition, database, token): Place,
@@ -357,7 +360,7 @@ impl Blocks {
         self.read_at(at).map_or(0, |found| hash(found.place))
     }
 
-    /// Drops the blocks that lie wholly before the position. Says how many bytes that was.
+    /// Drops the blocks that end before `position`, and returns their size.
     fn drop_before(&mut self, position: Position) -> u64 {
         let mut dropped = 0;
         while self.first != position.block()
@@ -392,7 +395,8 @@ fn varint_length(value: u64) -> usize {
     bits.div_ceil(7)
 }
 
-/// Tokens are hashes under the cluster's key already; databases must not share a place.
+/// Tokens are already keyed hashes. Mixing in the database separates equal keys of different
+/// databases.
 fn hash((_, database, token): Place) -> u64 {
     token.0 ^ u64::from(database.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -1,7 +1,6 @@
 //! Rebuilds the list of missed keys from the commit log.
 //!
-//! From the log back to the list. Sequences say what is forgotten and what stands, so the entries
-//! may come in any order and as often as the log likes.
+//! Sequence numbers determine which notes remain, so entries may repeat and come in any order.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ pub struct Replay {
 #[derive(Debug, Default)]
 struct OwnerReplay {
     queue: NoteQueue,
-    /// Notes that came behind later ones, or a second time.
+    /// Notes that arrived out of order or twice.
     late: BTreeMap<u64, (Place, Box<[u8]>)>,
     forgotten: u64,
     partitions: BTreeMap<PartitionId, u64>,
@@ -29,7 +28,7 @@ struct OwnerReplay {
 }
 
 impl Replay {
-    /// The next entry of the log.
+    /// Applies the next log entry.
     pub fn apply(&mut self, entry: Entry<'_>) {
         match entry {
             Entry::Noted {
@@ -64,12 +63,13 @@ impl Replay {
         }
     }
 
-    /// The list. It holds all that was noted, also beyond the bound, until the next note.
+    /// Builds the list. It keeps all recovered notes, and the size limit applies again from the
+    /// next note.
     pub fn finish(self, limits: MissedLimits, owners: Owners) -> MissedList {
         self.finish_with_faults(limits, owners, MissedFaults::default())
     }
 
-    /// The same with planted bugs, for the simulator to catch.
+    /// Like [`Self::finish`], but with injected bugs.
     pub fn finish_with_faults(
         self,
         limits: MissedLimits,
@@ -122,7 +122,7 @@ impl OwnerReplay {
     }
 }
 
-/// The notes of both, each once, in the order of their sequences.
+/// Merges `queue` and `late` in sequence order, without duplicates.
 fn in_order(queue: &NoteQueue, mut late: BTreeMap<u64, (Place, Box<[u8]>)>) -> NoteQueue {
     let mut ordered = NoteQueue::default();
     for note in queue.iter() {

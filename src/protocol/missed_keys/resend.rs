@@ -1,18 +1,18 @@
 //! Resends missed keys to their owners.
 //!
-//! Bringing owners up to date: paced for each owner as hints are, resumed after a failure, begun
-//! when the owner is believed up, at the start and on a timer.
+//! Flow control is per owner, as for hints. Delivery starts, or resumes after a failure, at
+//! startup, when the owner is marked up, and on a timer.
 
 use super::notes::Strays;
 use super::{Batch, Effect, Input, MissedList};
 use crate::protocol::hints::{Owners, Pace};
 use crate::types::{MonoMs, NodeId};
 
-/// How often everything is looked at; as for hints.
+/// The interval between periodic delivery attempts, the same as for hints.
 pub const LOOK_PERIOD_MS: u64 = crate::protocol::hints::LOOK_PERIOD_MS;
 
 impl MissedList {
-    /// Takes in what happened and says what to do about it.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Started => self.look(now, effects),
@@ -53,7 +53,7 @@ impl MissedList {
         }
     }
 
-    /// When to tick next; none before the start.
+    /// When [`Input::Ticked`] is next due, or `None` before the start.
     pub fn deadline(&self) -> Option<MonoMs> {
         self.look_at
     }
@@ -82,8 +82,8 @@ impl MissedList {
         for (node, notes) in &mut self.lists {
             notes.disown(*node, owners, &mut strays, &mut forgotten);
         }
-        // Whoever stood in with its own table may hold the only copy that is left of a write: it is owed
-        // to the present owners. Logged before the old note goes.
+        // A coordinator that was not an owner may hold the last copy of a write, so its notes pass
+        // to the current owners. The new notes are logged before the old ones are removed.
         let heirs = |partition| {
             let now = owners.of(partition).iter().copied();
             let was_mine = before.owns(me, partition);

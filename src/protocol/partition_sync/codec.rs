@@ -1,7 +1,7 @@
 //! Wire format of partition sync.
 //!
-//! Offers and answers as bytes, format version 1, frozen by `tests/fixtures/exchange_v1.hex`. Decoding is
-//! total, allocates no more than the bytes can fill, and accepts one spelling of each.
+//! This is format version 1, frozen by `tests/fixtures/exchange_v1.hex`. The decoders never panic,
+//! allocate in proportion to their input, and accept only the canonical encoding.
 //!
 //! ```text
 //!  offer  = version (1)  kind 1  partition varint  place  end  count varint, count × (place, digest 8 bytes)
@@ -19,19 +19,20 @@ use crate::version::wire::{Reader, WireError, put_varint};
 pub(super) const VERSION: u8 = 1;
 const OFFER: u8 = 1;
 const ANSWER: u8 = 2;
-/// The same of a side whose data is not whole: who does not know the kind does not count it.
+/// An answer from a rebuilding replica. It has its own kind, so that an older release rejects it
+/// instead of counting it.
 const PARTIAL_ANSWER: u8 = 3;
 
-/// No body is longer: a full page and its head. It fits a frame several times.
+/// The maximum message size: a full page and its header. This is well below the frame limit.
 pub const MAX_BODY_BYTES: usize = PAGE_ITEMS_MAX * 17 + 64;
 
-/// Why bytes are no part of an exchange.
+/// An error in decoding a partition sync message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadExchange {
     /// Written by a version that this build does not know.
     #[error("partition sync message of unknown version {0}")]
     Version(u8),
-    /// The bytes end early, go on too long, or are out of order.
+    /// The input is truncated, has trailing bytes, or is out of order.
     #[error("malformed partition sync message")]
     Malformed,
 }
@@ -95,7 +96,7 @@ pub fn encode_offer(offer: &Offer, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads the offer that `bytes` are: its places ascend and lie inside its page.
+/// Decodes an offer, and checks that its locations ascend and lie within its page.
 pub fn decode_offer(bytes: &[u8]) -> Result<Offer, BadExchange> {
     let (mut reader, OFFER) = begin(bytes)? else {
         return Err(BadExchange::Malformed);
@@ -136,7 +137,7 @@ pub fn encode_answer(answer: &Answer, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads the answer that `bytes` are: its places ascend.
+/// Decodes an answer, and checks that its locations ascend.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, BadExchange> {
     let (mut reader, kind @ (ANSWER | PARTIAL_ANSWER)) = begin(bytes)? else {
         return Err(BadExchange::Malformed);

@@ -5,13 +5,13 @@ use super::{Held, Place};
 /// Where two sides differ.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// The other side lacks ours, or has something else.
+    /// The locations where the peer lacks our record, or has a different one.
     pub send: Vec<Place>,
-    /// We lack its, or have something else.
+    /// The locations where we lack the peer's record, or have a different one.
     pub want: Vec<Place>,
 }
 
-/// Compares what both hold between the same two places. Each list has each place once, in order.
+/// Compares two pages of the same range. Each must be sorted by location, without duplicates.
 pub fn compare(ours: &[Held], theirs: &[Held]) -> Difference {
     let mut difference = Difference::default();
     let (mut ours, mut theirs) = (ours.iter().peekable(), theirs.iter().peekable());

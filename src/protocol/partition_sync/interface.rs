@@ -6,157 +6,159 @@ use super::{Answer, Leaves, Offer, Place, Stretch};
 use crate::protocol::seat::Partitions;
 use crate::types::{Hlc, NodeId, PartitionId};
 
-/// An exchange that is running. Never given twice.
+/// Identifies a running sync. IDs are not reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(pub u64);
 
-/// What an exchange is for.
+/// The reason for a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
-    /// A claim of this time: see `protocol::seat`.
+    /// The seat claim with this timestamp. See `protocol::seat`.
     Claim(Hlc),
     /// The other owner has missed too much of the partition.
     Missed,
     /// The partition changes its owners: see `protocol::rebalance`.
     Move {
-        /// Of the transition.
+        /// The ticket of the rebalance machine's request.
         ticket: u64,
-        /// This node gives it away: the other side gets what is here. Else this node gets what is there.
+        /// True to send this node's data, false to fetch the peer's.
         gives: bool,
     },
-    /// One of the two lacks data that the other may have: see `node::repair::rebuild`.
+    /// One of the replicas is being rebuilt. See `node::repair::rebuild`.
     Whole,
-    /// Hash trees differ, or an operator wants it. Given up when a page fails: whoever compared the
-    /// trees finds the difference again.
+    /// The Merkle trees differ, or an operator requested a repair. The sync is abandoned if a page
+    /// fails, because the next comparison finds the difference again.
     Repair,
 }
 
-/// What has happened.
+/// An event for the partition sync machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// A partition is to be exchanged from now on. One under way for an earlier claim ends.
+    /// Requests a sync of a partition. It replaces any sync with the same peer, partition and kind
+    /// of purpose, except that repairs are combined.
     Wanted {
-        /// With whom.
+        /// The peer to sync with.
         with: NodeId,
-        /// What.
+        /// The partition to sync.
         partition: PartitionId,
-        /// What for.
+        /// The reason for the sync.
         purpose: Purpose,
     },
-    /// The same of some stretches, in order: for [`Purpose::Repair`].
+    /// Requests a [`Purpose::Repair`] of some ranges.
     Differs {
-        /// With whom.
+        /// The peer to sync with.
         with: NodeId,
-        /// What.
+        /// The partition to sync.
         partition: PartitionId,
-        /// Where.
+        /// The ranges, in order.
         stretches: VecDeque<Stretch>,
     },
-    /// Hash trees have been compared.
+    /// The Merkle tree comparison of [`Effect::Look`] has finished.
     Looked {
-        /// For this exchange.
+        /// The sync.
         job: JobId,
-        /// Where both sides differ; `None`: one of them has no tree of the partition.
+        /// The leaves that differ, or `None` if either side has no tree for the partition.
         leaves: Option<Leaves>,
     },
-    /// A page of what this node holds was read.
+    /// A page of local digests has been read.
     Read {
-        /// For this exchange.
+        /// The sync.
         job: JobId,
-        /// The page, as it is to be offered.
+        /// The page to offer.
         offer: Offer,
     },
-    /// This node is the seat of these: what is left of the claims is in no hurry any more. It is done nonetheless, so
-    /// that the next claim finds it done.
+    /// This node is now the seat of these partitions. Their remaining claim syncs continue at low
+    /// priority, so that the next claim need not repeat them.
     Seated(Partitions),
-    /// The other side has compared the page, and of its own records those have come that were to.
+    /// The peer has compared the page, and the records that it sent have arrived.
     Answered {
-        /// Which.
+        /// The sync.
         job: JobId,
-        /// What it said.
+        /// The peer's answer.
         answer: Answer,
     },
-    /// The other side has acknowledged what it wanted.
+    /// The peer has acknowledged the records that it wanted.
     Sent {
-        /// Which.
+        /// The sync.
         job: JobId,
     },
-    /// The page did not get through.
+    /// The current page failed.
     Failed {
-        /// Which.
+        /// The sync.
         job: JobId,
     },
-    /// This node does not answer, or has started anew.
+    /// A peer was marked down, or has restarted.
     BelievedDown(NodeId),
     /// The deadline has passed.
     Ticked,
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Compare the hash trees of a partition with another node's.
+    /// Compare a partition's Merkle trees with a peer's.
     Look {
-        /// For this exchange.
+        /// The sync.
         job: JobId,
-        /// Whose.
+        /// The peer.
         with: NodeId,
-        /// Of this partition.
+        /// The partition to compare.
         partition: PartitionId,
     },
-    /// Read a page of about [`PAGE_ITEMS`](super::PAGE_ITEMS) of what this node holds.
+    /// Read a page of about [`PAGE_ITEMS`](super::PAGE_ITEMS) local digests.
     Read {
-        /// For this exchange.
+        /// The sync.
         job: JobId,
-        /// Of this partition.
+        /// The partition to read.
         partition: PartitionId,
-        /// The first page of this.
+        /// The range whose first page is needed.
         stretch: Stretch,
     },
     /// Send a page.
     Offer {
-        /// Of this exchange.
+        /// The sync.
         job: JobId,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// The page.
         offer: Offer,
     },
-    /// Send the records at these places of the page, and say when they are acknowledged.
+    /// Send records of the current page, and report [`Input::Sent`] when they are acknowledged.
     Send {
-        /// Of this exchange.
+        /// The sync.
         job: JobId,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// Where they stand.
+        /// The locations of the records.
         wanted: Vec<Place>,
     },
-    /// A claim is done, and the other side lacks something in these stretches. No writes wait for that: it is to be
-    /// wanted as a repair ([`Input::Differs`]), unless the other side gets all of the partition anyway.
+    /// A claim's sync is done, but the peer lacks some records. No write waits for them. Request a
+    /// repair ([`Input::Differs`]), unless the peer will receive the entire partition anyway.
     Owed {
-        /// Who lacks it.
+        /// The peer that lacks records.
         with: NodeId,
-        /// Of this partition.
+        /// The partition.
         partition: PartitionId,
-        /// Where.
+        /// The ranges in which it lacks records.
         stretches: VecDeque<Stretch>,
     },
-    /// Both sides hold what either held when it was wanted; for a claim this node does, for a move whoever is to.
+    /// Both sides have everything that either had when the sync was requested. For a claim this
+    /// holds only for this node, and for a move only for the recipient.
     Done {
-        /// With whom.
+        /// The peer of the sync.
         with: NodeId,
-        /// What.
+        /// The synced partition.
         partition: PartitionId,
-        /// What for.
+        /// The reason for the sync.
         purpose: Purpose,
     },
-    /// It was given up, since the other side was believed down or, of a repair, a page failed.
+    /// The sync was abandoned, because the peer was marked down or a page of a repair failed.
     GivenUp {
-        /// With whom.
+        /// The peer of the sync.
         with: NodeId,
-        /// What.
+        /// The partition of the sync.
         partition: PartitionId,
-        /// What for.
+        /// The reason for the sync.
         purpose: Purpose,
     },
 }

@@ -8,29 +8,29 @@ use crate::types::{MonoMs, NodeId, PartitionId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Hash trees are compared.
+    /// Comparing Merkle trees.
     Looking,
     Reading,
-    /// Offered: how far the offer goes.
+    /// Waiting for the answer to an offer that ends at this location.
     Offered(Option<Place>),
-    /// Sending what was wanted; then it goes on here, or is done.
+    /// Sending the wanted records. The next page, if any, starts at this location.
     Sending(Option<Place>),
-    /// Failed: it goes on then.
+    /// Waiting to retry at this time.
     Resting(MonoMs),
 }
 
-/// What an exchange shares its turn with.
+/// A group of syncs that share a concurrency limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
-    /// Claims, with those with the same node: one that is slow must not hold up those with the others.
+    /// Claim syncs with one peer. Each peer has its own lane, so a slow one delays no other.
     Claims(NodeId),
-    /// What claims do not need any more.
+    /// Syncs whose claim is already seated.
     Spare,
     Others,
 }
 
 impl Lane {
-    /// How many run at a time.
+    /// The concurrency limit.
     pub(super) fn width(self) -> usize {
         match self {
             Self::Spare => 1,
@@ -44,25 +44,25 @@ pub(super) struct Job {
     pub(super) with: NodeId,
     pub(super) partition: PartitionId,
     pub(super) purpose: Purpose,
-    /// The stretch at hand, from where it stands.
+    /// The remainder of the current range.
     pub(super) at: Stretch,
-    /// Those that follow.
+    /// The ranges after the current one.
     pub(super) rest: VecDeque<Stretch>,
-    /// The other side has said with each page that its data is whole.
+    /// Whether the peer has reported complete data with every page.
     pub(super) whole: bool,
-    /// For a claim: where the other side lacks something. It gets that in its turn.
+    /// For a claim, the ranges in which the peer lacks records. They are repaired later.
     pub(super) owed: VecDeque<Stretch>,
-    /// For a claim that has all it needs.
+    /// Whether the claim is already seated and no longer waits for this sync.
     pub(super) spare: bool,
-    /// Hash trees are still to say where to look.
+    /// Whether the Merkle trees must still be compared.
     blind: bool,
-    /// When its turn came.
+    /// When it left the queue.
     pub(super) began: MonoMs,
     pub(super) phase: Phase,
 }
 
 impl Job {
-    /// Of a whole partition.
+    /// Creates a sync of an entire partition.
     pub(super) fn new(with: NodeId, partition: PartitionId, purpose: Purpose) -> Self {
         Self {
             with,
@@ -73,15 +73,15 @@ impl Job {
             whole: true,
             owed: VecDeque::new(),
             spare: false,
-            // Who has next to nothing differs everywhere; and who is to know what the other side knows hears of it with
-            // its pages.
+            // Moves and rebuilds skip the trees: a nearly empty replica differs everywhere, and it
+            // needs the peer's floor, which comes with the pages.
             blind: matches!(purpose, Purpose::Claim(_) | Purpose::Missed),
             began: MonoMs(0),
             phase: Phase::Reading,
         }
     }
 
-    /// Of what differs.
+    /// Creates a repair of some ranges, or returns `None` if there are none.
     pub(super) fn repair(
         with: NodeId,
         partition: PartitionId,
@@ -95,17 +95,17 @@ impl Job {
         })
     }
 
-    /// Does a claim wait for it?
+    /// Whether a claim is waiting for this sync.
     pub(super) fn is_claim(&self) -> bool {
         matches!(self.purpose, Purpose::Claim(_)) && !self.spare
     }
 
-    /// Is it done once the other side has what this node holds?
+    /// Whether this sync only sends a partition to a new owner.
     pub(super) fn gives(&self) -> bool {
         matches!(self.purpose, Purpose::Move { gives: true, .. })
     }
 
-    /// Is it done once this node has what the other side holds? What that one lacks it hears as it always does.
+    /// Whether this sync only fetches a partition. Ordinary repair supplies what the peer lacks.
     pub(super) fn takes(&self) -> bool {
         matches!(self.purpose, Purpose::Move { gives: false, .. })
     }
@@ -118,18 +118,18 @@ impl Job {
         }
     }
 
-    /// Is something of it on its way?
+    /// Whether it is active, as opposed to waiting for a retry.
     pub(super) fn works(&self) -> bool {
         !matches!(self.phase, Phase::Resting(_))
     }
 
-    /// Is it for the same thing: this partition with this node, to this end?
+    /// Whether both syncs have the same peer, partition and kind of purpose.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let end = |job: &Self| std::mem::discriminant(&job.purpose);
         self.with == other.with && self.partition == other.partition && end(self) == end(other)
     }
 
-    /// Begins, or goes on where it stood.
+    /// Starts the sync, or resumes it at its current position.
     pub(super) fn begin(&mut self, job: JobId) -> Effect {
         if self.blind {
             self.phase = Phase::Looking;
@@ -151,7 +151,8 @@ impl Job {
         }
     }
 
-    /// Hash trees have been compared; `None`: they could not be. False: both sides hold the same.
+    /// Limits the sync to the differing leaves, unless the trees were unavailable (`None`). Returns
+    /// false if the replicas are equal.
     pub(super) fn looked(&mut self, leaves: Option<Leaves>) -> bool {
         self.blind = false;
         let is_equal = leaves.as_ref().is_some_and(Leaves::is_empty);
@@ -159,7 +160,7 @@ impl Job {
         !is_equal
     }
 
-    /// Everything before `next` is exchanged. False: that was all.
+    /// Advances to `next`, or to the next range. Returns false if the sync is complete.
     pub(super) fn go_on(&mut self, next: Option<Place>) -> bool {
         let inside = next.filter(|next| self.at.to.is_none_or(|to| *next < to));
         if let Some(from) = inside {
@@ -170,7 +171,7 @@ impl Job {
         next.map(|next| self.at = next).is_some()
     }
 
-    /// The other side lacks something before `next`.
+    /// Records that the peer lacks records between the current position and `next`.
     pub(super) fn owe(&mut self, next: Option<Place>) {
         let Stretch { from, leaves, .. } = &self.at;
         match self.owed.back_mut() {
@@ -182,7 +183,7 @@ impl Job {
         }
     }
 
-    /// Begins anew, when it has rested: what it has heard does not count.
+    /// Discards all progress, and schedules a restart at `at`.
     pub(super) fn again(&mut self, at: MonoMs) {
         let new = Self::new(self.with, self.partition, self.purpose);
         *self = Self {

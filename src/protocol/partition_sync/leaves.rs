@@ -1,7 +1,6 @@
 //! The Merkle tree leaves to which a partition sync is limited.
 //!
-//! Leaves of the hash trees of a partition: where two sides differ. Outside of them both hold the same, and an
-//! exchange passes that over.
+//! The replicas are equal outside these leaves, so the sync skips the rest. The encoding is:
 //!
 //! ```text
 //!   for each database, ascending: database 1 | a bit for each leaf, 128 bytes
@@ -10,8 +9,8 @@
 use super::Place;
 use crate::types::{Database, Token};
 
-/// Leaves of a tree: with a million keys in 256 partitions one is about four keys, with a thousand
-/// million a page or two of an exchange.
+/// The number of leaves per tree. With 256 partitions, a leaf has about four keys of a million, or
+/// a few pages of a billion.
 pub const LEAVES: usize = 1024;
 
 /// Bits of a token that choose its leaf.
@@ -25,28 +24,28 @@ pub fn leaf_of(token: Token) -> u16 {
     (token.0 >> (u64::BITS - LEAF_BITS)) as u16
 }
 
-/// The first token of a leaf; `None`: behind the last.
+/// The first token of a leaf, or `None` past the last leaf.
 fn first_token(leaf: u16) -> Option<Token> {
     (usize::from(leaf) < LEAVES).then(|| Token(u64::from(leaf) << (u64::BITS - LEAF_BITS)))
 }
 
-/// See the module's head.
+/// A set of Merkle leaves of one partition, as one bitmap per database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaves(Vec<(Database, [u8; BYTES])>);
 
 impl Leaves {
-    /// Is there none?
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many there are.
+    /// The number of leaves in the set.
     pub fn count(&self) -> usize {
         let bytes = self.0.iter().flat_map(|(_, bits)| bits);
         bytes.map(|byte| byte.count_ones() as usize).sum()
     }
 
-    /// One more.
+    /// Adds a leaf.
     pub fn insert(&mut self, database: Database, leaf: u16) {
         let at = self.0.binary_search_by_key(&database, |(of, _)| *of);
         let at = at.unwrap_or_else(|at| {
@@ -59,14 +58,14 @@ impl Leaves {
         }
     }
 
-    /// Does a place lie in one of them?
+    /// Whether `place` lies in a leaf of the set.
     #[inline]
     pub fn has(&self, place: Place) -> bool {
         self.bits(place.database)
             .is_some_and(|bits| is_set(bits, leaf_of(place.token)))
     }
 
-    /// The first place from here on that lies in one of them.
+    /// The first location at or after `from` that lies in a leaf of the set.
     pub fn next(&self, from: Place) -> Option<Place> {
         if self.has(from) {
             return Some(from);
@@ -83,7 +82,8 @@ impl Leaves {
         })
     }
 
-    /// Where those end that stand side by side from this place on; `None`: with the database.
+    /// The exclusive end of the run of adjacent leaves at `from`, or `None` if the run reaches the
+    /// end of the database.
     pub fn end(&self, from: Place) -> Option<Token> {
         let bits = self.bits(from.database)?;
         let mut after = leaf_of(from.token)..LEAVES as u16;
@@ -95,7 +95,7 @@ impl Leaves {
         self.0.get(at).map(|(_, bits)| bits)
     }
 
-    /// As bytes.
+    /// Encodes the set.
     pub fn encode(&self) -> Vec<u8> {
         let each = |(database, bits): &(Database, [u8; BYTES])| {
             let database = std::iter::once(database.0);

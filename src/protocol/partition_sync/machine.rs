@@ -7,74 +7,78 @@ use super::{Answer, Effect, Input, JobId, Leaves, Offer, Place, Purpose};
 use crate::protocol::seat::Partitions;
 use crate::types::{MonoMs, NodeId, PartitionId};
 
-/// Items that a page is read up to: 17 bytes each, so that a page is a small frame and its comparison
-/// a fraction of a millisecond.
+/// The target number of digests per page. At 17 bytes each, a page is a small frame and is compared
+/// in a fraction of a millisecond.
 pub const PAGE_ITEMS: usize = 1024;
 
-/// A page ends with a page of the table, or with the keys of one token: no longer than this.
+/// The hard limit on digests per page. A page can exceed the target, because it ends only with a
+/// memtable page or with the last key of a token.
 pub(super) const PAGE_ITEMS_MAX: usize = 4 * PAGE_ITEMS;
 
-/// Exchanges at a time: each has one page on its way, so this bounds what a claim of many partitions
-/// does to a node that serves meanwhile. Claims have as many with each node: the others may wait for their turn
-/// (`protocol::throttle`), and one that is slow must not hold up those with the others.
+/// The maximum concurrent syncs. Each has one page in flight, so this bounds the load on a serving
+/// node. Claims have a separate limit of this size per peer: they must not wait behind throttled
+/// syncs (`protocol::throttle`) or a slow peer.
 pub const RUNNING_MAX: usize = 8;
 
 /// A page that failed is tried again after this.
 pub const RETRY_MS: u64 = 100;
 
-/// A claim's exchange of a partition waits so long for the one with another owner: there is next to nothing left to
-/// exchange after that. One that is slow does not hold up the others.
+/// How long a claim's sync waits for a running sync of the same partition with another owner, which
+/// usually leaves little to transfer. The limit keeps a slow owner from blocking the others.
 pub const BEHIND_MS: u64 = 100;
 
-/// And so long after that was done: whether it is needed at all is known by then.
+/// How long a claim's sync waits after such a sync has finished. By then the claim may no longer
+/// need it.
 pub const AFTER_MS: u64 = 50;
 
-/// An exchange that counts on what the other side has acknowledged is made again after this if it lacks
-/// data: some seconds make it whole.
+/// The delay before a claim's or move's sync is repeated because the peer was rebuilding. A rebuild
+/// usually takes a few seconds.
 pub const PARTIAL_MS: u64 = 5_000;
 
-/// See the module's head.
+/// The running and queued syncs that this node has initiated.
 #[derive(Debug, Default)]
 pub struct Exchanges {
     running: BTreeMap<JobId, Job>,
-    /// Those that wait for their turn. Of the thousands that a failover brings none is looked at while as many of its lane
-    /// run as may.
+    /// The queued syncs, by lane. A failover queues thousands, so a lane's queue is searched only
+    /// when it has a free slot.
     waiting: BTreeMap<Lane, VecDeque<Job>>,
-    /// A claim's exchange of each partition that was done lately: which claim's, with whom, and when.
+    /// Each partition's recently finished claim sync: claim, peer and time.
     done: BTreeMap<PartitionId, (Purpose, NodeId, MonoMs)>,
     last: u64,
 }
 
 impl Exchanges {
-    /// How many run and how many wait.
+    /// The numbers of running and of queued syncs.
     pub fn load(&self) -> (usize, usize) {
         let waiting = self.waiting.values().map(VecDeque::len);
         (self.running.len(), waiting.sum())
     }
 
-    /// How many are for this, running or waiting.
+    /// The number of running or queued syncs with this purpose.
     pub fn count(&self, purpose: Purpose) -> usize {
         let waiting = self.waiting.values().flatten();
         let all = self.running.values().chain(waiting);
         all.filter(|job| job.purpose == purpose).count()
     }
 
-    /// Is this one still running? What was read for it is of no use otherwise.
+    /// Whether a sync is still running. If not, the driver can discard its page.
     pub fn is_running(&self, job: JobId) -> bool {
         self.running.contains_key(&job)
     }
 
-    /// Does a claim wait for this one? Until it is done writes of the partition read other nodes first.
+    /// Whether a claim is waiting for this sync. Until it ends, the partition's writes must read
+    /// other nodes first.
     pub fn is_urgent(&self, job: JobId) -> bool {
         self.running.get(&job).is_some_and(Job::is_claim)
     }
 
-    /// Is this one to give a partition away? The other side need not send anything.
+    /// Whether this sync only sends a partition, so the peer need not send records.
     pub fn gives(&self, job: JobId) -> bool {
         self.running.get(&job).is_some_and(Job::gives)
     }
 
-    /// Is this one to get a partition? A page of it is over once it is answered, whatever the other side wants.
+    /// Whether this sync only fetches a partition. A page then ends with its answer, even if the
+    /// peer wants records.
     pub fn takes(&self, job: JobId) -> bool {
         self.running.get(&job).is_some_and(Job::takes)
     }
@@ -90,7 +94,7 @@ impl Exchanges {
         resting.chain(behind).min()
     }
 
-    /// Takes one input.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Wanted {
@@ -115,7 +119,7 @@ impl Exchanges {
         self.begin(now, effects);
     }
 
-    /// Until when a claim's exchange waits for another one of the same partition.
+    /// The time until which a claim's sync waits for another sync of the same partition.
     fn waits_for(&self, job: &Job) -> Option<MonoMs> {
         if !job.is_claim() {
             return None;
@@ -124,7 +128,7 @@ impl Exchanges {
         let other = self.running.values().find(|o| same(o) && o.works());
         let other = other.map(|other| other.began.0.saturating_add(BEHIND_MS));
         let done = self.done.get(&job.partition);
-        // One with the same node is made again because the last one has missed something.
+        // A repeat with the same peer does not wait: it means that the last sync missed a write.
         let done = done.filter(|(purpose, with, _)| *purpose == job.purpose && *with != job.with);
         let done = done.map(|(.., at)| at.0.saturating_add(AFTER_MS));
         other.or(done).map(MonoMs)
@@ -154,13 +158,13 @@ impl Exchanges {
             let all = self.running.values_mut().chain(waiting);
             let mut all = all.filter(|job| job.is_like(&wanted));
             if let Some(job) = all.next() {
-                // It need not begin after anything: it goes on with what is new.
+                // A repair needs no fresh start, so append the new ranges to the existing one.
                 job.rest.push_back(wanted.at);
                 job.rest.append(&mut wanted.rest);
                 return;
             }
         }
-        // What runs was begun earlier, and may have passed what this one must not miss.
+        // A running sync may already have passed a write that the new one must see. Replace it.
         self.running.retain(|_, job| !job.is_like(&wanted));
         for lane in [wanted.lane(), Lane::Spare] {
             let line = self.waiting.entry(lane).or_default();
@@ -178,7 +182,7 @@ impl Exchanges {
             *working.entry(job.lane()).or_default() += 1;
         }
         let mut waiting = std::mem::take(&mut self.waiting);
-        // Claims first: until theirs are done writes of their partitions read other nodes before.
+        // Claim lanes sort first, because writes need extra reads until their syncs end.
         for (lane, line) in &mut waiting {
             let running = working.get(lane).copied().unwrap_or_default();
             for _ in running..lane.width() {
@@ -240,7 +244,7 @@ impl Exchanges {
             (Some(to), Some(compared)) => Some(to.min(compared)),
             (to, compared) => to.or(compared),
         };
-        // An answer that leads nowhere must not be asked for again at once.
+        // The answer made no progress. Back off before retrying.
         if next.is_some_and(|next| next <= job.at.from) {
             job.phase = Phase::Resting(rested(now));
             return;
@@ -272,7 +276,7 @@ impl Exchanges {
         }
     }
 
-    /// A page is done: the next one, or the end.
+    /// Reads the next page, or finishes the sync.
     fn go_on(&mut self, now: MonoMs, id: JobId, next: Option<Place>, effects: &mut Vec<Effect>) {
         let Some(job) = self.running.get_mut(&id) else {
             return;
@@ -281,7 +285,7 @@ impl Exchanges {
             return effects.push(job.read(id));
         }
         if !job.whole && matches!(job.purpose, Purpose::Claim(_) | Purpose::Move { .. }) {
-            // What both have acknowledged may be lost there: it vouches for nothing.
+            // The peer is rebuilding and may lack acknowledged writes, so this sync does not count.
             return job.again(MonoMs(now.0.saturating_add(PARTIAL_MS)));
         }
         if let Some(job) = self.running.remove(&id) {

@@ -1,39 +1,44 @@
 //! Partition sync: two replicas exchange a partition page by page.
 //!
-//! The exchange of a partition between two owners, after which both hold what either held when it began:
-//! what a claimed seat needs, and an owner that has missed too much to be told key by key. It stands on
-//! the merge alone (paper, section 4.7): whatever is sent may be sent twice.
+//! After a sync (an *exchange*), both replicas have everything that either had when it began. A
+//! seat claim needs this, as does an owner that has missed too many keys to list. It relies only on
+//! merging (the Dynamo paper, section 4.7), so sending a record twice is harmless.
 //!
 //! ```text
-//!  asker                                             other
-//!   │ read a page of what it holds                     │
+//!  initiator                                        responder
+//!   │ reads a page of its digests                      │
 //!   ├── Offer [from, to): (place, digest) ... ────────▶│ reads its own page of [from, to)
-//!   │◀═══ records that the asker lacks, or has otherwise ═ as operations, acknowledged
-//!   │◀── Answer: compared up to, what it wants ────────┤
-//!   ├═══ the records wanted, as operations ═══════════▶│
-//!   │ acknowledged: the next page                      │
+//!   │◀═══ missing or differing records ════════════════┤ waits for the acknowledgements
+//!   │◀── Answer: end of comparison, wanted places ─────┤
+//!   ├═══ the wanted records, as operations ═══════════▶│
+//!   │ once they are acknowledged: the next page        │
 //! ```
 //!
-//! For a claim, and for who has missed too much, hash trees are compared first (`protocol::anti_entropy`): of a
-//! partition of which both hold the same nothing is read, of another only the leaves that differ.
+//! Syncs for claims and missed lists compare Merkle trees first (`protocol::anti_entropy`), and
+//! read only the leaves that differ.
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! - A page is read after the exchange began, and a record only grows: so whatever either side held at
-//!   the beginning is compared, by itself or by a hash that was read as late, and [`Effect::Done`] comes only once what differed has been
-//!   acknowledged both ways. A claim waits for one of them: for what its own node must have. What the
-//!   other side lacks is sent after it ([`Effect::Owed`]), as a repair that no client waits for. Of a partition that
-//!   changes its owners ([`Purpose::Move`]) records go one way only: to whoever is to own it.
-//! - Pages are bounded on both sides ([`PAGE_ITEMS`]), so is the number of exchanges at a time
-//!   ([`RUNNING_MAX`]); what waits is one entry for each node and partition.
-//! - A page that failed is tried again where it stood: the link broke, not the other side's memory. A
-//!   node that was believed down may have forgotten: its exchanges are dropped, and whoever wanted
-//!   them begins anew. Only a repair ([`Purpose::Repair`]) is given up: it will be found again.
+//! - Pages and hashes are read after the sync began, and a record's history only grows. So the sync
+//!   compares everything that either side had at the start.
+//! - [`Effect::Done`] comes only after all differences are acknowledged in both directions, with
+//!   two exceptions. A claim waits only for the records that its own node needs, and the rest
+//!   follows as background repair ([`Effect::Owed`]). In a [`Purpose::Move`], records flow only to
+//!   the new owner.
+//! - The page size is bounded on both sides ([`PAGE_ITEMS`]), as is the number of concurrent syncs
+//!   ([`RUNNING_MAX`]). The queue has at most one entry per peer, partition and kind of purpose.
+//! - A failed page is retried from the same position, because a broken link loses no data. Only a
+//!   [`Purpose::Repair`] is abandoned instead, since the next comparison finds the difference
+//!   again.
+//! - A peer that is marked down may have lost data. Its syncs are abandoned, and the caller must
+//!   request them again.
 //!
-//! What one side does not hold may be dead, and forgotten there: its answer says where it holds nothing, and
-//! how far it knows the partition (`protocol::gc`). What that refutes is not sent.
+//! A replica may lack a record because it has collected the tombstone. So its answer lists the
+//! places where it has no record, together with its floor (`protocol::gc`). Records that the floor
+//! proves dead are not sent.
 //!
-//! A digest is of the live dots of all records with one token; equal live dots imply equal pasts.
+//! A digest covers the live dots of all records with one token. Equal live dots imply equivalent
+//! causal histories.
 
 mod codec;
 pub(crate) mod compare;
@@ -56,7 +61,7 @@ use std::sync::Arc;
 
 use crate::types::{Database, PartitionId, Token};
 
-/// Where a record stands in its partition: the order in which pages go.
+/// The location of a record in its partition. Pages follow this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// Its database.
@@ -66,33 +71,33 @@ pub struct Place {
 }
 
 impl Place {
-    /// The first of a partition.
+    /// The lowest location in a partition.
     pub const FIRST: Self = Self {
         database: Database(0),
         token: Token(0),
     };
 }
 
-/// A part of a partition, in the order of pages.
+/// A range of a partition, in page order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// It begins here,
+    /// The inclusive start.
     pub from: Place,
-    /// and ends before this; `None`: with the partition.
+    /// The exclusive end, or `None` for the end of the partition.
     pub to: Option<Place>,
-    /// Only what lies in these leaves; `None`: everything.
+    /// The Merkle leaves to which the range is limited, if any.
     pub leaves: Option<Arc<Leaves>>,
 }
 
 impl Stretch {
-    /// All of it.
+    /// The entire partition.
     pub const ALL: Self = Self {
         from: Place::FIRST,
         to: None,
         leaves: None,
     };
 
-    /// What lies in these leaves.
+    /// The part of the partition that lies in `leaves`.
     pub fn of(leaves: Leaves) -> Self {
         Self {
             leaves: Some(leaves.into()),
@@ -101,36 +106,37 @@ impl Stretch {
     }
 }
 
-/// What one side holds at one place.
+/// The digest of a replica's records at one location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Held {
-    /// Where.
+    /// The location.
     pub place: Place,
-    /// Of all versions of all keys there.
+    /// The digest of all versions of all keys at this location.
     pub digest: u64,
 }
 
-/// A page of what the asker holds.
+/// A page of the initiator's digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// The partition.
     pub partition: PartitionId,
-    /// The page begins here,
+    /// The inclusive start of the page.
     pub from: Place,
-    /// and ends before this; `None`: with the partition.
+    /// The exclusive end, or `None` for the end of the partition.
     pub to: Option<Place>,
-    /// All that the asker holds in between, each place once, in order.
+    /// One digest for each location in the page where the initiator has records, in order.
     pub held: Vec<Held>,
 }
 
-/// What the other side says once its own records have been acknowledged.
+/// The responder's reply to an [`Offer`], sent after its own records have been acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// It has compared up to here: at most to the offer's end, and less where it holds much more.
+    /// Where the comparison ended. This is before the offer's end if the responder has many more
+    /// records.
     pub compared_to: Option<Place>,
-    /// What the asker is to send, in order.
+    /// The locations whose records the initiator must send, in order.
     pub wanted: Vec<Place>,
-    /// The answering side holds all that it should: it has not lost its disk since.
+    /// Whether the responder's data is complete. False while it rebuilds after a data loss.
     pub whole: bool,
 }
 

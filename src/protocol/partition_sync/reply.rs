@@ -1,6 +1,6 @@
 //! Wire format of a partition sync reply that carries a GC watermark.
 //!
-//! An answer beside what its sender knows: to whoever has said how far he knows the partition himself.
+//! The responder uses this form only if the initiator has sent its own floor.
 //!
 //! ```text
 //!  reply = version (1)  kind 4  length varint, answer  count varint, count x place  floor, to the end
@@ -12,16 +12,16 @@ use crate::version::wire::{Reader, put_varint};
 
 const REPLY: u8 = 4;
 
-/// Where the answering side holds nothing, and how far it knows the partition.
+/// The locations where the responder has no record, and its floor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Absence {
-    /// In order; all of them are among those wanted.
+    /// A subset of the wanted locations, in order.
     pub places: Vec<Place>,
-    /// Its floor, as `replication::rpc` has it.
+    /// The responder's floor, in the encoding of `replication::rpc`.
     pub floor: Vec<u8>,
 }
 
-/// Appends an answer with what its sender knows.
+/// Appends an answer together with its [`Absence`].
 pub fn encode_reply(answer: &Answer, absence: &Absence, out: &mut Vec<u8>) {
     let mut body = Vec::new();
     encode_answer(answer, &mut body);
@@ -36,7 +36,7 @@ pub fn encode_reply(answer: &Answer, absence: &Absence, out: &mut Vec<u8>) {
     out.extend_from_slice(&absence.floor);
 }
 
-/// Reads what an offer was answered with.
+/// Decodes an answer, with or without an [`Absence`].
 pub fn decode_reply(bytes: &[u8]) -> Result<(Answer, Option<Absence>), BadExchange> {
     let [VERSION, REPLY, rest @ ..] = bytes else {
         return decode_answer(bytes).map(|answer| (answer, None));
@@ -81,7 +81,7 @@ mod tests {
         };
         let mut bytes = Vec::new();
         encode_reply(&answer, &absence, &mut bytes);
-        // The answer as it ever was, then a place, then the floor.
+        // The plain answer, then one location, then the floor.
         let length = plain.len() as u8;
         let mut wanted = vec![1, 4, length];
         wanted.extend_from_slice(&plain);

@@ -1,7 +1,7 @@
 //! Tests of partition sync.
 //!
-//! Tests of the exchange: two stores that are written to while pages go between them, through the codec;
-//! effects; bytes; and two planted bugs that the first must find.
+//! A model syncs two stores through the codec while both receive writes, and must catch injected
+//! bugs. The other tests check effect lists and the wire format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +15,17 @@ const PEER: NodeId = NodeId(2);
 const P: PartitionId = PartitionId(3);
 const DATABASES: u8 = 3;
 
-/// What a store holds: per place a set of writes that only grows.
+/// A grow-only set of writes for each location.
 type Store = BTreeMap<Place, BTreeSet<u32>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     None,
-    /// The other side's answer says that it has compared all, whatever it has read.
+    /// The responder reports that it compared the entire page, even if it stopped early.
     SkipsTheRest,
-    /// What was wanted is said to be sent, and is not.
+    /// The wanted records are reported as sent without being sent.
     SendsNothing,
-    /// Hash trees say that nothing differs.
+    /// The Merkle comparison reports no difference.
     SeesNothing,
 }
 
@@ -68,9 +68,9 @@ struct World {
     now: u64,
     done: usize,
     bug: Bug,
-    /// The other side has hash trees too.
+    /// Whether the peer has Merkle trees.
     hashed: bool,
-    /// What the page under way is of.
+    /// The leaves to which the current page is limited.
     leaves: Option<Arc<Leaves>>,
 }
 
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// Leaf by leaf: no hash but that of all that is held there.
+    /// Finds the differing leaves by comparing their full contents.
     fn look(&self) -> Option<Leaves> {
         let hashes = |store: &Store| {
             let mut all: BTreeMap<(Database, u16), Vec<(Place, u64)>> = BTreeMap::new();
@@ -145,7 +145,7 @@ impl World {
         decode_answer(&out).expect("what was encoded")
     }
 
-    /// Executes one effect; what it leads to.
+    /// Executes an effect, and returns the resulting input.
     fn execute(&mut self, effect: Effect, lost: bool) -> Option<Input> {
         Some(match effect {
             Effect::Look { job, .. } if lost => Input::Failed { job },
@@ -197,7 +197,8 @@ impl World {
     }
 }
 
-/// Runs one exchange while both sides are written to. Afterwards both hold what either held before.
+/// Runs one sync under concurrent writes, and checks that both sides end with all that either had
+/// before.
 fn run(
     before: &[(bool, u32, u32)],
     during: &[(bool, u32, u32)],
@@ -337,7 +338,7 @@ fn a_later_claim_begins_anew_and_what_is_missed_goes_on() {
     };
     assert_eq!(effects, [look]);
     assert_eq!(machine.load(), (2, 0));
-    // Of the first nothing is heard any more.
+    // Inputs for the replaced sync are ignored.
     assert_eq!(stepped(&mut machine, 0, Input::Sent { job: JobId(1) }), []);
 }
 
@@ -375,7 +376,7 @@ fn a_page_that_failed_is_read_again_where_it_stood() {
     assert_eq!(stepped(&mut machine, 6, Input::Ticked), []);
     let effects = stepped(&mut machine, 5 + RETRY_MS, Input::Ticked);
     assert_eq!(effects, [again]);
-    // What leads nowhere is not asked for again at once.
+    // An answer that makes no progress is retried only after a delay.
     let second = offer(middle, None);
     stepped(&mut machine, 200, Input::Read { job, offer: second });
     let answer = Answer {
@@ -427,7 +428,7 @@ fn stretches_follow_one_another_and_what_fails_is_given_up() {
         };
         stepped(machine, 0, Input::Answered { job, answer })
     };
-    // The first page of a stretch ends before it does.
+    // The first range takes two pages.
     assert_eq!(page(&mut machine, 10, 15), [read(15, 20)]);
     assert_eq!(page(&mut machine, 15, 20), [read(40, 50)]);
     let given_up = Effect::GivenUp {
@@ -464,7 +465,7 @@ fn repairs_of_one_partition_are_one_exchange() {
     assert_eq!(last_page(&mut machine, 0, true), [done]);
 }
 
-/// The only page of the first exchange.
+/// Reads and answers the only page of the first sync.
 fn last_page(machine: &mut Exchanges, now: u64, whole: bool) -> Vec<Effect> {
     let job = JobId(1);
     let offer = Offer {
@@ -482,7 +483,7 @@ fn last_page(machine: &mut Exchanges, now: u64, whole: bool) -> Vec<Effect> {
     stepped(machine, now, Input::Answered { job, answer })
 }
 
-/// What a node has acknowledged and lost it cannot vouch for.
+/// A rebuilding peer may have lost writes that it acknowledged.
 #[test]
 fn a_claim_does_not_count_who_lacks_data() {
     let mut machine = Exchanges::default();
@@ -505,7 +506,7 @@ fn a_claim_does_not_count_who_lacks_data() {
     assert_eq!(last_page(&mut machine, again, true), [done]);
 }
 
-/// Writes wait for what the claimant lacks, not for what others do: a joining node lacks everything.
+/// Writes must wait only for the records that the claimant lacks. A joining peer lacks everything.
 #[test]
 fn a_claim_sends_nothing_before_it_is_done() {
     let place = |token| Place {
@@ -520,7 +521,7 @@ fn a_claim_sends_nothing_before_it_is_done() {
     let (job, with, partition) = (JobId(1), PEER, P);
     let mut from = Place::FIRST;
     let mut effects = Vec::new();
-    // Something is wanted of each page but the second.
+    // The peer wants records from every page except the second.
     for (to, wanted) in [
         (Some(10), true),
         (Some(20), false),
@@ -562,7 +563,7 @@ fn a_claim_sends_nothing_before_it_is_done() {
     assert_eq!(effects, [done, owed]);
 }
 
-/// An exchange for this, after its only page: the other side wants something of it.
+/// Runs a one-page sync up to an answer that wants one record.
 fn asked_for_one(purpose: Purpose) -> (Exchanges, Vec<Effect>) {
     let mut machine = Exchanges::default();
     stepped(&mut machine, 0, wanted(3, purpose));
@@ -583,7 +584,8 @@ fn asked_for_one(purpose: Purpose) -> (Exchanges, Vec<Effect>) {
     (machine, effects)
 }
 
-/// An old owner that takes no writes held up every change of layout: it was to have what it lacked, and refused it.
+/// Otherwise a read-only old owner would refuse the records that it lacks, and stall every layout
+/// change.
 #[test]
 fn of_a_partition_that_changes_its_owners_records_go_one_way() {
     let done = |purpose| Effect::Done {
@@ -606,7 +608,7 @@ fn of_a_partition_that_changes_its_owners_records_go_one_way() {
     assert_eq!(effects, [done(gives)]);
 }
 
-/// What hash trees find equal is not read, of a partition or of all of it.
+/// Partitions and leaves with equal Merkle hashes are not read.
 #[test]
 fn a_claim_reads_what_differs() {
     let mut machine = Exchanges::default();
@@ -632,11 +634,11 @@ fn a_claim_reads_what_differs() {
         stretch: Stretch::of(leaves.clone()),
     };
     assert_eq!(stepped(&mut machine, 0, looked(2, leaves.clone())), [read]);
-    // Twice is once.
+    // A duplicate input is ignored.
     assert_eq!(stepped(&mut machine, 0, looked(2, leaves)), []);
 }
 
-/// After the first there is nothing left to exchange, as a rule.
+/// The first sync usually leaves nothing for the second to transfer.
 #[test]
 fn a_claim_exchanges_a_partition_with_one_owner_after_the_other() {
     let mut machine = Exchanges::default();
@@ -650,18 +652,19 @@ fn a_claim_exchanges_a_partition_with_one_owner_after_the_other() {
     let (job, leaves) = (JobId(1), Some(Leaves::default()));
     let effects = stepped(&mut machine, 7, Input::Looked { job, leaves });
     assert!(matches!(effects.as_slice(), [Effect::Done { .. }]));
-    // It may have needed this one only.
+    // The second sync waits briefly, in case the first was enough.
     let after = 7 + AFTER_MS;
     assert_eq!(machine.deadline(), Some(MonoMs(after)));
     assert_eq!(stepped(&mut machine, after, Input::Ticked).len(), 1);
-    // The others do not wait for one that is slow.
+    // A slow peer delays the next sync only for a limited time.
     assert_eq!(stepped(&mut machine, after, with(4)), []);
     assert_eq!(machine.deadline(), Some(MonoMs(after + BEHIND_MS)));
     let later = after + BEHIND_MS;
     assert_eq!(stepped(&mut machine, later, Input::Ticked).len(), 1);
 }
 
-/// Each page went through all that waited: at a failover of a large ring a node did little else.
+/// A failover on a large ring queues many syncs. Scanning them all for each page would saturate the
+/// node.
 #[test]
 fn a_claim_of_a_whole_ring_is_exchanged_with_each_owner() {
     const RING: u16 = 512;
@@ -745,7 +748,7 @@ fn a_claim_does_not_wait_behind_what_can() {
     assert_eq!(begun.sum::<usize>(), RUNNING_MAX);
     assert_eq!(machine.load(), (2 * RUNNING_MAX, 2));
     assert!(machine.is_urgent(JobId(9)) && !machine.is_urgent(JobId(8)));
-    // One that is slow holds up nobody else's.
+    // A slow peer does not delay syncs with another peer.
     let other = Input::Wanted {
         with: NodeId(3),
         partition: P,

@@ -8,66 +8,67 @@ use crate::membership::Members;
 use crate::ring::{Layout, LayoutId};
 use crate::types::{NodeId, PartitionId};
 
-/// What a step looks at.
+/// The cluster state that a step reads.
 #[derive(Clone, Copy, Debug)]
 pub struct World<'a> {
     /// The layouts that gossip keeps, by number.
     pub layouts: &'a [Arc<Layout>],
-    /// All members ever.
+    /// All members, including removed ones.
     pub members: &'a Members,
-    /// What members have said.
+    /// The progress that each member has announced.
     pub progress: &'a BTreeMap<NodeId, Progress>,
-    /// Whom this node believes up.
+    /// The nodes that this node considers up.
     pub up: &'a BTreeSet<NodeId>,
     /// W of the cluster.
     pub w: u8,
 }
 
-/// What has happened.
+/// An event for the rebalance machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The world may have changed.
+    /// The [`World`] may have changed.
     Looked,
-    /// What [`Effect::Settle`] with this ticket asked for is done.
+    /// The [`Effect::Settle`] with this ticket has completed.
     Settled(u64),
-    /// An exchange of [`Effect::Exchange`] has ended; `done`: who was to get what the other held has it.
+    /// A sync requested by [`Effect::Exchange`] has ended.
     Exchanged {
-        /// Of the effect.
+        /// The ticket of the request.
         ticket: u64,
-        /// Of the effect.
+        /// The partition of the sync.
         partition: PartitionId,
-        /// Of the effect.
+        /// The peer of the sync.
         with: NodeId,
-        /// Or it was given up.
+        /// True if the recipient has all of the sender's data, false if the sync was abandoned.
         done: bool,
     },
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Effects must be executed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Workers are to route by `Transition::live` and `Transition::reads`.
+    /// Make the workers route by `Transition::live` and `Transition::reads`.
     Publish,
-    /// Once every worker does, and what it wrote before is acknowledged or given up, say
-    /// [`Input::Settled`]. An earlier ticket is void.
+    /// Report [`Input::Settled`] once every worker uses the published layouts, and its earlier
+    /// writes are acknowledged or abandoned. This cancels any earlier ticket.
     Settle {
-        /// To be said back.
+        /// The ID to report completion under.
         ticket: u64,
     },
-    /// Exchange a partition, begun from now on.
+    /// Start a new sync of a partition.
     Exchange {
-        /// To be said back.
+        /// The ID to report the result under.
         ticket: u64,
-        /// What.
+        /// The partition to sync.
         partition: PartitionId,
-        /// With whom.
+        /// The peer to sync with.
         with: NodeId,
-        /// That node gets what this one holds; else this one gets what that one holds.
+        /// True to send this node's data, false to fetch the peer's.
         gives: bool,
     },
-    /// Let all members know.
+    /// Announce this node's progress to all members.
     Say(Progress),
-    /// Commit this layout, by which this node reads, once more: the newest would leave some of it to nobody.
+    /// Roll back by committing this layout, which serves reads, again. The newest layout would
+    /// leave a partition without owners.
     TakeBack(LayoutId),
 }
 
@@ -76,23 +77,23 @@ pub enum Effect {
 pub enum Step {
     /// Members that do not write to the new layout yet.
     Acknowledge,
-    /// Members that have not exchanged all that they must.
+    /// Members that have not finished their syncs.
     Transfer,
     /// Members that read by the old layout.
     Switch,
 }
 
-/// A change, for people.
+/// The status of a layout change, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The number of the layout that is left.
+    /// The number of the old layout.
     pub from: u64,
-    /// And of the one that comes.
+    /// The number of the new layout.
     pub to: u64,
-    /// Where it stands.
+    /// The current step.
     pub step: Step,
-    /// For whom it waits there.
+    /// The members that have not completed that step.
     pub waits_for: Vec<NodeId>,
-    /// Partitions that this node has still to exchange.
+    /// The number of partitions that this node must still sync.
     pub left: usize,
 }

@@ -11,19 +11,19 @@ use crate::ring::{Layout, LayoutId};
 use crate::types::planted::{Wrong, is_planted as is_wrong};
 use crate::types::{NodeId, PartitionId};
 
-/// See the module's head.
+/// Takes this node through the steps of each layout change.
 #[derive(Clone, Debug)]
 pub struct Transition {
     me: NodeId,
     /// Oldest first.
     live: Vec<Arc<Layout>>,
-    /// Committed, and not among them yet: these of its members are to acknowledge it first.
+    /// A committed layout that becomes live once the `newcomers` have acknowledged it.
     ahead: Option<Arc<Layout>>,
     newcomers: Vec<NodeId>,
     least: u64,
-    /// What this node does; `None`: it owns nothing, and never did.
+    /// This node's actual progress, or `None` if it has never been an owner.
     now: Option<Progress>,
-    /// What it has said of that.
+    /// The progress that it last announced.
     said: Option<Progress>,
     settling: Option<u64>,
     tickets: u64,
@@ -32,7 +32,7 @@ pub struct Transition {
     fault: super::tests::Fault,
 }
 
-/// A wrong rule that a test or the simulator has planted.
+/// Whether a test or the simulator has injected this bug.
 macro_rules! is_planted {
     ($machine:expr, $fault:ident) => {{
         #[cfg(test)]
@@ -44,7 +44,7 @@ macro_rules! is_planted {
 }
 
 impl Transition {
-    /// A node that starts, with a wrong rule.
+    /// Like [`Self::new`], but with an injected bug.
     #[cfg(test)]
     pub(super) fn faulty(me: NodeId, fault: super::tests::Fault) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl Transition {
         }
     }
 
-    /// A node that starts.
+    /// Creates the machine of a starting node.
     pub fn new(me: NodeId) -> Self {
         Self {
             #[cfg(test)]
@@ -71,7 +71,8 @@ impl Transition {
         }
     }
 
-    /// The layouts that writes go to, oldest first; none: this node does not know enough to take part.
+    /// The layouts that writes go to, oldest first. Empty until this node knows enough to take
+    /// part.
     pub fn live(&self) -> &[Arc<Layout>] {
         &self.live
     }
@@ -83,21 +84,21 @@ impl Transition {
         found.or_else(|| self.live.first())
     }
 
-    /// Writes by an older layout than this must not count: all members have acknowledged this one, and some
-    /// rest on it.
+    /// The lowest layout number that a write may use. All members have acknowledged that layout,
+    /// and some rely on it.
     pub fn least(&self) -> u64 {
         self.least
     }
 
-    /// Is a change under way, as far as this node knows? Who owns nothing cannot rule it out: layouts come into effect
-    /// without it.
+    /// Whether a change may be in progress. Always true on a node that owns nothing, because
+    /// layouts take effect without it.
     pub fn is_changing(&self) -> bool {
         let newest = self.live.last().map(|layout| layout.id());
         let is_read = self.said.map(|said| said.reads) == newest;
         self.ahead.is_some() || self.live.len() > 1 || !is_read
     }
 
-    /// Takes one input.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, world: &World<'_>, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Looked => {}
@@ -122,17 +123,17 @@ impl Transition {
         if let Some(said) = world.progress.get(&self.me)
             && said.reads.number > now.reads.number
         {
-            // Said in a life that an old disk has forgotten: others rest on it.
+            // This node runs on an old disk, and had announced more. Other members rely on that.
             now = *said;
         }
         if strands(world, now.reads) {
-            // Nothing follows from that one, and who was to leave by it stays.
+            // Roll back instead of advancing, so that leaving nodes stay.
             effects.push(Effect::TakeBack(now.reads));
             return;
         }
         let has_lost = |sync: &Sync| sync.given.iter().any(|node| !is_there(world, *node));
         if self.sync.as_ref().is_some_and(has_lost) {
-            // What that one was given is gone with it: everything is exchanged anew, as after a start.
+            // A recipient was removed, and its data is gone. Repeat all syncs, as after a restart.
             self.sync = None;
             if now.synced != now.reads {
                 now.synced = now.reads;
@@ -176,13 +177,14 @@ impl Transition {
         }
     }
 
-    /// A node outside of all layouts passes commands on: it must know whose they are.
+    /// Tracks the live layouts on a node that is in none of them, so that it can forward commands.
     fn watch(&mut self, world: &World<'_>, effects: &mut Vec<Effect>) {
         let is_read = |layout: &Arc<Layout>| {
             let mut said = world.progress.values();
             said.any(|said| said.reads == layout.id())
         };
-        // Where nobody reads by the first that it knows, it has yet to be told of the one before.
+        // If no member reads the oldest known layout, this node has not yet received the one before
+        // it.
         let known = live(world, self.me, u64::MAX).into_iter();
         let mut live: Vec<Arc<Layout>> = known.skip_while(|layout| !is_read(layout)).collect();
         self.hold_back(world, &mut live);
@@ -192,7 +194,7 @@ impl Transition {
         }
     }
 
-    /// Has every member exchanged what it must before the newest layout is read?
+    /// Whether every member has announced `synced` for the newest layout.
     fn all_synced(&self, world: &World<'_>, live: &[Arc<Layout>], newest: LayoutId) -> bool {
         let mut unsynced = silent(world, self.said(), live, |said| said.synced == newest);
         if is_planted!(self, ReadUnsynced) {
@@ -211,8 +213,9 @@ impl Transition {
         };
     }
 
-    /// Members that `newest` has and no older layout: they write to both before anybody counts on them, so
-    /// that one which never comes up costs no write its quorum.
+    /// The members that are only in the newest layout and have not acknowledged it. Other nodes
+    /// wait for them before they use that layout, so a new node that never comes up costs no write
+    /// its quorum.
     fn newcomers(&self, world: &World<'_>, live: &[Arc<Layout>]) -> Vec<NodeId> {
         let Some((newest, older)) = live.split_last() else {
             return Vec::new();
@@ -242,7 +245,7 @@ impl Transition {
         let said = (self.me, self.said);
         let unacknowledged = silent(world, said, &self.live, acknowledged);
         if !unacknowledged.is_empty() && !is_planted!(self, SyncBeforeAll) {
-            // An exchange that begins earlier may miss a write that only old owners get.
+            // A sync that starts earlier may miss a write that reaches only old owners.
             self.sync = None;
             return;
         }
@@ -277,7 +280,7 @@ impl Transition {
         }
     }
 
-    /// What the present change waits for; `None`: there is none.
+    /// The status of the current change, if there is one.
     pub fn report(&self, world: &World<'_>) -> Option<Report> {
         let (oldest, newest) = (self.live.first()?, self.live.last()?);
         if !self.is_changing() {

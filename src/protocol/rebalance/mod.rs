@@ -1,43 +1,49 @@
 //! Rebalancing: moves the cluster from one layout to the next.
 //!
-//! From one layout to the next while the cluster serves (`docs/internals/rebalancing.md`). Two layouts
-//! are live meanwhile; nobody decides for all: each member says how far it is, and does what follows from
-//! what all have said.
+//! The cluster keeps serving, with both layouts live. No node leads the change: each member
+//! announces its progress, and derives its next step from all announcements. See
+//! `docs/internals/rebalancing.md`.
 //!
 //! ```text
-//!   a layout is committed
-//!   1  every member writes W in both, and says so          acknowledged
-//!   2  who gains a partition, or must hold more of it,
-//!      gets it from N − W + 1 of the old owners;
-//!      who loses one gives it to those who gain it         synced
-//!   3  reads go to the new owners                          reads
-//!   4  nobody reads the old layout: it retires
+//!   after a layout is committed, each member                        and then announces
+//!   1  writes W copies in both layouts                              acknowledged
+//!   2  syncs each partition that it gains, or must complete,
+//!      from N − W + 1 old owners, and sends each one
+//!      that it loses to the new owners                              synced
+//!   3  reads from the new owners                                    reads
+//!   4  retires the old layout, once no member reads it
 //! ```
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! Let a write be acknowledged, and a read begin after that. They meet: one of the R owners that the read
-//! asks has the write, or something that supersedes it.
+//! A read sees every write that was acknowledged before it began: one of its R owners has the
+//! write, or one that supersedes it.
 //!
-//! *Proof.* Say that the read uses layout k. Whoever coordinated the write had k live, unless k was newer
-//! than all it knew: k retires for a node only once every member has said that it reads by a later one, and
-//! it says so after its workers do. So the write has W owners in k, and R + W > N. Else k is the newer
-//! layout, and the write was acknowledged by W owners of the old one alone. Then this was before its
-//! coordinator acknowledged k, since it does that once all it began before has ended. Reads use k when each of
-//! its owners that had to has got the partition, begun after all acknowledged it, from so many old
-//! owners that one of them has the write: W of k's owners hold it. ∎
+//! *Proof.* Let the read use layout k. The write's coordinator cannot have retired k: a node
+//! retires k only after every member has announced that it reads a later layout, and a member
+//! announces this after its workers have switched. Two cases remain.
 //!
-//! - What a node has said holds in its later lives: it is durable before it is heard. Only *synced* is taken
-//!   back, by a start in the middle of a change, for a disk may have been lost, and when somebody is removed whom
-//!   this node had given what it loses.
-//! - A member that is silent stops the change, never a read or a write: the old layout serves on. One that
-//!   was removed or declared lost is not asked, and its copies count for nothing.
-//! - What old owners lack is not waited for: the proof asks nothing of them but what they hold. So a member that
-//!   takes no writes, its disk full or its log failed, stops a change only where it is to hold more after it.
-//! - Two commits of one number are two layouts: what was said of the one says nothing of the other.
-//! - A layout is never read by which a partition would be nobody's, since all who were to get it were removed: who reads by
-//!   the one before commits that once more, on top, and who was to leave stays. A write needs no quorum of those who were
-//!   removed meanwhile: nobody will look for it there.
+//! 1. The coordinator had k live. Then W owners in k have the write, and R + W > N.
+//! 2. The coordinator did not have k yet, and only W owners of the old layout acknowledged the
+//!    write. The coordinator acknowledged k after that, because it first waits for its earlier
+//!    writes. The syncs for k began after all members had acknowledged k, and each involved enough
+//!    old owners to include one that has the write. Reads use k only after these syncs, so W owners
+//!    in k have the write. ∎
+//!
+//! In addition:
+//!
+//! - An announcement is persisted before it is sent, so it survives restarts. Only `synced` can be
+//!   withdrawn: after a restart during a change, because the disk may have been lost, and when a
+//!   node that received this node's outgoing partitions is removed.
+//! - An unreachable member stalls the change, but not reads or writes, because the old layout keeps
+//!   serving. The change does not wait for a removed or lost member, and its copies do not count.
+//! - The proof needs only the data that old owners already have. So a read-only member (full disk
+//!   or failed log) stalls a change only if it must store more.
+//! - Two commits with the same number are different layouts. An announcement for one says nothing
+//!   about the other.
+//! - Reads never switch to a layout in which all owners of a partition have been removed. A node
+//!   that reads the previous layout commits it again, and leaving nodes stay. Meanwhile a write
+//!   needs no quorum among the removed nodes, because no read will go there.
 
 mod interface;
 mod machine;

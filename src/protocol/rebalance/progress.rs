@@ -1,13 +1,13 @@
 //! Wire format of a member's rebalance progress.
 //!
-//! What a member says of layouts, as a fact that gossip spreads. Version 1, frozen by
+//! Gossip spreads it as a fact (a last-writer-wins register). Version 1 is frozen by
 //! `tests/fixtures/progress_v1.hex`:
 //!
 //! ```text
 //!   version 1 | reads | acknowledged | synced      each: number (varint), hash (16)
 //! ```
 //!
-//! Later versions add at the end; what follows is passed over.
+//! Later releases may append fields, so the decoder ignores trailing bytes.
 
 use bytes::Bytes;
 
@@ -17,22 +17,22 @@ use crate::version::wire::{Reader, put_varint};
 
 const VERSION: u8 = 1;
 
-/// What names of these facts begin with; the node's id follows, in hex.
+/// The prefix of a progress fact's name. The node ID follows in hex.
 pub const PROGRESS_PREFIX: &[u8] = b"progress/";
 
-/// How far a member is. Each only goes on, but `synced`, which may be taken back (see the module above).
+/// A member's progress. The fields only advance, except that `synced` may be withdrawn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The layout that its reads use.
     pub reads: LayoutId,
-    /// The newest that its writes go to.
+    /// The newest layout that its writes go to.
     pub acknowledged: LayoutId,
-    /// The newest of which it holds all that it owns.
+    /// The newest layout for which it has finished its syncs.
     pub synced: LayoutId,
 }
 
 impl Progress {
-    /// Of a node that is done with all changes up to this layout.
+    /// The progress of a node that has completed all changes up to `layout`.
     pub fn at(layout: LayoutId) -> Self {
         Self {
             reads: layout,
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// As a fact's value.
+    /// Encodes the progress as the value of a fact.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![VERSION];
         for id in [self.reads, self.acknowledged, self.synced] {
@@ -51,7 +51,7 @@ impl Progress {
         Bytes::from(out)
     }
 
-    /// The same back; `None`: not of a version known here.
+    /// Decodes a fact's value. Returns `None` if it is malformed or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         if reader.byte().ok()? != VERSION {
@@ -78,7 +78,7 @@ pub fn fact_name(node: NodeId) -> Bytes {
     Bytes::from(name)
 }
 
-/// Whose fact this is.
+/// The member that a progress fact's name refers to.
 pub fn node_of(name: &[u8]) -> Option<NodeId> {
     let hex = std::str::from_utf8(name.strip_prefix(PROGRESS_PREFIX)?).ok()?;
     u128::from_str_radix(hex, 16).ok().map(NodeId)

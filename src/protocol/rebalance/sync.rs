@@ -8,24 +8,25 @@ use crate::ring::{Layout, LayoutId};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
-/// Exchanges asked for at a time: as many as run, so that a claim never waits behind a whole transfer.
+/// The maximum outstanding syncs. No more are requested than can run, so a seat claim never queues
+/// behind a full transfer.
 const ASKED_MAX: usize = crate::protocol::partition_sync::RUNNING_MAX;
 
-/// The exchanges that this node needs for a layout.
+/// The syncs that this node needs for one layout.
 #[derive(Clone, Debug)]
 pub(super) struct Sync {
     pub(super) to: LayoutId,
     pub(super) ticket: u64,
     pub(super) left: Wanted,
-    /// With whom what is left has been exchanged.
+    /// The peers that each partition has been synced with.
     pub(super) done: BTreeMap<PartitionId, Vec<NodeId>>,
     pub(super) asked: BTreeSet<(PartitionId, NodeId)>,
-    /// Who was given partitions that this node loses.
+    /// The nodes that have received this node's outgoing partitions.
     pub(super) given: BTreeSet<NodeId>,
 }
 
 impl Sync {
-    /// Strikes off what is done, and asks for more.
+    /// Removes the finished partitions and requests more syncs.
     pub(super) fn go_on(&mut self, world: &World<'_>, new: &Layout, effects: &mut Vec<Effect>) {
         let Self {
             left,
@@ -37,20 +38,21 @@ impl Sync {
         } = self;
         let there = |node: &NodeId| is_there(world, *node);
         let verifies = !is_planted(Wrong::TransferIsUnverified);
-        // Nobody tells how it ended with a node that came and went unnoticed.
+        // No result arrives for a removed node that the failure detector never marked down.
         asked.retain(|(_, node)| there(node));
         left.retain(|partition, need| {
             if need.gives && !need.with.iter().any(there) {
-                // Nobody is left who was to get it, and the other owners may lack what only this node has.
+                // All recipients were removed. Send to the remaining owners, which may lack this
+                // node's data.
                 need.with = new.owners(*partition).collect();
                 need.count = need.with.len();
             }
             let partners = need.with.iter().copied();
             let partners: Vec<NodeId> = partners.filter(there).collect();
-            // Who was declared lost has taken its copies along.
+            // The copies of lost nodes are gone, so require no more peers than remain.
             let count = need.count.min(partners.len());
             let with = done.get(partition).map_or(&[][..], Vec::as_slice);
-            // What it was given is gone with it.
+            // A transfer to a node that was then removed does not count.
             let counts = |node: &&NodeId| !need.gives || there(node);
             let had = with.iter().filter(counts).count();
             if had >= count {

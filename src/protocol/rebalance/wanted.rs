@@ -1,31 +1,31 @@
 //! Computes the partition syncs that a layout change needs.
 //!
-//! Which partitions a member must exchange before a new layout is read: those that it comes to own, with so
-//! many old owners that they meet every acknowledged write; and those that it gives away, with who gets
-//! them, so that nothing is let go that only it had. Records go one way, to whom the new layout names: an old
-//! owner that takes none, its disk full or its log failed, holds up nothing.
+//! A member fetches each partition that it gains from enough old owners to overlap every write
+//! quorum. It sends each partition that it loses to the new owners, so that no unique data is
+//! dropped. Records flow only to owners in the new layout, so a read-only old owner (full disk or
+//! failed log) blocks nothing.
 
 use std::collections::BTreeMap;
 
 use crate::ring::Layout;
 use crate::types::{NodeId, PartitionId};
 
-/// Exchanges of one partition.
+/// The syncs that one partition needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// With any of these,
+    /// The candidate peers.
     pub with: Vec<NodeId>,
-    /// so many.
+    /// How many of them must be synced.
     pub count: usize,
-    /// They get what this node holds; else this node gets what they hold.
+    /// True to send this node's data, false to fetch the peers'.
     pub gives: bool,
 }
 
-/// By partition.
+/// The needed syncs, by partition.
 pub type Wanted = BTreeMap<PartitionId, Need>;
 
-/// What `me` has to exchange on the way from `old` to `new`, with all acknowledged writes on W owners of
-/// `old`.
+/// The syncs that `me` needs to move from `old` to `new`, given that every acknowledged write is on
+/// W owners of `old`.
 pub fn wanted(old: &Layout, new: &Layout, me: NodeId, w: u8) -> Wanted {
     let mut wanted = Wanted::new();
     if old.id() == new.id() {
@@ -65,12 +65,13 @@ fn partners(old: &Layout, new: &Layout, partition: PartitionId, me: NodeId, w: u
     if owned {
         let stay = new.owners(partition).filter(|o| old.owns(*o, partition));
         let stay = stay.count();
-        // Of W that hold a write the owners that go may be as many as there are; who comes holds all.
+        // The fewest new owners that hold a write: all departing owners may be among its W, and
+        // incoming owners fetch everything.
         let hold = old_w.saturating_sub(old_n - stay) + new_n - stay;
         if hold >= w.clamp(1, new_n) {
             return 0;
         }
     }
-    // With this node's own copy they meet every W owners.
+    // Together with this node's own copy, that many owners overlap every write quorum.
     old_n - old_w + 1 - usize::from(owned)
 }

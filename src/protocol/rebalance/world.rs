@@ -1,7 +1,6 @@
 //! Derives the cluster's rebalance state from the progress of its members.
 //!
-//! What follows from what members have said: which layouts are live, who is waited for, where a node stands
-//! that starts.
+//! It computes the live layouts, the members that a step waits for, and a starting node's progress.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,12 +10,12 @@ use crate::membership::LAYOUTS_KEPT;
 use crate::ring::{Layout, LayoutId};
 use crate::types::NodeId;
 
-/// Has this node not been removed?
+/// Whether `node` has not been removed.
 pub(super) fn is_there(world: &World<'_>, node: NodeId) -> bool {
     !world.members.is_removed(node)
 }
 
-/// Members of these layouts that have not said it.
+/// The members of `layouts` whose announced progress fails the predicate, except removed ones.
 pub(super) fn silent(
     world: &World<'_>,
     (me, own): (NodeId, Option<Progress>),
@@ -37,8 +36,8 @@ pub(super) fn silent(
     asked.filter(|node| !has_said(node)).collect()
 }
 
-/// Does the newest layout leave a partition to nobody that still has an owner by the one that is read? Whoever was to
-/// have it was removed.
+/// Whether all owners of some partition in the newest layout have been removed, while it still has
+/// an owner in `read`.
 pub(super) fn strands(world: &World<'_>, read: LayoutId) -> bool {
     let read = world.layouts.iter().find(|layout| layout.id() == read);
     let (Some(read), Some(newest)) = (read, world.layouts.last()) else {
@@ -54,7 +53,7 @@ pub(super) fn strands(world: &World<'_>, read: LayoutId) -> bool {
     theirs.any(|partition| !is_left(newest, partition) && is_left(read, partition))
 }
 
-/// The layouts that somebody may read by, and all newer ones.
+/// The oldest layout that a member may still read, and all newer ones.
 pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>> {
     let is_read = |place: usize| {
         let from = world.layouts.get(place..).unwrap_or_default();
@@ -62,7 +61,7 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
         let by = |node: NodeId, owns_here: bool| match world.progress.get(&node) {
             _ if node == me => reads <= number,
             Some(said) => said.reads.number <= number,
-            // Who has said nothing yet is new to the later layouts, and reads by none of them.
+            // Without an announcement, assume that a member reads the first layout that it is in.
             None => owns_here,
         };
         let members = from.iter().enumerate().flat_map(|(later, layout)| {
@@ -78,7 +77,7 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
     world.layouts.get(oldest..).unwrap_or_default().to_vec()
 }
 
-/// Where a node stands that has not taken part in this life.
+/// The initial progress of a starting node, or `None` if it cannot take part yet.
 pub(super) fn entered(me: NodeId, world: &World<'_>) -> Option<Progress> {
     let newest = world.layouts.last()?;
     if let Some(said) = world.progress.get(&me) {
@@ -94,11 +93,13 @@ pub(super) fn entered(me: NodeId, world: &World<'_>) -> Option<Progress> {
     match world.layouts.iter().position(owns)? {
         // One of several nodes that bootstrapped together. Later layouts wait for it.
         0 if oldest.number() == 1 && oldest.members().len() > 1 => Some(Progress::at(oldest.id())),
-        // The founder; or data of a version that changed layouts at once.
+        // This node created the cluster, or its data is from a release that switched layouts
+        // immediately.
         0 if newest.number() == 1 || world.layouts.len() >= LAYOUTS_KEPT => {
             Some(Progress::at(newest.id()))
         }
-        // All read by a layout without this node until it has acknowledged one with it.
+        // Until this node acknowledges, all members read an earlier layout, which it does not know
+        // yet.
         0 => None,
         first => {
             let before = world.layouts.get(first - 1)?;

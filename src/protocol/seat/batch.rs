@@ -1,8 +1,8 @@
 //! Batches the seat machine's messages.
 //!
-//! What one step decided about many partitions, gathered so that it leaves as one message per peer
-//! and kind, in an order that the safety of the protocol needs: first the snapshot, by which workers
-//! stop; then what they had begun; then the yield; then everything else.
+//! The decisions of one step, for many partitions, become one message per peer and kind. Safety
+//! requires this order: publish the snapshot so that workers stop, hand over the writes that they
+//! began, yield, then do the rest.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Batch {
         }
     }
 
-    /// What is yielded to `epoch` was promised to the same node before.
+    /// Records that this node's previous promise was also to `epoch.node`.
     pub(super) fn keep(&mut self, epoch: Epoch, partition: PartitionId) {
         let kept = self.kept.entry((epoch.node, epoch.hlc)).or_default();
         kept.insert(partition);
@@ -62,7 +62,7 @@ impl Batch {
         exchanged.insert(partition);
     }
 
-    /// The effects, in the order that they are to be executed in.
+    /// Appends the effects in execution order.
     pub(super) fn finish(self, effects: &mut Vec<Effect>) {
         for (seat, partitions) in self.unseated {
             effects.push(Effect::Unseated { partitions, seat });

@@ -1,7 +1,7 @@
 //! Wire format of seat messages.
 //!
-//! Seat messages as bytes, format version 1, frozen by `tests/fixtures/seat_v1.hex`. Decoding is
-//! total, allocates no more than the bytes can fill, and accepts one spelling of each message.
+//! This is format version 1, frozen by `tests/fixtures/seat_v1.hex`. The decoder never panics,
+//! allocates in proportion to its input, and accepts only the canonical encoding.
 //!
 //! ```text
 //!  message    = version (1)  kind (1)  body
@@ -29,11 +29,11 @@ const PROMISED: u8 = 3;
 const FOREIGN: u8 = 4;
 const KEPT: u8 = 5;
 
-/// The longest message: every partition promised to an epoch of its own (10 + 16 bytes), in a run
-/// of its own (1 + 3 + 1), and a head. A frame that is longer need not be looked at.
+/// The maximum message size: a header and, for every partition, a separate epoch (10 + 16 bytes)
+/// and run (1 + 3 + 1). A longer frame can be rejected unread.
 pub const MAX_MESSAGE_BYTES: usize = MAX_PARTITIONS as usize * 31 + 16;
 
-/// Why bytes are no seat message. Nothing was changed.
+/// An error in decoding a seat message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadMessage {
     /// Written by a version that this build does not know.
@@ -42,7 +42,7 @@ pub enum BadMessage {
     /// A kind that version 1 does not have.
     #[error("seat message of unknown kind {0}")]
     Kind(u8),
-    /// The bytes end early, go on too long, or spell a value otherwise than we would.
+    /// The input is truncated, has trailing bytes, or is not canonical.
     #[error("malformed seat message")]
     Malformed,
 }
@@ -93,7 +93,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads the one message that `bytes` are.
+/// Decodes `bytes`, which must hold exactly one message.
 pub fn decode(bytes: &[u8]) -> Result<Message, BadMessage> {
     if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(BadMessage::Malformed);
@@ -160,7 +160,7 @@ fn promised(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
         }
         let partitions = some_partitions(reader)?;
         for partition in partitions.iter() {
-            // One promise per partition: else a short message could ask for 4096 × 4096 steps.
+            // Allow one promise per partition, or a short message could cost 4096 × 4096 steps.
             if all.contains(partition) {
                 return Err(BadMessage::Malformed);
             }

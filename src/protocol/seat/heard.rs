@@ -46,12 +46,12 @@ impl Seats {
         }
     }
 
-    /// `epoch.node` claims: this node yields, unless it has promised a later epoch.
+    /// Handles a claim by `epoch.node`. Yields, unless this node has promised a later epoch.
     fn claimed(&mut self, at: At, partition: PartitionId, epoch: Epoch, batch: &mut Batch) {
         let Some(place) = self.places.get(usize::from(partition.0)) else {
             return;
         };
-        // Who owns nothing here by our layouts will ask again when we know better.
+        // Ignore a claimant that is not an owner in our layouts. It retries while they catch up.
         if epoch.node == self.me || place.bit(epoch.node) == 0 {
             return;
         }
@@ -68,8 +68,8 @@ impl Seats {
         }
     }
 
-    /// Promises a later epoch of another node, ending whatever this node was here. One that was
-    /// not `asked` and is nobody here only remembers whom to pass commands to.
+    /// Promises another node's later epoch, drops this node's claim and yields. A non-owner that
+    /// has no claim and was not `asked` only records where to forward commands.
     fn give_way(
         &mut self,
         at: At,
@@ -97,7 +97,8 @@ impl Seats {
         }
     }
 
-    /// An owner whose yield follows has promised nobody else since we exchanged with it.
+    /// Records that `from`, whose yield follows, has promised no other node since our previous
+    /// claim.
     fn kept(&mut self, partition: PartitionId, hlc: Hlc, from: NodeId) {
         let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
             return;
@@ -135,7 +136,7 @@ impl Seats {
         self.evaluate(at, partition, None, batch);
     }
 
-    /// Somebody has promised `epoch`, which may be news.
+    /// Handles a peer's report that it has promised `epoch`.
     fn told(&mut self, at: At, partition: PartitionId, epoch: Epoch, batch: &mut Batch) {
         let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
             return;
@@ -146,20 +147,22 @@ impl Seats {
         if let Some(seat) = epoch.seat().filter(|seat| *seat != self.me) {
             self.give_way(at, partition, epoch, false, batch);
             if !self.down.contains(&seat) {
-                // It may have dropped that claim long ago, cut off or started anew, and would name us as we name it. If we
-                // come first it yields at once, and names us rightly; whom we do not reach is held back for.
+                // That node may have dropped its claim long ago, after a network partition or a
+                // restart. We would then forward to each other. So if we rank first, claim at once:
+                // it yields and forwards to us. The hold applies only to an unreachable claimant.
                 if let Some(place) = self.places.get_mut(usize::from(partition.0)) {
                     place.hold_until = None;
                 }
                 self.evaluate(at, partition, None, batch);
             }
         } else if let Some(claim) = place.claim.take() {
-            // Somebody has forgotten: what it says is worth nothing until it has promised us anew.
+            // The peer has restarted. Claim again, because its replies count only after a new
+            // promise.
             self.evaluate(at, partition, Some(claim), batch);
         }
     }
 
-    /// An owner took a write of our partition from somebody else.
+    /// Handles an owner's report that it merged a write from another coordinator.
     fn written_elsewhere(
         &mut self,
         at: At,
@@ -173,13 +176,13 @@ impl Seats {
         let bit = place.bit(from) & place.up(&self.down);
         if let Some(claim) = &mut place.claim {
             claim.stale |= bit;
-            // An exchange under way may have passed the key: another one is asked for.
+            // A running sync may already have passed the key, so request a new one.
             claim.exchanging &= !bit;
         }
         self.evaluate(at, partition, None, batch);
     }
 
-    /// Both sides hold what either held when the exchange began.
+    /// Handles a finished sync: this node now has everything that `with` had when the sync began.
     pub(super) fn exchanged(
         &mut self,
         at: At,
@@ -197,7 +200,7 @@ impl Seats {
                 continue;
             };
             if claim.exchanging & bit == 0 {
-                // Not asked for, or asked for before its link broke.
+                // The sync was not requested, or was requested before the link broke.
                 continue;
             }
             claim.exchanging &= !bit;
@@ -207,7 +210,7 @@ impl Seats {
         }
     }
 
-    /// A write that was not the seat's, as far as we know, was taken here.
+    /// Handles a write that this node merged from a coordinator other than the known seat.
     pub(super) fn wrote_foreign(
         &mut self,
         at: At,
@@ -224,7 +227,7 @@ impl Seats {
             return;
         }
         if let Some(epoch) = epoch.filter(|epoch| *epoch > promise && epoch.node == from) {
-            // Its claim was lost: the write is as good as one.
+            // The coordinator's claim was lost. Treat the write as the claim.
             self.claimed(at, partition, epoch, batch);
         } else if let Some(seat) = promise.seat().filter(|seat| *seat != self.me) {
             batch.tell_foreign(seat, partition);

@@ -3,42 +3,45 @@
 use super::{Epoch, Message, Partitions};
 use crate::types::{Hlc, NodeId, PartitionId};
 
-/// What has happened.
+/// An event for the seat machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// These layouts are live now, the older one first.
     LayoutsChanged {
-        /// A table each: per partition its owners, first owner first.
+        /// For each layout, the owners of each partition in preference order.
         live: Vec<Vec<Vec<NodeId>>>,
         /// N of the cluster.
         n: u8,
         /// W of the cluster.
         w: u8,
     },
-    /// This node's data of exactly these is not whole: its own copy of them vouches for nothing.
+    /// The full set of partitions that this node is rebuilding. Its copies of them are not
+    /// authoritative.
     Lacks(Partitions),
-    /// The failure detector gave a node up; also, before [`BelievedUp`](Self::BelievedUp), when its
-    /// handshake shows that it has started anew without having been missed.
+    /// The failure detector marked a node down. Also sent before [`BelievedUp`](Self::BelievedUp)
+    /// when a handshake reveals a restart that the detector missed.
     BelievedDown(NodeId),
-    /// A node answers (again). Until told otherwise every node is believed up.
+    /// A node is reachable again. Every node is initially considered up.
     BelievedUp(NodeId),
     /// A message arrived, or an acknowledgement carried a notice.
     Received {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// An exchange that [`Effect::Exchange`] asked for is complete: this node holds what the other did.
+    /// A sync requested by [`Effect::Exchange`] has finished. This node has everything that the
+    /// peer had.
     Exchanged {
         /// The claim of the effect.
         claim: Hlc,
-        /// What was exchanged.
+        /// The synced partitions.
         partitions: Partitions,
-        /// The owner it was exchanged with.
+        /// The peer of the sync.
         with: NodeId,
     },
-    /// [`SeatMap::observe_write`](super::SeatMap::observe_write) had something to say about a write that was taken here.
+    /// [`SeatMap::observe_write`](super::SeatMap::observe_write) returned a notice for a write that
+    /// this node merged.
     WroteForeign {
         /// The partition written.
         partition: PartitionId,
@@ -47,53 +50,55 @@ pub enum Input {
         /// Its coordinator.
         from: NodeId,
     },
-    /// This process has not run for so long that others may have given it up, and claimed its partitions.
+    /// This process stalled for so long that peers may have marked it down and claimed its
+    /// partitions.
     StoodStill,
     /// [`Seats::deadline`](super::Seats::deadline) has passed.
     Ticked,
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send a message; it may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Begin to exchange these partitions with each of `with`, now: state that either side has
-    /// already must not be missed. Ends in one [`Input::Exchanged`] for each, or in its
-    /// [`Input::BelievedDown`]; the caller repeats what a broken link has cut.
+    /// Start a sync of these partitions with each node in `with`. It must cover all state that
+    /// either side has now. The driver reports [`Input::Exchanged`] or [`Input::BelievedDown`] for
+    /// each node, and retries a sync whose link breaks.
     Exchange {
-        /// The claim it is for.
+        /// The claim that needs the sync.
         claim: Hlc,
-        /// What to exchange.
+        /// The partitions to sync.
         partitions: Partitions,
-        /// With whom.
+        /// The owners to sync with.
         with: Vec<NodeId>,
     },
-    /// This node is the seat of these now.
+    /// This node has become the seat.
     Seated {
-        /// Of which.
+        /// The affected partitions.
         partitions: Partitions,
     },
-    /// This node was the seat of these and is no longer.
+    /// This node is no longer the seat.
     Unseated {
-        /// Of which.
+        /// The affected partitions.
         partitions: Partitions,
-        /// Who is, as far as known; this node itself if it coordinates on as an unseated owner.
+        /// The new seat, as far as known. It is this node if it continues to coordinate unseated.
         seat: NodeId,
     },
-    /// Take each partition's lock once, so that no command decided under the old snapshot is still
-    /// running, and have every delta minted here on its way to `to` before the yield that follows.
+    /// Take each partition's lock once, so that no command still runs under the old snapshot. Then
+    /// send every pending local delta to `to`, ahead of the yield that follows.
     HandOver {
-        /// Of which.
+        /// The affected partitions.
         partitions: Partitions,
         /// The claimant.
         to: NodeId,
     },
-    /// Give workers the new [`Seats::map`](super::Seats::map) before anything that follows is done.
+    /// Publish the new [`Seats::map`](super::Seats::map) to the workers before executing later
+    /// effects.
     Publish,
 }

@@ -1,7 +1,7 @@
 //! The seat state machine.
 //!
-//! The machine of all seats of one node: inputs in, effects out. See the module's page for the
-//! protocol and for what it promises.
+//! One machine handles all partitions of a node. The parent module describes the protocol and its
+//! guarantees.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use super::place::{Claim, Place, numbered};
 use super::{Effect, Epoch, Input, SeatMap, Standing};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
-/// A claim that an owner believed up has not answered is sent again after this: longer than a slow
-/// round trip between continents, shorter than a person notices.
+/// The delay before an unanswered claim is resent to a reachable owner. It exceeds a slow
+/// intercontinental round trip, but is too short for a user to notice.
 pub const RESEND_MS: u64 = 500;
 
-/// A node that has lost a seat to one that lives does not ask for it again before this, so that two
-/// that see each other differently (one down, one up) swap the seat at most once a second.
+/// How long a node waits before it reclaims a seat that it lost to a live node. Two nodes that
+/// disagree about each other's reachability thus swap the seat at most once a second.
 pub const HOLD_MS: u64 = 1000;
 
-/// A wrong rule that a test or the simulator has planted.
+/// Whether a test or the simulator has injected this bug.
 macro_rules! is_planted {
     ($machine:expr, $fault:ident) => {{
         use crate::types::planted::{Wrong, is_planted};
@@ -38,9 +38,10 @@ pub(super) use is_planted;
 #[derive(Debug)]
 pub struct Seats {
     pub(super) me: NodeId,
-    /// The first time it was told: nothing below it may pass, since the node has forgotten.
+    /// The initial promise, set at the first step. It stands for the promises lost in the restart,
+    /// so earlier claims are refused.
     boot: Option<Epoch>,
-    /// Nodes believed down: members of the cluster, so there are not many.
+    /// The members that are considered down.
     pub(super) down: BTreeSet<NodeId>,
     pub(super) places: Vec<Place>,
     pub(super) map: Arc<SeatMap>,
@@ -50,7 +51,8 @@ pub struct Seats {
 }
 
 impl Seats {
-    /// A node that has just started: it has promised all that it promised before, and forgotten it.
+    /// Creates the machine of a starting node. Its earlier promises are not stored, but still bind
+    /// it.
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -64,7 +66,7 @@ impl Seats {
         }
     }
 
-    /// The present snapshot: what workers are given at [`Effect::Publish`].
+    /// The current snapshot, which workers receive at [`Effect::Publish`].
     pub fn map(&self) -> Arc<SeatMap> {
         Arc::clone(&self.map)
     }
@@ -80,8 +82,8 @@ impl Seats {
         holds.chain(self.resend_at).min()
     }
 
-    /// Decides. `hlc` is a fresh time of this node's hybrid clock: above all that it has given out
-    /// or heard, also in former lives.
+    /// Handles one input. `hlc` must be a fresh hybrid timestamp, above all that this node has
+    /// issued or received in any incarnation.
     pub fn step(&mut self, now: MonoMs, hlc: Hlc, input: Input, effects: &mut Vec<Effect>) {
         let at = At { now, hlc };
         let boot = *self.boot.get_or_insert(Epoch::forgotten(hlc));
@@ -124,7 +126,7 @@ impl Seats {
         batch: &mut Batch,
     ) {
         let count = live.iter().map(Vec::len).max().unwrap_or(0);
-        // A promise is never forgotten: a table that shrinks leaves partitions without owners.
+        // Never drop a promise. If the table shrinks, the extra partitions remain without owners.
         let count = count.min(usize::from(MAX_PARTITIONS));
         let count = count.max(self.places.len());
         self.places.resize_with(count, || Place::new(boot));
@@ -138,7 +140,7 @@ impl Seats {
             let Some(place) = self.places.get_mut(id) else {
                 continue;
             };
-            // A claim stands on the owners that it asked: with others it begins anew.
+            // A claim is valid for one set of owners. Claim again if that set changes.
             let before = if place.set_owners(&owners, n, w) {
                 place.claim.take()
             } else {
@@ -173,7 +175,7 @@ impl Seats {
             };
             let bit = place.bit(node);
             if place.promise.node == node {
-                // The seat that we held back for is gone.
+                // The seat that caused the hold is down.
                 place.hold_until = None;
             }
             if let Some(claim) = &mut place.claim {
@@ -199,7 +201,7 @@ impl Seats {
             if bit == 0 {
                 continue;
             }
-            // Also if it has yielded: it may have started anew, and then says that it has forgotten.
+            // Resend even if the node has yielded. If it has restarted, its refusal reveals that.
             if let Some(claim) = &place.claim {
                 batch.claim(node, claim.hlc, partition);
             }
@@ -207,7 +209,8 @@ impl Seats {
         }
     }
 
-    /// Nobody tells a seat that it is none any more until it writes, and that write would be decided blindly.
+    /// Renews all claims after a stall. A superseded seat would otherwise find out only through its
+    /// next write, which it would decide on stale data.
     fn stood_still(&mut self, at: At, batch: &mut Batch) {
         for partition in numbered(self.places.len()) {
             let place = self.places.get_mut(usize::from(partition.0));
@@ -238,8 +241,8 @@ impl Seats {
         }
     }
 
-    /// Opens or drops this node's claim and begins its exchanges, as what it knows demands.
-    /// `before`: the claim that it has just given up and needs again under a new epoch.
+    /// Opens or drops this node's claim as needed, and starts its syncs. `before` is a claim that
+    /// the caller has just removed, to be renewed under a new epoch.
     pub(super) fn evaluate(
         &mut self,
         at: At,
@@ -258,7 +261,7 @@ impl Seats {
             return;
         }
         if !place.can_write(up) {
-            // Others may claim where we cannot hear it: later we ask again.
+            // We may miss other nodes' claims while we are cut off, so we must claim again later.
             place.claim = None;
             place.certain = false;
             place.cut_off = true;
@@ -287,7 +290,7 @@ impl Seats {
         !matches!(self.map.standing(partition), Standing::Elsewhere { .. })
     }
 
-    /// Makes the snapshot anew, and says what changed in it.
+    /// Rebuilds the snapshot, adds its changes to `batch` and updates the resend timer.
     fn refresh(&mut self, now: MonoMs, batch: &mut Batch) {
         let mut waiting = false;
         let mut entries = Vec::with_capacity(self.places.len());
@@ -333,7 +336,7 @@ impl Seats {
     }
 }
 
-/// The two times of a step.
+/// The monotonic and hybrid times of a step.
 #[derive(Clone, Copy)]
 pub(super) struct At {
     pub(super) now: MonoMs,

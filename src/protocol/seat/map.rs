@@ -1,20 +1,19 @@
 //! A snapshot of which node coordinates each partition.
 //!
-//! What the machine has decided, as a snapshot that worker threads read without a lock: who
-//! coordinates each partition, and what this node has promised. Every query is O(1) or O(owners)
-//! and allocates nothing; a snapshot is immutable, and a new one is published when anything changed.
+//! It also holds this node's promises. Workers read it without a lock. Every query is O(1) or
+//! O(owners) and does not allocate. A snapshot is immutable: each change publishes a new one.
 
 use std::sync::Arc;
 
 use super::{Epoch, Notice};
 use crate::types::{NodeId, PartitionId};
 
-/// This node's part in one partition.
+/// This node's role in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It coordinates every write, on its own copy alone.
+    /// It coordinates every write, and reads only its own copy to do so.
     Seated {
-        /// Its tenure. A write is clean if this still holds when its W acknowledgements are in.
+        /// The seat's epoch. A write is serialized if this is unchanged after W acknowledgements.
         epoch: Epoch,
     },
     /// It coordinates, but its copy may lack what others have acknowledged.
@@ -22,24 +21,24 @@ pub enum Standing {
         /// Owners of each live layout, itself included, to read before a read-modify-write.
         reads: u8,
     },
-    /// It coordinates nothing here: pass the command on, or refuse with this name.
+    /// It does not coordinate. It forwards the command, or refuses it and names the seat.
     Elsewhere {
-        /// The node to name.
+        /// The presumed seat.
         seat: NodeId,
     },
 }
 
-/// One partition, as small as it goes.
+/// The snapshot of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) standing: Standing,
     /// The latest epoch that this node has promised: its own while it holds a claim.
     pub(super) promise: Epoch,
-    /// Which of the owners, by their place in `order`, have yielded to our own claim.
+    /// The owners that have yielded to this node's claim, as a bit mask over `order`.
     pub(super) yielded: u32,
 }
 
-/// The owners of each partition, older layout first: shared by all snapshots between two layouts.
+/// The owners of each partition, older layout first. Snapshots share it until the layouts change.
 pub(super) type Orders = Arc<Vec<Vec<NodeId>>>;
 
 /// A snapshot of all partitions.
@@ -51,14 +50,14 @@ pub struct SeatMap {
 }
 
 impl Default for SeatMap {
-    /// Nobody's: where the machine does not run.
+    /// An empty map, for a node that does not run the seat machine.
     fn default() -> Self {
         Self::new(NodeId(0))
     }
 }
 
 impl SeatMap {
-    /// A node that knows no layout: it coordinates what it is asked to, and trusts nothing.
+    /// The map before any layout is known. The node coordinates every partition, unseated.
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -67,7 +66,7 @@ impl SeatMap {
         }
     }
 
-    /// The machine has not heard of a layout yet, or does not run.
+    /// Whether the machine has no layout yet, or does not run.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -81,22 +80,23 @@ impl SeatMap {
         order.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// What this node does with a write to `partition`. To be asked under the partition's lock, and
-    /// again when the write's W acknowledgements are in. A partition without owners is unseated.
+    /// This node's role in a write to `partition`. Call it under the partition lock, and again
+    /// after W acknowledgements. A partition without owners is unseated.
     pub fn standing(&self, partition: PartitionId) -> Standing {
         self.entry(partition)
             .map_or(Standing::Unseated { reads: 1 }, |entry| entry.standing)
     }
 
-    /// The latest epoch that this node has promised. It goes with every answer to the read of an
-    /// unseated coordinator, which counts only answers that promise its own epoch.
+    /// The latest epoch that this node has promised. Every reply to an unseated coordinator's read
+    /// carries it, and the coordinator counts only replies that promise its own epoch.
     pub fn promised(&self, partition: PartitionId) -> Epoch {
         self.entry(partition)
             .map_or(Epoch::NONE, |entry| entry.promise)
     }
 
-    /// Whom a command goes to: this node itself if it coordinates or can reach nobody better; the
-    /// seat if it can be reached; else another owner, which may reach the seat (the second hop).
+    /// The node to send a command to. This is the seat if it is reachable, or else another owner,
+    /// which may reach the seat in a second hop. It is this node if it coordinates or can reach no
+    /// other owner.
     pub fn route(&self, partition: PartitionId, reachable: impl Fn(NodeId) -> bool) -> NodeId {
         let Standing::Elsewhere { seat } = self.standing(partition) else {
             return self.me;
@@ -111,7 +111,8 @@ impl SeatMap {
             .unwrap_or(self.me)
     }
 
-    /// Does [`route`](Self::route) answer the same for this partition, whoever can be reached?
+    /// Whether [`route`](Self::route) gives the same result in both maps, for any set of reachable
+    /// nodes.
     pub fn routes_like(&self, other: &Self, partition: PartitionId) -> bool {
         Arc::ptr_eq(&self.orders, &other.orders)
             && match (self.standing(partition), other.standing(partition)) {
@@ -123,7 +124,7 @@ impl SeatMap {
             }
     }
 
-    /// The epoch that a write to `to` must carry: none, and no byte, if `to` has yielded to it.
+    /// The epoch that a write to `to` must carry, or `None` if `to` has already yielded to it.
     pub fn stamp(&self, partition: PartitionId, to: NodeId) -> Option<Epoch> {
         let Some(entry) = self.entry(partition) else {
             return Some(Epoch::NONE);
@@ -136,12 +137,12 @@ impl SeatMap {
         (!knows).then_some(entry.promise)
     }
 
-    /// A replica has *taken* a write that `from` coordinated under `epoch` (as [`stamp`](Self::stamp)
-    /// gave it), and asks before it acknowledges. `Some`: the notice goes into the acknowledgement,
-    /// and the machine hears of it as [`Input::WroteForeign`](super::Input::WroteForeign).
+    /// Checks a write that `from` coordinated under `epoch` (see [`stamp`](Self::stamp)). If this
+    /// returns a notice, the replica adds it to its acknowledgement and reports
+    /// [`Input::WroteForeign`](super::Input::WroteForeign) to the machine.
     ///
-    /// First take, then ask: a yield that this snapshot does not show has not left yet, so the
-    /// exchange that follows it sees the write.
+    /// Call this *after* merging the write. A yield that this snapshot does not show has not been
+    /// sent yet, so the sync that follows the yield sees the write.
     pub fn observe_write(
         &self,
         partition: PartitionId,

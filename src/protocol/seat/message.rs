@@ -1,27 +1,27 @@
 //! The messages of the seat protocol.
 //!
-//! What nodes say to each other about seats. Four messages, each for many partitions at once, so
-//! that a dead node of a ring costs every claimant two messages per peer: its claim, and the yield.
+//! Each message covers many partitions. A node failure therefore costs each claimant two messages
+//! per peer: a claim and a yield.
 //!
 //! ```text
-//!  claimant ── Claim ──────────▶ owner        I coordinate these from now on, under this epoch
-//!           ◀────────── Kept ──               you did already, by my last promise of these
-//!           ◀───────── Yield ──               you do; I no longer did; of these I was serving ...
-//!           ◀────── Promised ──               no: I have already promised a later epoch
-//!  replica  ── Promised ───────▶ writer       (in an acknowledgement) your write is not the seat's
-//!           ── Foreign ────────▶ seat         somebody else wrote here, and I took the state
+//!  claimant ── Claim ──────────▶ owner        asks to coordinate under a new epoch
+//!           ◀────────── Kept ──               the previous promise was to the same node
+//!           ◀───────── Yield ──               grants the claim; lists what the owner was serving
+//!           ◀────── Promised ──               refuses the claim: a later epoch is promised
+//!  replica  ── Promised ───────▶ writer       in an acknowledgement: the writer is not the seat
+//!           ── Foreign ────────▶ seat         the replica merged another coordinator's write
 //! ```
 
 use super::Partitions;
 use crate::types::{Hlc, NodeId, PartitionId};
 
-/// One tenure of a seat: who claimed, and when by its hybrid clock. Later epochs win; a node claims
-/// under rising times only, also across restarts, so that no epoch is claimed twice.
+/// Identifies a claim by its hybrid time and its claimant. Later epochs win. A node's claim times
+/// increase, even across restarts, so no epoch is claimed twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch {
-    /// When it was claimed. Stands first: the order goes by time.
+    /// The time of the claim. This field comes first so that epochs sort by time.
     pub hlc: Hlc,
-    /// Who claimed. The id 0 is nobody's: see [`Epoch::forgotten`].
+    /// The claimant, or 0 for no node. See [`Epoch::forgotten`].
     pub node: NodeId,
 }
 
@@ -29,14 +29,14 @@ pub struct Epoch {
 const NOBODY: NodeId = NodeId(0);
 
 impl Epoch {
-    /// Before every claim: what the write of a coordinator that holds no claim carries.
+    /// The lowest epoch. A coordinator without a claim stamps its writes with it.
     pub const NONE: Self = Self {
         hlc: Hlc(0),
         node: NOBODY,
     };
 
-    /// What a node that has just started is taken to have promised: it has forgotten to whom, but
-    /// its clock was above every epoch it had promised before, so nothing below `hlc` may pass.
+    /// The implicit promise of a node that started at `hlc`. Its earlier promises are lost, but all
+    /// were below `hlc`, so it refuses every claim below that time.
     pub fn forgotten(hlc: Hlc) -> Self {
         Self { hlc, node: NOBODY }
     }
@@ -47,8 +47,8 @@ impl Epoch {
     }
 }
 
-/// What a replica puts into its acknowledgement of a write that was not the seat's: the state was
-/// taken, but whoever sent it is not (or no longer) the one this replica has promised to.
+/// Part of a write's acknowledgement. The replica merged the write, but has not promised the
+/// coordinator's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The partition that was written.
@@ -58,7 +58,7 @@ pub struct Notice {
 }
 
 impl From<Notice> for Message {
-    /// The notice as its receiver's machine takes it.
+    /// Converts the notice to a message for the coordinator's seat machine.
     fn from(notice: Notice) -> Self {
         let partitions = [notice.partition].into_iter().collect();
         Self::Promised {
@@ -67,41 +67,42 @@ impl From<Notice> for Message {
     }
 }
 
-/// A message between two machines. The sender's id and clock are the frame's.
+/// A message between two seat machines. The enclosing frame supplies the sender's ID and clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// The sender claims these partitions under the epoch (`hlc`, sender).
     Claim {
         /// The time of the epoch.
         hlc: Hlc,
-        /// What is claimed.
+        /// The claimed partitions.
         partitions: Partitions,
     },
-    /// The sender has promised the receiver's epoch of `hlc`, and coordinates these no more.
+    /// The sender has promised the epoch (`hlc`, receiver), and no longer coordinates these
+    /// partitions.
     Yield {
         /// The time of the receiver's epoch.
         hlc: Hlc,
-        /// What is yielded.
+        /// The yielded partitions.
         partitions: Partitions,
-        /// Those among them that the sender was serving until now: nobody else was.
+        /// The subset that the sender was coordinating until now, so no other node was.
         served: Partitions,
     },
-    /// Before the yield to the same epoch: until the claim came, the sender's promise of these was one to the
-    /// receiver, of an earlier epoch. It has taken no clean write of anybody else since.
+    /// Precedes the yield for the same epoch. The sender's previous promise was to an earlier epoch
+    /// of the receiver, so it has accepted no serialized write from another node since then.
     Kept {
         /// The time of the receiver's new epoch.
         hlc: Hlc,
-        /// What was promised to it before.
+        /// The partitions that were already promised to the receiver.
         partitions: Partitions,
     },
     /// The sender has promised these epochs: a refusal of an earlier claim, or a [`Notice`].
     Promised {
-        /// Epochs in rising order, the partitions of each.
+        /// The epochs in ascending order, each with its partitions.
         promises: Vec<(Epoch, Partitions)>,
     },
-    /// To the seat: the sender took a write of these from a coordinator that is not the seat.
+    /// Informs the seat that the sender merged a write from another coordinator.
     Foreign {
-        /// What was written.
+        /// The partitions that were written.
         partitions: Partitions,
     },
 }

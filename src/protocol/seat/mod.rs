@@ -1,13 +1,11 @@
 //! Seats: chooses the one node that coordinates the writes of each partition.
 //!
-//! The seat: who coordinates the writes of a partition (the paper's section 4.5 says "a node handling
-//! a read or write operation is known as the coordinator; typically, this is the first among the top
-//! N nodes in the preference list"). `docs/internals/seats.md` is the long form, with drawings.
+//! In the Dynamo paper (section 4.5), the coordinator is typically the first node of the preference
+//! list. `docs/internals/seats.md` explains this protocol in full.
 //!
-//! While it can be reached, one owner of each partition, the seat, coordinates every write of it, so
-//! that a read-modify-write is atomic and plain clients make no siblings. There is no lease and no
-//! majority: a seat is a habit that everybody who can be reached has agreed to, and a write never
-//! waits for one.
+//! One owner of each partition, the seat, coordinates all of its writes while it is reachable. This
+//! makes a read-modify-write atomic, and ordinary clients create no siblings. There is no lease and
+//! no majority: the reachable owners agree on a seat, and a write does not wait for one.
 //!
 //! ```text
 //!  S (seat)        C (claimant)         D (owner)
@@ -19,48 +17,56 @@
 //!   │                   │                   │  C is seated: its own copy is enough
 //! ```
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! An owner's promises rise, also across restarts: one that has started anew behaves as having
-//! promised the time of its start to nobody ([`Epoch::forgotten`]), which is above all it promised
-//! before, since its hybrid clock is. An epoch is claimed once. A claimant is seated when, in every
-//! live layout, it and those that have promised its epoch number N − W + 1, and it has exchanged the
-//! partition with that many after their promise. Every W owners of a layout contain one of those.
-//! Where it claims anew, since layouts have changed or somebody has forgotten, an owner with which it had exchanged
-//! under its claim before, and whose promise was that one's until now ([`Message::Kept`]), has taken no clean write
-//! of anybody else since: it counts as exchanged.
+//! An owner's promises only increase, even across restarts. A restarted owner acts as if it had
+//! promised its start time to no node ([`Epoch::forgotten`]). Its hybrid clock puts that time above
+//! all its earlier promises. Each epoch is claimed only once.
 //!
-//! A write is **clean** if, when W owners of each live layout have acknowledged it, none of them with
-//! a [`Notice`], its coordinator still promises the epoch ([`SeatMap::promised`]) under which it
-//! began it, either seated, or unseated after `reads` owners (itself counted) of each layout had
-//! answered while promising that epoch. Then:
+//! A claimant is seated once N − W + 1 owners in every live layout, itself included, have promised
+//! its epoch and then synced the partition with it (an *exchange*). Every set of W owners of a
+//! layout includes one of them.
 //!
-//! > Of two clean writes of one partition, one was decided with the other in view; and a write that
-//! > began after a clean one was acknowledged, and is clean, has it in view.
+//! A seat claims again after a layout change or an owner's restart. An owner needs no new sync if
+//! it synced under the previous claim and has promised no other node since ([`Message::Kept`]),
+//! because it has accepted no serialized write from another node.
 //!
-//! Proof. Same epoch: one node, one lock. Else let a have the earlier epoch, b the later, of node Y.
-//! One of the W that acknowledged a, say x, has promised Y. It took a before it promised, else its
-//! acknowledgement had carried a notice (a replica first takes, then looks at its promise). Y read x
-//! or exchanged with it after the promise. (If x is Y or the coordinator of a, the same holds.)
+//! A write is **serialized** (or *clean*) if all of these hold:
 //!
-//! So two nodes may *believe* themselves seated only while the one of the earlier epoch has heard
-//! neither a claim nor an acknowledgement from any of the N − W + 1 of the later one; in that time
-//! no write of it can be acknowledged by W owners without a notice, and with the notice it is
-//! unseated. When all reach each other and nothing is on its way, one node is seated, the first owner.
+//! 1. W owners in each live layout acknowledged it without a [`Notice`].
+//! 2. At that point, its coordinator still promised the epoch under which the write began
+//!    ([`SeatMap::promised`]).
+//! 3. The coordinator was seated, or had first read `reads` owners in each layout (itself included)
+//!    that promised that epoch.
 //!
-//! Not promised: that a command which writes nothing (GET, a SETNX that answers 0) at a superseded
-//! seat sees the newest write; that writes acknowledged with fallbacks, or unclean ones, are in order.
-//! They merge.
+//! **Guarantee.** Of any two serialized writes of a partition, one saw the other. A serialized
+//! write sees every serialized write that was acknowledged before it began.
+//!
+//! Proof. Writes of the same epoch ran on one node under one lock. Otherwise, let write a have the
+//! earlier epoch, and write b the later epoch, of node Y. Among the W owners that acknowledged a is
+//! one, x, that promised Y. It merged a before it promised: a replica merges first and then checks
+//! its promise, so its acknowledgement would otherwise have carried a notice. Y read x or synced
+//! with it after the promise, so b saw a. The same holds if x is Y or the coordinator of a.
+//!
+//! Two nodes can both *believe* that they are seated only while the earlier one has received no
+//! claim or acknowledgement from the later one's N − W + 1 owners. In that time none of its writes
+//! can get W acknowledgements without a notice, and a notice unseats it. When all nodes are
+//! connected and no message is in flight, the first owner is the only seat.
+//!
+//! Not guaranteed: on a superseded seat, a command that writes nothing (GET, or SETNX returning 0)
+//! may miss the newest write. Unserialized writes, including those that count a fallback, have no
+//! order. They merge.
 //!
 //! # For the driver
 //!
-//! - Effects are executed in order; messages and deltas to one peer share a FIFO link, or more writes
-//!   are unclean than need be (none is wrong).
-//! - Ask [`SeatMap::standing`] under the partition's lock, [`SeatMap::observe_write`] after taking.
-//! - A write carries [`SeatMap::stamp`]: no byte to an owner that has yielded.
-//! - A node whose data is not whole says so ([`Input::Lacks`]): its own copy does not count for its claims.
-//!   For those of others its answers and exchanges must not count: its promise holds, but it would vouch
-//!   for state it does not have.
+//! - Execute effects in order. Send messages and deltas to a peer over one FIFO link. Reordering
+//!   them is safe, but leaves more writes unserialized.
+//! - Call [`SeatMap::standing`] under the partition lock, and [`SeatMap::observe_write`] after
+//!   merging the write.
+//! - Attach [`SeatMap::stamp`] to each write. It adds no bytes for an owner that has yielded.
+//! - Report partitions that are being rebuilt ([`Input::Lacks`]), so that the local copy does not
+//!   count for this node's claims. Its replies and syncs must not count for other nodes' claims
+//!   either: its promise holds, but its data is incomplete.
 
 mod batch;
 mod codec;

@@ -1,9 +1,9 @@
 //! A compact set of partitions.
 //!
-//! A set of partitions as runs of consecutive ids: what claims and yields speak of, since a dead
-//! node concerns many partitions at once and neighbours tend to share their owners.
+//! Claims and yields list partitions as runs of consecutive IDs, because a node failure affects
+//! many partitions and neighbours tend to share owners.
 //!
-//! Always: runs are sorted, disjoint and do not touch, so that a set has one form.
+//! Invariant: runs are sorted, disjoint and not adjacent, so each set has one representation.
 
 use crate::types::PartitionId;
 
@@ -29,7 +29,7 @@ impl Partitions {
         Self::default()
     }
 
-    /// Whether nothing is in it.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
@@ -48,7 +48,7 @@ impl Partitions {
             .is_some_and(|run| run.first <= partition.0)
     }
 
-    /// Adds one. Cheap at the end, which is where a walk in order adds.
+    /// Adds a partition. Inserting in ascending order is cheapest.
     pub fn insert(&mut self, partition: PartitionId) {
         let id = partition.0;
         if self.contains(partition) {
@@ -100,7 +100,8 @@ impl Partitions {
         &self.runs
     }
 
-    /// Appends a run that a decoder has read; `None` unless it stands after the others with a gap.
+    /// Appends a decoded run. Returns `None` unless it is valid and follows the last run with a
+    /// gap.
     pub(super) fn push_run(&mut self, run: Run) -> Option<()> {
         let apart = self
             .runs

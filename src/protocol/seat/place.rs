@@ -1,9 +1,10 @@
 //! The seat state of one partition.
 //!
-//! One partition as its owner sees it: who its owners are, what this node has promised, and its own
-//! claim. Decisions only; the machine gathers what follows from them into messages.
+//! It holds the owners, this node's promise and this node's claim. This file only makes decisions.
+//! The machine turns them into messages.
 //!
-//! Always: a claim's epoch is what the place has promised; yielding replaces both.
+//! Invariant: while there is a claim, its epoch equals the promise. Yielding drops the claim and
+//! replaces the promise.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +12,25 @@ use super::{Epoch, Standing};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
-/// The most owners of a partition in one layout that take part in its seat: two layouts fill the
-/// bits of a word. N is 3 as a rule, and 7 is already much.
+/// The maximum number of owners per layout that take part, so that two layouts fit in a `u32` mask.
+/// N is usually 3, and rarely as high as 7.
 pub(super) const MAX_OWNERS: usize = 16;
 
-/// Who comes back from behind a cut hears of all that are there within this.
+/// After a network partition heals, a node expects to hear from all live peers within this time.
 const RECONNECT_MS: u64 = 500;
 
 /// The owners of one live layout, as bits over [`Place::order`], and how many make a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Share {
     pub(super) members: u32,
-    /// N, clipped to the owners there are.
+    /// N, capped at the number of owners.
     pub(super) n: u32,
     /// W, clipped to N.
     pub(super) w: u32,
 }
 
 impl Share {
-    /// How many owners, the seat included, meet every W of them: N − W + 1.
+    /// The number of owners, the seat included, that overlaps every write quorum: N − W + 1.
     fn meeting(self) -> u32 {
         self.n - self.w + 1
     }
@@ -44,28 +45,29 @@ impl Share {
 pub(super) struct Claim {
     /// The time of its epoch.
     pub(super) hlc: Hlc,
-    /// Nobody else serves, so that this node coordinates at once; otherwise it waits for a yield of
-    /// whoever served, or of everybody who is believed up.
+    /// Whether this node may coordinate because no other node does. Until then it waits for a yield
+    /// from the serving node, or from all reachable owners.
     pub(super) free: bool,
-    /// The seat before, to name until it has yielded.
+    /// The previous seat. Commands go there until it yields.
     pub(super) former: Option<NodeId>,
-    /// A seat before that owns nothing any more, as after a change of layout, and has not yielded.
+    /// A previous seat that has not yielded and is no longer an owner, as after a layout change.
     pub(super) witness: Option<NodeId>,
-    /// Who has promised this claim. Bits over the order, like all that follow.
+    /// The owners that have promised this claim. This and the next fields are bit masks over
+    /// [`Place::order`].
     pub(super) yielded: u32,
-    /// With whom an exchange was asked for and is not finished.
+    /// The owners with a sync in progress.
     pub(super) exchanging: u32,
-    /// With whom the partition was exchanged after they yielded.
+    /// The owners that were synced after they yielded.
     pub(super) exchanged: u32,
-    /// Who took foreign writes since, and has not been exchanged with again.
+    /// The owners that have reported a foreign write and need another sync.
     pub(super) stale: u32,
-    /// With whom it had been exchanged under this node's claim before this one,
+    /// The owners that were synced under this node's previous claim.
     pub(super) known: u32,
-    /// and who says that it had promised nobody else since. Both together need no exchange.
+    /// The owners that have promised no other node since then. Those also in `known` need no sync.
     pub(super) kept: u32,
 }
 
-/// A partition.
+/// The seat state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// The owners, older layout first, then those that only the newer one has.
@@ -74,20 +76,21 @@ pub(super) struct Place {
     pub(super) shares: Vec<Share>,
     /// The latest epoch promised.
     pub(super) promise: Epoch,
-    /// Whether the promise says who serves: not after a start, nor after having been cut off.
+    /// Whether `promise` names the serving node. False after a start or after being cut off.
     pub(super) certain: bool,
-    /// No claim before this: damps two nodes that see each other differently.
+    /// The earliest time for the next claim. It limits seat swaps when two nodes disagree about
+    /// reachability.
     pub(super) hold_until: Option<MonoMs>,
     /// Too few owners could be reached for a write.
     pub(super) cut_off: bool,
     /// This node's own claim.
     pub(super) claim: Option<Claim>,
-    /// This node's own copy is not whole.
+    /// This node's copy is being rebuilt.
     pub(super) lacks: bool,
 }
 
 impl Place {
-    /// A partition about which a node that started at `boot` knows nothing yet.
+    /// The initial state, with `boot` as the promise.
     pub(super) fn new(boot: Epoch) -> Self {
         Self {
             order: Vec::new(),
@@ -101,8 +104,9 @@ impl Place {
         }
     }
 
-    /// Takes the owners of the live layouts; true if a claim has to begin anew. It stands on who has promised
-    /// it, so another order of the same owners, one of whom is drained or is not any more, leaves it as it is.
+    /// Sets the owners of the live layouts, and returns whether the claim must be renewed. A claim
+    /// depends on the set of owners, so it survives a reordering, such as the start or end of a
+    /// drain.
     pub(super) fn set_owners(&mut self, layouts: &[&[NodeId]], n: u8, w: u8) -> bool {
         let mut order: Vec<NodeId> = Vec::new();
         let mut shares = Vec::new();
@@ -145,7 +149,8 @@ impl Place {
         });
         self.claim = claim;
         if order != self.order {
-            // Whoever we held back for may be about to stop: nobody else would take over.
+            // The seat that caused the hold may be about to stop, and no other node would take
+            // over.
             self.hold_until = None;
         }
         self.order = order;
@@ -166,7 +171,7 @@ impl Place {
             .map(|(_, owner)| *owner)
     }
 
-    /// The owners believed up; this node is always among them if it is one.
+    /// The owners that are considered up. This node always considers itself up.
     pub(super) fn up(&self, down: &BTreeSet<NodeId>) -> u32 {
         let places = self.order.iter().enumerate();
         places
@@ -179,8 +184,8 @@ impl Place {
         !self.shares.is_empty() && self.shares.iter().all(|share| share.count(up) >= share.w)
     }
 
-    /// Whether `bits`, with this node, meet every W owners of each live layout. A seat that is no
-    /// owner of one of them, or has lost what it held, needs one more there.
+    /// Whether `bits` and this node together overlap every write quorum of each live layout. This
+    /// node does not count while it rebuilds, or in a layout where it is not an owner.
     fn meets(&self, me: NodeId, bits: u32) -> bool {
         let own = if self.lacks { 0 } else { self.bit(me) };
         let bits = bits | own;
@@ -203,8 +208,9 @@ impl Place {
         bit != 0 && up & (bit - 1) == 0
     }
 
-    /// Owners can be reached again after none could: the others follow within a moment, and a claim before that would
-    /// take the seat of one before us that is merely heard later.
+    /// Delays the claim if this node was cut off and a higher-ranked owner is still down. Peers
+    /// reappear one by one, so an immediate claim could take the seat from an owner that is about
+    /// to reappear.
     pub(super) fn reconnect(&mut self, me: NodeId, now: MonoMs, up: u32) {
         let before = self.bit(me).saturating_sub(1);
         if std::mem::take(&mut self.cut_off) && before & !up != 0 {
@@ -216,8 +222,8 @@ impl Place {
         self.hold_until.is_some_and(|until| now < until)
     }
 
-    /// Opens a claim; false if `hlc` is not above what was promised (a clock that went back).
-    /// `before`: the claim this one takes over from, and whether this node served under it.
+    /// Opens a claim. Returns false if the new epoch is not above the promise, because the clock
+    /// went back. `before` holds the claim being renewed, and whether this node served under it.
     pub(super) fn open(
         &mut self,
         me: NodeId,
@@ -260,7 +266,7 @@ impl Place {
         true
     }
 
-    /// Those believed up that have not answered our claim, in order.
+    /// The reachable nodes that have not yet yielded to this node's claim, in order.
     pub(super) fn waits_for(&self, me: NodeId, up: u32) -> impl Iterator<Item = NodeId> + '_ {
         let claim = self.claim.as_ref();
         let owners = claim.map_or(0, |claim| up & !claim.yielded & !self.bit(me));
@@ -268,8 +274,8 @@ impl Place {
         self.nodes(owners).chain(witness)
     }
 
-    /// Notes that nobody is left who might serve. It stays so: who comes up later has been told by
-    /// then, or could not write.
+    /// Marks the claim `free` once every reachable node has yielded. This is final: a node that
+    /// comes up later has learned of the claim by then, or was unable to write.
     pub(super) fn free_if_alone(&mut self, me: NodeId, up: u32) {
         let waits = self.waits_for(me, up).next().is_some();
         if let Some(claim) = self.claim.as_mut().filter(|_| !waits) {
@@ -277,14 +283,14 @@ impl Place {
         }
     }
 
-    /// Those to begin an exchange with now; they are marked as asked.
+    /// Returns the owners to start a sync with, and marks those syncs as in progress.
     pub(super) fn exchange_with(&mut self, me: NodeId, up: u32) -> u32 {
         let Some(claim) = &self.claim else {
             return 0;
         };
         let enough = self.meets(me, claim.yielded);
         let seated = self.meets(me, claim.exchanged) && claim.stale == 0;
-        // Whoever is about to yield once more may need no exchange: that is worth a moment.
+        // Wait for the yields of previously synced owners, which may make a sync unnecessary.
         let coming = claim.known & up & !claim.yielded;
         let soon = claim.stale == 0 && self.meets(me, claim.exchanged | coming);
         if !enough || seated || soon {
@@ -302,7 +308,7 @@ impl Place {
         with
     }
 
-    /// This node's part, as it follows from all of the above.
+    /// Computes this node's role in the partition.
     pub(super) fn standing(&self, me: NodeId, up: u32, now: MonoMs) -> Standing {
         if is_planted(Wrong::FirstOwnerIsSeat) {
             let epoch = self.promise;
@@ -343,7 +349,7 @@ impl Place {
     }
 }
 
-/// Walks all places with their ids.
+/// The IDs of the first `count` partitions.
 pub(super) fn numbered(count: usize) -> impl Iterator<Item = PartitionId> {
     (0..count).map(|id| PartitionId(id as u16))
 }

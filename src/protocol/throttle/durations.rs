@@ -1,12 +1,12 @@
 //! A histogram of request latencies.
 //!
-//! How long requests took, by length: four steps for each power of two of microseconds, so that a
-//! percentile is right to a fifth, and counting one costs an addition.
+//! Each power of two of microseconds has four buckets ("steps"). A percentile is thus accurate to a
+//! fifth, and recording a request costs one addition.
 
-/// Steps: the last one holds half a minute and more.
+/// The number of buckets. The last holds everything from about half a minute.
 pub const STEPS: usize = 96;
 
-/// The step that a duration belongs to.
+/// The bucket of a duration.
 #[inline]
 pub fn step_of(us: u64) -> usize {
     if us < 4 {
@@ -17,7 +17,7 @@ pub fn step_of(us: u64) -> usize {
     (step as usize).min(STEPS - 1)
 }
 
-/// The least duration that is beyond a step.
+/// The exclusive upper bound of a bucket.
 fn end_of(step: usize) -> u64 {
     match step {
         0..4 => step as u64 + 1,
@@ -25,7 +25,7 @@ fn end_of(step: usize) -> u64 {
     }
 }
 
-/// So many requests of each step.
+/// The number of requests in each bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Durations(pub [u64; STEPS]);
 
@@ -36,7 +36,7 @@ impl Default for Durations {
 }
 
 impl Durations {
-    /// Those that have come since.
+    /// The requests recorded since the snapshot `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let mut since = self.clone();
@@ -46,12 +46,13 @@ impl Durations {
         since
     }
 
-    /// How many.
+    /// The total number of requests.
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// One in a hundred took longer than this; `None`: there is none.
+    /// The upper bound of the bucket that holds the 99th percentile, or `None` if there are no
+    /// requests.
     pub fn p99_us(&self) -> Option<u64> {
         let mut longer = self.count() / 100;
         for (step, count) in self.0.iter().enumerate().rev() {
@@ -88,7 +89,7 @@ mod tests {
         }
         let p99 = all.p99_us().unwrap();
         assert!((9_900..=12_400).contains(&p99), "{p99}");
-        // A single slow one among few is one in a hundred; among many it is not.
+        // One slow request sets the p99 of a small sample, but not of a large one.
         let mut few = Durations::default();
         few.0[step_of(10)] = 50;
         few.0[step_of(1_000_000)] = 1;

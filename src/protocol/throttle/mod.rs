@@ -1,26 +1,25 @@
 //! Throttle: limits the rate of background work to protect client latency.
 //!
-//! Admission control of background work: exchanges and transfers of partitions, hints and missed keys on
-//! their way back, hash trees being built. All of it shares one pace, which follows what clients notice.
+//! Partition syncs and transfers, delivery of hints and missed keys, and Merkle tree builds all
+//! follow one *pace*, which adapts to client latency.
 //!
-//! The paper (section 6.5) found background tasks competing with gets and puts, and let a controller give them
-//! slices of time: fewer as the 99th percentile of recent requests nears what is tolerated, more when it is
-//! far below.
+//! This is the admission control of the Dynamo paper (section 6.5). Background work gets less time
+//! when the p99 latency of recent requests exceeds its target, and more when it is well below.
 //!
 //! ```text
-//!   clients' requests ──▶ Durations ──▶ look, each second ──▶ pace
-//!   a piece of work ──▶ turn: wait so long ──▶ does it ──▶ took: that long
+//!   client requests ──▶ Durations ──▶ look(), each second ──▶ pace
+//!   unit of work ──▶ turn() returns a delay ──▶ the work runs ──▶ took() records its duration
 //! ```
 //!
-//! # What is always true
+//! # Invariants
 //!
-//! - The pace is from [`FLOOR`] to [`FULL`]: whatever clients suffer from, work goes on, and a piece waits
-//!   [`WAIT_MAX_US`] at most.
-//! - A pace is judged by requests that were answered under it: those before it say nothing of it.
-//! - Where nobody asks nothing is held back. Work that begins while clients are served begins at
-//!   [`FIRST`], not at full pace.
+//! - The pace stays between [`FLOOR`] and [`FULL`]. Work continues however slow requests are, and a
+//!   unit of work waits at most [`WAIT_MAX_US`].
+//! - A pace is evaluated only on the requests that completed while it applied.
+//! - Without client requests, nothing is throttled. Work that starts under client load starts at
+//!   [`FIRST`].
 //!
-//! Time is an argument.
+//! The caller supplies the time.
 
 mod durations;
 
@@ -29,30 +28,32 @@ pub use durations::{Durations, STEPS, step_of};
 use super::partition_sync::RUNNING_MAX;
 use crate::types::MonoMs;
 
-/// A pace: pieces under way at a time, in thousandths. This much nobody exceeds.
+/// The maximum pace. A pace is the average number of concurrent units of work, in thousandths.
 pub const FULL: u64 = RUNNING_MAX as u64 * 1_000;
 
-/// Work that begins under load is at it a quarter of the time, until clients are seen to bear more.
+/// The initial pace under client load. It rises once latencies show that there is room.
 pub const FIRST: u64 = FLOOR;
 
-/// At work a quarter of the time, on one thing: little beside any load that a node can bear, and a million
-/// keys are still compared in minutes.
+/// The minimum pace: one unit of work running a quarter of the time. This is small next to any
+/// sustainable load, yet compares a million keys in minutes.
 pub const FLOOR: u64 = 250;
 
-/// No piece waits longer than this: others may wait for it, and give up after ten seconds.
+/// The longest delay for a unit of work. A peer may be waiting for it, and times out after ten
+/// seconds.
 pub const WAIT_MAX_US: u64 = 3_000_000;
 
-/// What a piece is taken for before the first is done: else all of a change of layout would begin at once.
+/// The assumed duration of a unit before one is measured. Without it, all transfers of a layout
+/// change would start at once.
 const GUESSED_US: u64 = 20_000;
 
-/// A pace holds for so long at least,
+/// The minimum time between adjustments of the pace.
 const LEAST_MS: u64 = 1_000;
-/// until so many requests were answered under it,
+/// The number of requests that an adjustment waits for.
 const ENOUGH: u64 = 200;
-/// or until then.
+/// The maximum time to wait for that many requests.
 const MOST_MS: u64 = 10_000;
 
-/// What takes turns of its own.
+/// A kind of background work. Each kind is scheduled separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A page that this node compares with another owner.
@@ -61,16 +62,16 @@ pub enum Work {
     Answer,
     /// Hints and missed keys.
     Handoff,
-    /// Building hash trees.
+    /// Building Merkle trees.
     Trees,
 }
 
-/// One kind of work.
+/// The schedule of one kind of work.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rhythm {
-    /// The next piece begins then.
+    /// The earliest start of the next unit.
     next_us: u64,
-    /// A piece takes so long, on average; 0: none was done yet.
+    /// The average duration of a unit, or 0 before the first.
     piece_us: u64,
 }
 
@@ -83,17 +84,17 @@ impl Rhythm {
     }
 }
 
-/// See the module's head.
+/// The controller that sets the pace and schedules background work.
 #[derive(Debug)]
 pub struct Admission {
     pace: u64,
     rhythms: [Rhythm; 4],
-    /// Something was done since the pace was last looked at.
+    /// Whether background work was scheduled since the last adjustment.
     worked: bool,
     looked: MonoMs,
     answered: Durations,
     p99_us: Option<u64>,
-    /// The same while nothing was done in the background, on average.
+    /// The average p99 latency without background work.
     calm_us: u64,
 }
 
@@ -117,7 +118,7 @@ impl Admission {
         self.pace
     }
 
-    /// What one in a hundred requests took longer than, when it was last looked at; `None`: nobody asked.
+    /// The p99 request latency at the last adjustment, or `None` if there were no requests.
     pub fn p99_us(&self) -> Option<u64> {
         self.p99_us
     }
@@ -132,7 +133,7 @@ impl Admission {
         }
     }
 
-    /// A piece of work wants to begin: it waits so long, in microseconds.
+    /// Schedules a unit of work, and returns how long it must wait, in microseconds.
     pub fn turn(&mut self, work: Work, now_us: u64) -> u64 {
         self.worked = true;
         let pace = self.pace;
@@ -146,20 +147,20 @@ impl Admission {
         at - now_us
     }
 
-    /// Would a piece that wants to begin have to wait?
+    /// Whether a unit of work would have to wait now.
     pub fn is_early(&mut self, work: Work, now_us: u64) -> bool {
         self.pace < FULL && self.rhythm(work).next_us > now_us
     }
 
-    /// A piece took so long, once it had begun.
+    /// Records the duration of a unit of work, excluding its wait.
     pub fn took(&mut self, work: Work, us: u64) {
         let piece = &mut self.rhythm(work).piece_us;
         *piece = average(*piece, us);
     }
 
-    /// Looks at what clients have noticed: all requests that were ever `answered`. The target is for one in a
-    /// hundred; 0: nothing is held back. Where they take half as long or longer without any background work, it
-    /// may double that.
+    /// Adjusts the pace. `answered` is the cumulative histogram of all requests. `target_ms` is the
+    /// p99 target, and 0 disables throttling. The effective target is at least twice the p99
+    /// without background work.
     pub fn look(&mut self, now: MonoMs, target_ms: u64, answered: &Durations) {
         let (since, age) = (answered.since(&self.answered), now.0 - self.looked.0);
         let few = (1..ENOUGH).contains(&since.count());
@@ -183,7 +184,8 @@ impl Admission {
         let next = if !worked {
             FIRST
         } else if p99 > target {
-            // By as much as it is too long: at least an eighth, at most three quarters.
+            // Slow down in proportion to the excess, by at least an eighth and at most three
+            // quarters.
             let fitting = self.pace * target / p99;
             fitting.clamp(self.pace / 4, self.pace * 7 / 8)
         } else if p99 < target / 4 * 3 {
@@ -195,7 +197,7 @@ impl Admission {
     }
 }
 
-/// Moves an average by an eighth; the first value is one.
+/// An exponential moving average with weight 1/8. The first sample initializes it.
 fn average(of: u64, next: u64) -> u64 {
     if of == 0 { next } else { (of * 7 + next) / 8 }
 }

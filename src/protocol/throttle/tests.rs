@@ -1,21 +1,22 @@
 //! Tests of the throttle.
 //!
-//! The controller before a foreground that suffers from background work: it finds a pace that clients can
-//! live with, never stops the work, and is back at full pace when they have gone.
+//! In the model, background work slows client requests. The throttle must find an acceptable pace,
+//! never stop the work, and return to full pace when the clients leave.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A node: lanes that exchange pages, and clients whose requests take longer the more pages are under way.
+/// A node with parallel lanes that sync pages. Request latency grows with the number of pages in
+/// progress.
 struct World {
     admission: Admission,
     answered: Durations,
     now_us: u64,
-    /// Each lane begins its next page, or ends the present one, then.
+    /// For each lane, when its current page or wait ends, and whether it is working.
     lanes: [(u64, bool); RUNNING_MAX],
     page_us: u64,
-    /// Requests a second, and what they take alone and for each page under way.
+    /// Requests per second, base latency, and added latency per page in progress.
     load: (u64, u64, u64),
     target_ms: u64,
     pages: u64,
@@ -70,7 +71,7 @@ impl World {
         let requests = (a_second / 1_000) + u64::from(self.chance() % 1_000 < a_second % 1_000);
         for _ in 0..requests {
             let took = alone + each * busy;
-            // Up to half as much again: the 99th percentile is nearly that.
+            // Add up to 50 % of jitter. The p99 is close to that maximum.
             let took = took + self.chance() % (took / 2 + 1);
             self.answered.0[step_of(took)] += 1;
         }
@@ -81,7 +82,7 @@ impl World {
         assert!((FLOOR..=FULL).contains(&self.admission.pace()));
     }
 
-    /// So many seconds: the 99th percentile of all of them, and pages a second.
+    /// Runs for `seconds`, and returns the p99 latency and the pages per second.
     fn run(&mut self, seconds: u64) -> (u64, u64) {
         let (before, pages) = (self.answered.clone(), self.pages);
         (0..seconds * 1_000).for_each(|_| self.step());
@@ -92,13 +93,13 @@ impl World {
 
 #[test]
 fn clients_keep_their_time_and_work_goes_on() {
-    // Alone 2 ms; with all lanes at work 50.
+    // Requests take 2 ms without background work, and up to 50 ms with all lanes busy.
     let mut world = World::new((5_000, 2_000, 4_000), 20_000, 20);
     world.run(10);
     let (p99, pages) = world.run(30);
     assert!(p99 <= 25_000, "{p99}");
     assert!(pages >= 50, "{pages}");
-    // Without control.
+    // Disable the throttle.
     world.target_ms = 0;
     world.run(2);
     let (p99, pages) = world.run(5);
@@ -112,7 +113,7 @@ fn what_clients_suffer_from_may_be_something_else() {
     assert_eq!(world.admission.pace(), FLOOR);
     let (_, pages) = world.run(10);
     assert!((10..=14).contains(&pages), "a quarter of the time: {pages}");
-    // They have gone: nothing is held back, two seconds later.
+    // Throttling ends within two seconds after the clients leave.
     world.load.0 = 0;
     world.run(2);
     assert_eq!(world.admission.pace(), FULL);
@@ -128,9 +129,9 @@ fn work_that_begins_under_load_begins_slowly() {
         admission.look(MonoMs(second * 1_000), 20, &answered);
     }
     assert_eq!((admission.pace(), admission.p99_us()), (FIRST, Some(512)));
-    // Few requests are judged by together: a pause says nothing.
+    // A small sample adjusts the pace only after ten seconds.
     assert_eq!(admission.turn(Work::Trees, 4_000_000), 0);
-    // Nobody knows yet what a piece costs: the others do not begin at once.
+    // No duration is measured yet, so the assumed one spaces out the next unit.
     assert_eq!(admission.turn(Work::Trees, 4_000_000), 80_000);
     answered.0[step_of(500)] += 10;
     admission.look(MonoMs(5_000), 20, &answered);
@@ -169,7 +170,7 @@ fn each_kind_of_work_has_its_own_rhythm() {
     assert!(admission.is_early(Work::Handoff, 200_999));
     assert!(!admission.is_early(Work::Handoff, 201_000));
     assert!(!admission.is_early(Work::Trees, 1_000));
-    // Whoever comes in between waits behind.
+    // Units that arrive early queue up.
     assert_eq!(admission.turn(Work::Handoff, 101_000), 100_000);
     assert_eq!(admission.turn(Work::Handoff, 101_000), 300_000);
     for _ in 0..100 {
@@ -177,7 +178,7 @@ fn each_kind_of_work_has_its_own_rhythm() {
     }
 }
 
-/// Whatever a page costs clients: if the slowest pace leaves them room, they get it.
+/// Checks that latency settles near the target, or near the best that the minimum pace allows.
 fn converges(alone: u64, each: u64, page: u64, requests: u64) {
     let mut world = World::new((requests, alone, each), page * 1_000, 20);
     world.run(20);
@@ -199,7 +200,7 @@ fn converges(alone: u64, each: u64, page: u64, requests: u64) {
     assert_eq!(world.admission.pace(), FULL);
 }
 
-/// Chance found this one.
+/// A case found by the property test.
 #[test]
 fn it_converges_with_few_requests() {
     converges(200, 1_344, 31, 102);

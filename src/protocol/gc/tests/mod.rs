@@ -44,7 +44,7 @@ fn what_differed_counts_once_it_is_repaired() {
         rising.repairs(B, Q);
         rising.compared(B, &[P]);
         rising.repaired(B, Q, done);
-        // A repair that an operator wants says nothing of the rest.
+        // A further repair, such as one that an operator requests, raises no floor.
         rising.repaired(B, Q, true);
         rising.period(&none);
         let wanted = [(P, 1, 10), (Q, 1, 10)];

@@ -1,8 +1,9 @@
 //! A randomized model test of tombstone GC.
 //!
-//! Owners of one partition under chance: lost and late writes, hints, fallbacks that mint, nodes that are away,
-//! start anew without what was not in their logs yet, lose their disk or get an old one back, owners that change. After each step every copy's claims
-//! are right; in the end all owners show the same, nothing acknowledged is lost and nothing deleted is back.
+//! It runs the owners of one partition with lost and late writes, hints, fallbacks that coordinate,
+//! unreachable nodes, crashes that lose unlogged writes, wiped and restored disks, and ownership
+//! changes. During the run, replicas may consider only superseded writes dead. At the end, all
+//! owners must agree, with no acknowledged write lost and no deleted value resurrected.
 
 use std::collections::BTreeSet;
 
@@ -22,23 +23,23 @@ const SEEDS: u64 = 500;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wrong {
     Nothing,
-    /// What another owner knows is taken over without comparing.
+    /// A peer's floor is adopted without a comparison.
     FloorBeforeExchange,
-    /// Whoever has compared with one knows what all have written until then.
+    /// A comparison with one peer raises the floor of every actor to the same time.
     ScalarFloor,
-    /// Dead records go after a while.
+    /// Tombstones are dropped by age.
     ForgetsByAge,
-    /// Dead records go when all owners that can be reached have the same.
+    /// Tombstones are dropped once all reachable owners agree.
     ForgetsTheSame,
-    /// An old disk comes back under the floor of today.
+    /// A node restored from an old disk keeps its current floor.
     OldDiskKeepsFloor,
     /// Records travel without their sender's floor.
     FloorStaysBehind,
-    /// Whoever has dropped records says all the same that it knows its own.
+    /// A node that has dropped records still raises its own entry.
     DroppedAreKnown,
-    /// An owner that was given all records is counted on before it knows what is dead without one.
+    /// A new or rebuilt owner becomes authoritative with the records but without the floor.
     FloorComesLater,
-    /// What was written a while ago is in the log by now.
+    /// Writes are assumed to be logged after a fixed delay.
     LogIsPunctual,
 }
 
@@ -54,7 +55,7 @@ impl Chance {
     }
 }
 
-/// What a node has of the partition, and what of it is in its log.
+/// A node's copy of the partition, in memory and in its log.
 #[derive(Clone, Debug, Default)]
 struct Copy {
     records: [Record; KEYS],
@@ -64,7 +65,7 @@ struct Copy {
 }
 
 impl Copy {
-    /// A key as it is now comes into the log: so before anybody counts on it.
+    /// Logs the key's current record, as a node must before it acknowledges.
     fn log(&mut self, key: usize) {
         self.logged[key] = self.records[key].clone();
     }
@@ -79,19 +80,19 @@ struct Node {
     clock: Hlc,
     /// The clock when the last period ended, and the one before.
     ended: [Hlc; 2],
-    /// The log says that it has all that was named here until then.
+    /// The time up to which all of this node's own writes are logged.
     told: Hlc,
-    /// All is in the log that was there when the period began.
+    /// Whether all writes from before this period are logged.
     settled: bool,
     up: bool,
     owner: bool,
-    /// It has dropped a record in this life.
+    /// Whether this incarnation has dropped a record.
     dropped: bool,
-    /// Owners it was compared with since it lost data; `None`: it is whole.
+    /// The owners that it has synced with during its rebuild, or `None` if it is not rebuilding.
     lacks: Option<Vec<usize>>,
-    /// Comparisons under way, and the life of the other.
+    /// The running comparisons, each with the peer's actor at the start.
     comparing: Vec<(usize, ActorIndex)>,
-    /// Records for owners that were away, and who has them by now.
+    /// The stored hints: key, record and the owners that have received it.
     hints: Vec<(usize, Record, Vec<usize>)>,
 }
 
@@ -100,14 +101,14 @@ struct Write {
     dot: Dot,
     seen: Vec<Dot>,
     acknowledged: bool,
-    /// By W owners, without anybody who stood in for one.
+    /// Acknowledged by W owners, not counting fallbacks.
     strictly: bool,
     deletes: bool,
 }
 
 struct World {
     chance: Chance,
-    /// Whose log is how late.
+    /// The source of random logging delays.
     lateness: Chance,
     nodes: Vec<Node>,
     n: usize,
@@ -117,7 +118,7 @@ struct World {
     writes: Vec<Write>,
     superseded: BTreeSet<Dot>,
     wrong: Wrong,
-    /// Dead records that were forgotten.
+    /// The number of tombstones collected.
     forgotten: usize,
 }
 
@@ -129,7 +130,7 @@ fn live(record: &Record) -> Vec<Dot> {
     record.dots().collect()
 }
 
-/// What readers are shown.
+/// The versions that readers see.
 fn values(record: &Record) -> Vec<Dot> {
     let versions = record.siblings().iter();
     let valued = versions.filter(|version| version.value.is_some());
@@ -186,7 +187,7 @@ impl World {
         self.nodes[to].clock = clock.max(self.nodes[to].clock);
     }
 
-    /// What a copy says of itself beside its records.
+    /// The floor that a node sends with its records.
     fn floor_of(&self, node: usize) -> Floor {
         let node = &self.nodes[node];
         if self.wrong == Wrong::FloorStaysBehind || node.lacks.is_some() {
@@ -206,7 +207,7 @@ impl World {
         records[key].trim_after(ours, &before);
     }
 
-    /// SET or DEL by a node that has seen its own copy, owner or not.
+    /// Runs a SET or DEL on the local copy of `by`, which need not be an owner.
     fn write(&mut self, by: usize) {
         let (key, delete) = (self.chance.below(KEYS), self.chance.below(2) == 0);
         let node = &mut self.nodes[by];
@@ -259,7 +260,7 @@ impl World {
             }
         }
         if !self.nodes[by].owner {
-            // It gives its copy to the owners, and lets go of it then.
+            // A non-owner delivers its copy to the owners and then drops it.
             let hint = (key, record, Vec::new());
             self.nodes[by].hints.push(hint);
         }
@@ -299,7 +300,7 @@ impl World {
         }
     }
 
-    /// All of the partition, for whoever is to be counted on: he also knows then what the other knew.
+    /// Syncs the partition to a new or rebuilding owner, which also adopts the peer's floor.
     fn regain(&mut self, by: usize, with: usize) {
         self.exchange(by, with);
         if self.nodes[with].lacks.is_some() {
@@ -321,7 +322,7 @@ impl World {
         }
     }
 
-    /// Both hold what either held. Where the same versions are live nothing is sent.
+    /// Syncs two replicas. Keys with the same live versions on both sides are not sent.
     fn exchange(&mut self, a: usize, b: usize) {
         self.hear(a, b);
         self.hear(b, a);
@@ -336,7 +337,8 @@ impl World {
         }
     }
 
-    /// N - W + 1 whole owners are asked: that meets every write that W have.
+    /// Reads N − W + 1 authoritative owners, which overlap every write quorum, and checks the
+    /// result.
     fn read(&mut self, first: usize) -> Result<(), String> {
         let key = self.chance.below(KEYS);
         let owners = self.owners().into_iter();
@@ -392,7 +394,7 @@ impl World {
         }
     }
 
-    /// Whatever waited at a node comes into its log.
+    /// Logs all pending writes of a node.
     fn log(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         (0..KEYS).for_each(|key| node.copy.log(key));
@@ -455,7 +457,7 @@ impl World {
         let node = &mut self.nodes[at];
         let mut floor = node.copy.kept.clone();
         if node.owner && !node.dropped {
-            // So far all that the former life wrote is in the log.
+            // The previous incarnation's writes are logged up to this time.
             floor.raise(node.actor, node.told);
             if self.wrong == Wrong::LogIsPunctual {
                 floor.raise(node.actor, Hlc(node.clock.0.saturating_sub(2)));
@@ -466,7 +468,8 @@ impl World {
         self.new_life(at);
     }
 
-    /// Its disk is lost, or an old copy of it comes back. Others hold all that it had acknowledged.
+    /// Wipes a node's disk or restores an old copy of it. Other nodes hold all that it
+    /// acknowledged.
     fn lose(&mut self, at: usize) {
         let all_whole = self.nodes.iter().all(|node| node.lacks.is_none());
         if !all_whole || !self.nodes[at].owner || !self.nodes[at].hints.is_empty() {
@@ -551,7 +554,7 @@ impl World {
         }
     }
 
-    /// Time passes for everybody.
+    /// Runs `act` on every owner that is up.
     fn all_up(&mut self, act: fn(&mut Self, usize)) {
         for at in self.owners() {
             if self.nodes[at].up {
@@ -560,7 +563,7 @@ impl World {
         }
     }
 
-    /// What was long on its way arrives, and perhaps once more later.
+    /// Delivers a delayed frame, which may arrive again later.
     fn deliver_late(&mut self) {
         let place = self.chance.below(self.frames.len());
         let Some((to, key, record)) = self.frames.get(place).cloned() else {
@@ -574,7 +577,7 @@ impl World {
         }
     }
 
-    /// Something happens to an owner.
+    /// Injects a random fault or ownership change.
     fn strike(&mut self, at: usize) {
         match self.chance.below(5) {
             0 => {
@@ -587,7 +590,7 @@ impl World {
             }
             1 => {
                 if let Some(away) = (0..NODES).find(|at| !self.nodes[*at].up) {
-                    // Stopped and gone on, or killed and started.
+                    // The node resumes after a pause, or restarts after a crash.
                     self.nodes[away].up = true;
                     if self.chance.below(2) == 0 {
                         self.start(away);
@@ -609,14 +612,14 @@ impl World {
         }
     }
 
-    /// Every claim of every copy is right.
+    /// Checks that replicas consider only superseded writes dead.
     fn check_claims(&self) -> Result<(), String> {
         for (at, node) in self.nodes.iter().enumerate() {
             for write in &self.writes {
                 let record = &node.copy.records[write.key];
                 let covered =
                     record.history().covers(write.dot) || node.copy.floor.covers(write.dot);
-                // A delete that is forgotten is claimed, and nothing superseded it.
+                // Skip deletes: a collected tombstone looks dead although nothing superseded it.
                 let is_claimed = covered && !live(record).contains(&write.dot) && !write.deletes;
                 if is_claimed && !self.superseded.contains(&write.dot) {
                     return Err(format!("node {at} takes {:?} for superseded", write.dot));
@@ -658,7 +661,8 @@ impl World {
         self.judge(&owners)
     }
 
-    /// Of what was acknowledged all is there that nobody saw, and nothing that it has seen.
+    /// Checks the writes that `counts` selects. Each must be visible unless another write saw it,
+    /// and the writes that it saw must not be visible.
     fn judge_shown(
         &self,
         key: usize,
@@ -703,14 +707,14 @@ fn nothing_is_lost_nothing_comes_back_and_owners_agree() {
         assert_eq!(world.run(), Ok(()), "seed {seed}");
         forgotten += world.forgotten;
     }
-    // The rule is worth something.
+    // Check that GC actually ran.
     assert!(
         forgotten > SEEDS as usize / 2,
         "{forgotten} dead records were forgotten"
     );
 }
 
-/// By the first seed that once caught each: the search begins there.
+/// Each injected bug, with a seed that once caught it. The search starts at that seed.
 const CAUGHT: [(Wrong, u64); 9] = [
     (Wrong::FloorBeforeExchange, 41),
     (Wrong::ScalarFloor, 0),
@@ -733,7 +737,7 @@ fn every_wrong_rule_is_caught() {
     }
 }
 
-/// What a floor implies is said where it is not known.
+/// A recipient that lacks the floor needs the covered dots in the record's own history.
 #[test]
 fn a_record_spells_out_what_its_floor_says() {
     let (a, b) = (ActorIndex(0), ActorIndex(1));

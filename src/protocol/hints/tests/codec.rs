@@ -1,6 +1,6 @@
 //! Tests of the log format of hints.
 //!
-//! The entries of hints: frozen bytes, one spelling for each, no panic on any bytes.
+//! They check that the format is frozen and canonical, and that no input causes a panic.
 
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn kept() -> Entry {
     Entry::Kept { version: 129, hint }
 }
 
-/// What has changed of a set.
+/// A kept entry that holds the delta of a set.
 fn kept_delta() -> Entry {
     let Entry::Kept { version, hint } = kept() else {
         unreachable!("it is kept");
@@ -55,7 +55,7 @@ fn kept_delta() -> Entry {
     Entry::Kept { version, hint }
 }
 
-/// What has changed since.
+/// An added entry with the same delta.
 fn added() -> Entry {
     let Entry::Kept { version, hint } = kept_delta() else {
         unreachable!("it is kept");

@@ -25,7 +25,7 @@ fn dot(hlc: u64) -> Dot {
     Dot::new(ActorIndex(0), Hlc(hlc))
 }
 
-/// A record that knows of one write only.
+/// An encoded record whose history has one write.
 fn record(hlc: u64, value: &str) -> Bytes {
     let mut history = History::default();
     history.insert_dot(dot(hlc));
@@ -66,7 +66,7 @@ fn member(hlc: u64) -> Bytes {
     bytes.into()
 }
 
-/// What a hint is to a copy that has nothing.
+/// The record that an empty replica has after merging `hint`.
 fn whole(hint: &Hint) -> Record {
     if hint.is_delta {
         Delta::decode(&hint.record).unwrap().record()
@@ -93,7 +93,7 @@ fn hint(owner: NodeId, key: &str, hlc: u64) -> Hint {
     }
 }
 
-/// What a write has added to a set.
+/// A hint whose delta adds one member to a set.
 fn addition(owner: NodeId, key: &str, hlc: u64) -> Hint {
     Hint {
         record: member(hlc),

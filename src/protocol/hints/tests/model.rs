@@ -1,11 +1,11 @@
 //! A randomized model test of hinted handoff.
 //!
-//! A holder of hints in a small world: owners that come, go and forget, links that lose either half
-//! of a delivery, layouts, restarts from exactly what was logged. The law: no acknowledged hint
-//! disappears before every node that it is owed to has a state that contains it. Nor does one that is gone stay
-//! in the tree.
+//! It runs one fallback with owners that come, go and drop partitions, lost hints and
+//! acknowledgements, layout changes, and restarts from the log. Invariant: an acknowledged hint
+//! stays until all its recipients have merged it. A removed hint must also leave the LSM tree.
 //!
-//! The planted bugs of [`HintFaults`] must break the law, or this file proves nothing.
+//! Each injected bug in [`HintFaults`] must violate the invariant, which shows that the check
+//! works.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ enum Op {
     Change {
         ring: usize,
     },
-    /// What has changed goes into the tree, and the log's segments go.
+    /// Flushes changed hints to the LSM tree and truncates the log.
     Ingest,
     Restart {
         lost: usize,
@@ -185,7 +185,7 @@ impl World {
     fn take(&mut self, owner: NodeId, key: usize, stale: bool) {
         self.minted += 1;
         let layout = self.owners.layout() - u64::from(stale);
-        // The last one is a set, of which writes send what they change.
+        // The last key is a set, whose writes send deltas.
         let mut hint = if key + 1 == KEYS.len() {
             addition(owner, KEYS[key], self.minted)
         } else {
@@ -221,8 +221,8 @@ impl World {
         sent.has_arrived = true;
     }
 
-    /// The process dies: what was logged is there, but for the last removals, which nothing waited
-    /// for. Links begin anew.
+    /// Crashes and recovers from the log. Up to `lost` trailing removals are lost, because nothing
+    /// waits for them. Deliveries in flight are dropped.
     fn restart(&mut self, lost: usize) {
         for _ in 0..lost {
             if matches!(self.log.last(), Some(Entry::Removed(_))) {
@@ -284,7 +284,7 @@ impl World {
         Ok(())
     }
 
-    /// All links heal: whatever is held drains.
+    /// Heals all links, and checks that every hint is delivered.
     fn drain(&mut self) -> Result<(), String> {
         for _ in 0..60 {
             while !self.sendings.is_empty() {

@@ -34,7 +34,8 @@ fn a_hint_is_delivered_to_its_owner_and_removed_by_its_acknowledgement() {
     assert_eq!(step(&mut book, 2, delivered(1, C)), [], "late input");
 }
 
-/// F8: F sends h1, merges h2 into it (counted for W), the acknowledgement of h1 arrives.
+/// Counterexample F8: the fallback sends h1 and merges h2 into it, which counts towards W. Then h1
+/// is acknowledged.
 #[test]
 fn a_hint_updated_between_send_and_acknowledgement_is_sent_again() {
     let mut book = book();
@@ -97,7 +98,8 @@ fn a_record_that_does_not_decode_is_refused() {
     assert_eq!(book.take(bad), Taken::Refused(Refusal::Malformed));
 }
 
-/// G8: B and C down, acknowledged by A and F's hint; F must not age it out.
+/// Counterexample G8: with B and C down, a write's only copies are A's and the hint, so the hint
+/// must not expire.
 #[test]
 fn age_only_alarms_once_in_a_span() {
     let mut book = book();
@@ -130,7 +132,7 @@ fn after_a_change_of_layout_every_current_owner_must_acknowledge() {
     let mut book = book();
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
-    // C has departed; D is new. Nothing waits for traffic or for a belief.
+    // D replaces C. Delivery starts without traffic or a failure detector event.
     let change = Input::OwnersChanged(owners(LAYOUT + 1, &[A, B, D]));
     let all = step(&mut book, 0, change);
     let expected = [
@@ -154,7 +156,7 @@ fn an_owner_that_left_and_came_back_is_asked_again() {
     let _ = book.take(kept.clone());
     let up = step(&mut book, 0, Input::BelievedUp(A));
     assert_eq!(up, [deliver(1, A, &kept)]);
-    // On its way to A while A gives the partition up and gets it back, empty.
+    // While the hint is in flight, A loses the partition and gets it back empty.
     let without = Input::OwnersChanged(owners(LAYOUT + 2, &[B]));
     assert_eq!(step(&mut book, 1, without), []);
     let with = Input::OwnersChanged(owners(LAYOUT + 3, &[A]));
@@ -224,7 +226,7 @@ fn a_window_bounds_what_is_on_its_way_and_acknowledgements_open_it() {
     assert_eq!(up, [deliver(1, C, &hints[0]), deliver(2, C, &hints[1])]);
     let next = step(&mut book, 1, delivered(1, C));
     assert_eq!(next, [remove(&hints[0], 1), deliver(3, C, &hints[2])]);
-    // A failure holds the rest back, whatever is still acknowledged.
+    // A failure pauses delivery, even if other hints are then acknowledged.
     assert_eq!(step(&mut book, 2, failed(2, C)), []);
     assert_eq!(step(&mut book, 3, delivered(3, C)), [remove(&hints[2], 3)]);
     let up = step(&mut book, 4, Input::BelievedUp(C));
@@ -272,7 +274,7 @@ fn a_look_tries_one_and_goes_on_behind_a_hint_that_is_refused() {
     assert_eq!(flowing, expected);
 }
 
-/// What took longer than a minute was sent again, and its answer counted for nothing: for ever, where the link is slow.
+/// With a timeout, a slow link would resend a hint forever and ignore each late acknowledgement.
 #[test]
 fn a_delivery_may_take_its_time() {
     let mut book = book();
@@ -291,7 +293,7 @@ fn a_delivery_may_take_its_time() {
     assert_eq!(step(&mut book, now, delivered(1, C)), [remove(&kept, 1)]);
 }
 
-/// Each new view, whatever it was about, had all hints looked at under the lock that writes need.
+/// Otherwise every new routing table would scan all hints under the lock that writes need.
 #[test]
 fn owners_that_are_the_same_change_nothing() {
     let mut book = book();
@@ -316,7 +318,7 @@ fn hints_are_found_after_a_restart_without_any_traffic() {
     ];
     let (_, merged) = kept_of(&log[1]);
     let expected = [deliver(1, B, &hint(B, "k", 9)), deliver(2, C, merged)];
-    // In any order, twice, and with an earlier version behind a later one.
+    // Replay the entries twice, in several orders, including a later version first.
     for order in [[0, 1, 2], [1, 0, 2], [2, 1, 0]] {
         let mut shuffled: Vec<Entry> = order.iter().map(|place| log[*place].clone()).collect();
         shuffled.extend(shuffled.clone());
@@ -326,7 +328,7 @@ fn hints_are_found_after_a_restart_without_any_traffic() {
     }
 }
 
-/// Each write of a collection logged, and joined, all that was kept of it: 12,000 additions were 1.8 GB of log.
+/// If each write merged and logged the full hint, 12,000 additions would make 1.8 GB of log.
 #[test]
 fn a_write_costs_what_it_brings_however_much_is_kept() {
     let mut book = book();
@@ -357,7 +359,7 @@ fn a_write_costs_what_it_brings_however_much_is_kept() {
     };
     let record = whole(all);
     assert_eq!(record.dots().count(), 5_000);
-    // In the order of the log or not, and as often as it likes.
+    // Replay tolerates reordered and repeated entries.
     log.extend(log.clone().into_iter().rev());
     let mut again = replayed(&log);
     let place = (PartitionId(0), Database(0), Token(77));

@@ -1,6 +1,6 @@
 //! Tests of the log format of missed keys.
 //!
-//! The entries of missed lists: frozen bytes, one spelling for each, no panic on any bytes.
+//! They check that the format is frozen and canonical, and that no input causes a panic.
 
 use proptest::prelude::*;
 
@@ -87,7 +87,7 @@ fn what_is_not_an_entry_is_told_apart() {
     }
     assert_eq!(decode_entry(&[2, 1]), Err(EntryError::UnknownFormat(2)));
     assert_eq!(decode_entry(&[1, 9]), Err(EntryError::UnknownSort(9)));
-    // A partition that no ring has.
+    // A partition number out of range.
     let mut beyond = encoded(&entries()[3]);
     *beyond.last_mut().unwrap() = 0x10;
     assert_eq!(decode_entry(&beyond), Err(EntryError::NotCanonical));

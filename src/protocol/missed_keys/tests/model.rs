@@ -1,10 +1,11 @@
 //! A randomized model test of missed keys.
 //!
-//! A coordinator whose every write misses somebody: batches and exchanges that arrive and are not
-//! acknowledged, overflows, layouts, restarts from exactly what was logged. The law: what an owner
-//! lacks stands in the list, as a key or as its partition.
+//! Every write of the coordinator misses one owner. The run includes lost acknowledgements,
+//! overflows, layout changes and restarts from the log. Invariant: every key that an owner lacks is
+//! in the list, either itself or through its partition.
 //!
-//! The planted bugs of [`MissedFaults`] must break the law, or this file proves nothing.
+//! Each injected bug in [`MissedFaults`] must violate the invariant, which shows that the check
+//! works.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Something on its way: each key as it was when it was read.
+/// A batch or sync in flight, with the version at which each key was read.
 struct Sending {
     to: NodeId,
     batch: Option<Batch>,
@@ -51,7 +52,7 @@ struct Sending {
 }
 
 struct World {
-    /// The coordinator: an owner of everything, or somebody who stood in.
+    /// The coordinator. It owns either all partitions or none.
     me: NodeId,
     list: MissedList,
     faults: MissedFaults,
@@ -59,11 +60,11 @@ struct World {
     log: Vec<Vec<u8>>,
     /// The coordinator's state of each key: the number of its last write.
     current: BTreeMap<u16, u64>,
-    /// The last write of a key that an owner has missed, and that it has.
+    /// The last write that each owner missed of each key. `has` holds the last that it received.
     lacks: BTreeMap<(NodeId, u16), u64>,
     has: BTreeMap<(NodeId, u16), u64>,
     sendings: Vec<Sending>,
-    /// What the last restart brought back, which may be beyond the bound.
+    /// The bytes recovered by the last restart, which may exceed the limit.
     replayed: u64,
     now: u64,
 }
@@ -74,7 +75,7 @@ fn bounds() -> MissedLimits {
     }
 }
 
-/// Each bit says of one partition whether B, or C, owns it.
+/// Ownership from two bits per partition, one for B and one for C. A owns every partition.
 fn owned_by(bits: u8) -> Owners {
     let list = |partition: u8| {
         let mut nodes = vec![A];
@@ -164,9 +165,9 @@ impl World {
         for ((node, number), write) in strays {
             let partition = place(number).0;
             if self.has.get(&(node, number)) >= Some(&write) {
-                continue; // its transfer gives it on
+                continue; // rebalancing passes the write on
             }
-            // So is everybody by an owner's; not by what one holds who only stood in.
+            // Rebalancing transfers the coordinator's copy only if it was an owner.
             if !before.owns(self.me, partition) {
                 for heir in owners.of(partition) {
                     let lacks = self.lacks.entry((*heir, number)).or_default();
@@ -270,7 +271,7 @@ impl World {
             }
         }
         let metrics = self.list.metrics();
-        // Of B, of C, and of A where somebody else stands in.
+        // There are lists for B and C, and for A if it is not the coordinator.
         if metrics.bytes > 3 * bounds().owner_bytes + self.replayed {
             return Err(format!("beyond the bound: {metrics:?}"));
         }
@@ -315,8 +316,8 @@ proptest! {
     }
 }
 
-/// A partition was taken from an owner while it was exchanged, and given back; the exchange failed. Its note stood again,
-/// and for all that was missed afterwards, though the log had forgotten it.
+/// An owner loses and regains a partition during a sync, which then fails. The requeued note also
+/// covers later missed writes, so it must still be in the log.
 #[test]
 fn a_note_that_stands_again_is_in_the_log() {
     let miss = |owner, number| Op::Miss { owner, number };

@@ -34,7 +34,7 @@ fn a_million_notes_cost_what_is_said() {
     assert_eq!((queue.bytes(), queue.allocated()), (0, 0));
 }
 
-/// A queue that does everything slowly.
+/// A naive reference queue.
 #[derive(Default)]
 struct Plain {
     notes: Vec<(u64, u16)>,
@@ -67,7 +67,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Keys of up to 3,600 bytes, so that blocks end.
+/// Keys of up to about 3,300 bytes, so that blocks fill up.
 fn long_name(number: u16) -> Vec<u8> {
     vec![number as u8; 1 + usize::from(number) * 300]
 }
@@ -123,7 +123,7 @@ proptest! {
                 prop_assert_eq!(queue.find(place(number), &long_name(number)), expected);
             }
         }
-        // Whatever became of the queue since.
+        // Later changes to the queue do not affect a snapshot.
         for (notes, expected) in looks {
             let named = |(sequence, number)| (sequence, place(number), long_name(number));
             let expected: Vec<_> = expected.into_iter().map(named).collect();

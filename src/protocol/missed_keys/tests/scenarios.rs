@@ -10,7 +10,7 @@ fn replayed(log: &[Entry<'static>]) -> MissedList {
     replay.finish(MissedLimits::default(), owners())
 }
 
-/// G7: three nodes at N = 3 have no fallback, hence no hints.
+/// Counterexample G7: three nodes with N = 3 have no fallback, and so no hints.
 #[test]
 fn a_missed_key_is_sent_on_the_owners_return_and_forgotten_by_its_acknowledgement() {
     let mut list = list();
@@ -64,11 +64,11 @@ fn batches_are_bounded_and_forgotten_in_order() {
     let batch = |number: u16| send(u64::from(number) + 1, C, number * keys..(number + 1) * keys);
     let up = step(&mut list, 0, Input::BelievedUp(C));
     assert_eq!(up, [batch(0), batch(1), batch(2), batch(3)]);
-    // The second is acknowledged first: nothing is forgotten before the first is there.
+    // The second batch is acknowledged first, but is retired only with the first.
     assert_eq!(step(&mut list, 1, delivered(2, C)), []);
     let both = step(&mut list, 2, delivered(1, C));
     assert_eq!(both, [forget(C, 512), batch(4), batch(5)]);
-    // A failure gives up what is on its way; it all goes once more, from the first missing.
+    // A failure abandons the batches in flight. Delivery restarts at the first pending key.
     assert_eq!(step(&mut list, 3, failed(3, C)), []);
     assert_eq!(step(&mut list, 4, delivered(4, C)), []);
     assert_eq!(list.metrics().keys, 4 * u64::from(keys));
@@ -164,7 +164,7 @@ fn a_broken_exchange_is_begun_again() {
     assert_eq!(end, [forget_partition(C, 1, 1)]);
 }
 
-/// Where one did not end, the owner was sent no key any more once a batch had failed.
+/// Otherwise, after one failed batch, a sync that never ends would block all keys.
 #[test]
 fn keys_do_not_wait_for_an_exchange() {
     let mut list = list();
@@ -207,8 +207,7 @@ fn a_key_too_long_to_note_is_its_partition() {
     assert!(list.is_noted(C, place(6), &key));
 }
 
-/// A batch that took longer than a minute was sent again, and its answer counted for nothing: for ever, where the link
-/// is slow.
+/// With a timeout, a slow link would resend a batch forever and ignore each late acknowledgement.
 #[test]
 fn a_look_tries_whoever_was_held_and_a_batch_may_take_its_time() {
     let mut list = list();
@@ -236,7 +235,7 @@ fn what_is_owned_no_more_is_forgotten() {
         note(&mut list, B, number);
         note(&mut list, C, number);
     }
-    // B owns partition 2 alone, C nothing.
+    // B owns only partition 2, and C owns none.
     let lists = [vec![A], vec![A], vec![A, B], vec![A]];
     let gone = step(&mut list, 0, changed(Owners::new(2, lists)));
     assert_eq!(gone, [forget(C, 2)]);
@@ -248,7 +247,7 @@ fn what_is_owned_no_more_is_forgotten() {
     assert_eq!(unsent, [forget(C, 3)], "nothing to send");
 }
 
-/// Whoever stood in for an owner with its own table may hold the last copy of an acknowledged write.
+/// A coordinator that is not an owner may hold the last copy of an acknowledged write.
 #[test]
 fn what_a_stand_in_owes_passes_to_the_present_owners() {
     let (stand_in, d) = (NodeId(8), NodeId(9));
@@ -270,7 +269,7 @@ fn what_a_stand_in_owes_passes_to_the_present_owners() {
     let up = step(&mut list, 2, Input::BelievedUp(d));
     assert_eq!(up, [send(1, d, [5])]);
 
-    // The same after a start, before anything is looked at.
+    // This also works after a restart, before the first delivery attempt.
     let mut again = replayed(&log);
     let passed = step(&mut again, 0, change([vec![A], vec![], vec![d], vec![C]]));
     assert_eq!(passed, [Effect::Log(noted(d, 1, 6)), forget(C, 2)]);

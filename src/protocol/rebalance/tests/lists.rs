@@ -11,7 +11,7 @@ use crate::protocol::rebalance::{
 use crate::ring::{Layout, LayoutId};
 use crate::types::{Actor, Hlc, NodeId};
 
-/// What a member knows.
+/// One member's machine and its view of the cluster.
 struct Known {
     machine: Transition,
     me: NodeId,
@@ -67,7 +67,7 @@ impl Known {
         self.step(Input::Looked)
     }
 
-    /// Ends whatever exchange is asked for; how many there were.
+    /// Completes every requested sync. Returns their number and the other effects.
     fn exchange(&mut self, mut effects: Vec<Effect>) -> (usize, Vec<Effect>) {
         let (mut count, mut rest) = (0, Vec::new());
         while !effects.is_empty() {
@@ -112,7 +112,7 @@ fn a_founder_takes_in_a_second_node_step_by_step() {
     assert_eq!(known.step(Input::Settled(1)), [Effect::Say(first)]);
     assert!(!known.machine.is_changing());
 
-    // The newcomer writes to both before the founder counts on it.
+    // The new node must write to both layouts before the first node uses the new one.
     known.layouts.push(Arc::clone(&two));
     assert_eq!(known.step(Input::Looked), []);
     assert!(known.machine.is_changing() && known.machine.live().len() == 1);
@@ -120,11 +120,11 @@ fn a_founder_takes_in_a_second_node_step_by_step() {
         acknowledged: two.id(),
         ..first
     };
-    // Whoever has heard it from all refuses writes by the old layout alone: not yet.
+    // Writes under only the old layout stay valid until all members have acknowledged.
     assert_eq!(known.hear(2, ready), [Effect::Publish, settle(2)]);
     assert_eq!((known.machine.live().len(), known.machine.least()), (2, 1));
     assert_eq!(known.machine.reads(), Some(&one));
-    // It holds all that there is, so it is done with the second step at once.
+    // The first node has all the data, so it needs no sync.
     let both = Progress {
         synced: two.id(),
         ..ready
@@ -137,8 +137,8 @@ fn a_founder_takes_in_a_second_node_step_by_step() {
     );
     assert_eq!(known.machine.least(), 2);
 
-    // The newcomer has everything: reads go to both, and once both do so the first layout retires.
-    // (Ticket 3 was that of exchanges, of which it needed none.)
+    // The new node has synced. Reads switch, and the old layout retires once both nodes have
+    // switched. Ticket 3 went to the empty set of syncs.
     assert_eq!(known.hear(2, both), [Effect::Publish, settle(4)]);
     assert_eq!(known.machine.reads(), Some(&two));
     let done = Progress::at(two.id());
@@ -193,7 +193,7 @@ fn a_silent_member_stops_the_change_and_is_named() {
         (1, 2, Step::Acknowledge, vec![NodeId(2)])
     );
     assert_eq!(known.machine.live(), [one], "no write needs it");
-    // Declared lost it is not asked any more: the founder goes on without it.
+    // Once node 2 is declared lost, the change continues without it.
     known.members.merge_entry(lost(2));
     known.step(Input::Looked);
     for ticket in 2..6 {
@@ -203,7 +203,8 @@ fn a_silent_member_stops_the_change_and_is_named() {
     assert_eq!(known.machine.live(), [two]);
 }
 
-/// It took every layout for a change that never ends, and told people to give up members for it.
+/// A non-owner must not report a finished change as stalled, or operators would remove healthy
+/// members.
 #[test]
 fn who_owns_nothing_sees_a_change_begin_and_end() {
     let one = layout(None, &[1]);
@@ -228,11 +229,12 @@ fn who_owns_nothing_sees_a_change_begin_and_end() {
     assert_eq!(waits(&known), Some(last));
     assert_eq!(known.hear(2, Progress::at(two.id())), [Effect::Publish]);
     assert_eq!((known.machine.live(), known.report()), (&[two][..], None));
-    // It would be the last to hear of the next one.
+    // A non-owner can never rule out that another change has begun.
     assert!(known.machine.is_changing());
 }
 
-/// Once its layout was kept no more, whoever owned nothing knew none.
+/// Node 3's last announcement names a layout that is no longer kept. A non-owner must still find
+/// the live layout.
 #[test]
 fn who_was_switched_off_while_it_left_is_not_asked_what_is_read() {
     let mut all = vec![layout(None, &[1])];
@@ -265,8 +267,8 @@ fn lost(node: u128) -> MemberEntry {
     }
 }
 
-/// An old owner dies in the middle of a change: nothing goes on until it is given up, and then all of it
-/// does, with the owners that are left.
+/// An old owner dies during a change. The change stalls until that owner is declared lost, and then
+/// completes with the others.
 #[test]
 fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
@@ -296,7 +298,7 @@ fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
     assert_eq!(known.machine.reads(), Some(&four));
 }
 
-/// It came, was asked, and went before anybody had noticed, so that nobody tells how that ended.
+/// The node is removed before the failure detector notices, so its syncs never report a result.
 #[test]
 fn an_exchange_with_a_node_that_is_declared_lost_is_not_waited_for() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
@@ -332,7 +334,8 @@ fn an_exchange_with_a_node_that_is_declared_lost_is_not_waited_for() {
     assert!(rest.contains(&Effect::Say(synced)), "{rest:?}");
 }
 
-/// Nobody was there to be given anything, so that was taken for done: the only copy went with who left.
+/// A transfer without recipients must not count as done, or the only copy would leave with its
+/// owner.
 #[test]
 fn a_layout_that_leaves_partitions_to_nobody_is_taken_back() {
     let one = layout(None, &[1]);
@@ -342,7 +345,7 @@ fn a_layout_that_leaves_partitions_to_nobody_is_taken_back() {
     known.progress.insert(NodeId(1), first);
     known.step(Input::Looked);
     known.step(Input::Settled(1));
-    // The newcomer writes to both, and dies before it has anything.
+    // The new node acknowledges the layout, and dies before it receives any data.
     let ready = Progress {
         acknowledged: two.id(),
         ..first
@@ -364,7 +367,7 @@ fn a_layout_that_leaves_partitions_to_nobody_is_taken_back() {
     assert!(!known.machine.is_changing());
 }
 
-/// What the third had missed was nowhere else once the first two had left.
+/// Otherwise, writes that node 3 missed would be lost when nodes 1 and 2 leave.
 #[test]
 fn who_leaves_gives_what_it_has_to_those_who_are_left() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
@@ -402,7 +405,8 @@ fn who_leaves_gives_what_it_has_to_those_who_are_left() {
     assert!(rest.contains(&Effect::Say(synced)), "{rest:?}");
 }
 
-/// The new ones had been given it, and died before anybody read there: it left with who had given it.
+/// The new owners die after the transfer and before reads switch, so the data is again only on the
+/// old owners.
 #[test]
 fn what_a_lost_node_was_given_is_given_to_those_who_are_left() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
@@ -481,7 +485,7 @@ fn who_stays_exchanges_only_where_a_write_could_be_on_too_few() {
     let all = wanted(&three, &two, NodeId(1), 2);
     let from_one = |need: &Need| need.count == 1 && !need.gives;
     assert!(all.len() == 64 && all.values().all(from_one));
-    // Who leaves gives those who stay what it has.
+    // The leaving node sends its data to both remaining nodes.
     let given = wanted(&three, &two, NodeId(3), 2);
     let to_both = |need: &Need| need.count == 2 && need.gives;
     assert!(given.len() == 64 && given.values().all(to_both));

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use crate::ring::{Capacity, Layout, Member, claim};
 use crate::types::NodeId;
 
-/// Rules that are wrong, for the model to catch.
+/// Injected bugs that the model must catch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Fault {
     #[default]
     None,
-    /// An exchange counts that began before all members wrote to the new layout.
+    /// Syncs start before all members write to the new layout.
     SyncBeforeAll,
-    /// The old layout is left as soon as this node reads by the new one.
+    /// The old layout is retired as soon as this node reads the new one.
     RetireEarly,
-    /// Reads go to owners that lack something.
+    /// Reads go to owners that have not synced.
     ReadUnsynced,
 }
 
@@ -29,7 +29,8 @@ fn member(number: u128) -> Member {
     }
 }
 
-/// The layout after `before` for these nodes; the first is that of one node.
+/// The layout that follows `before` with these nodes. Without `before`, a layout of only the first
+/// node.
 fn layout(before: Option<&Arc<Layout>>, nodes: &[u128]) -> Arc<Layout> {
     let members: Vec<Member> = nodes.iter().map(|node| member(*node)).collect();
     let made = match before {

@@ -1,8 +1,7 @@
 //! A randomized model test of rebalancing.
 //!
-//! Several members under chance: gossip that lags, writes that are long on their way, starts in the middle of
-//! a change, two commits of one number, disks that are full. After every read: what was acknowledged before it is
-//! there.
+//! It runs five members with lagging gossip, delayed writes, restarts during a change, conflicting
+//! commits and full disks. Every read must see all earlier acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::types::{NodeId, PartitionId};
 const NODES: u128 = 5;
 const W: usize = 2;
 
-/// Partitions that are written: of the others it is the same.
+/// The number of partitions that get writes. The others would behave alike.
 const WRITTEN: u64 = 6;
 
 struct Chance(u64);
@@ -30,7 +29,7 @@ impl Chance {
     }
 }
 
-/// What workers route by.
+/// The workers' routing table.
 #[derive(Clone, Default)]
 struct View {
     live: Vec<Arc<Layout>>,
@@ -43,9 +42,9 @@ struct Exchange {
     ticket: u64,
     partition: PartitionId,
     with: NodeId,
-    /// Which of the two gets
+    /// The recipient.
     to: NodeId,
-    /// what the other had when it began.
+    /// The sender's writes when the sync began.
     held: BTreeSet<u64>,
 }
 
@@ -53,14 +52,14 @@ struct Node {
     id: NodeId,
     machine: Transition,
     layouts: BTreeMap<u64, Arc<Layout>>,
-    /// With a stamp: the last that a member said counts.
+    /// Each member's latest announcement, with its timestamp.
     said: BTreeMap<NodeId, (u64, Progress)>,
     view: View,
     settling: Vec<(u64, u64)>,
     exchanges: Vec<Exchange>,
     holds: BTreeMap<PartitionId, BTreeSet<u64>>,
     up: bool,
-    /// It takes no writes, and shows what it has.
+    /// Its disk is full: it refuses writes, but serves reads.
     is_full: bool,
 }
 
@@ -68,7 +67,7 @@ struct Write {
     id: u64,
     by: NodeId,
     partition: PartitionId,
-    /// By the view of this number, and its newest layout.
+    /// The numbers of the coordinator's routing table and of its newest layout.
     view: (u64, u64),
     quorums: Vec<Vec<NodeId>>,
     on_its_way: Vec<NodeId>,
@@ -85,7 +84,7 @@ struct Cluster {
     stamps: u64,
     fault: Fault,
     changes: u64,
-    /// Who must hold more than there is room for gets a larger disk.
+    /// Whether a full node gets a larger disk when it must store more.
     has_disks: bool,
 }
 
@@ -218,7 +217,7 @@ impl Cluster {
         self.step(to, Input::Looked);
     }
 
-    /// An owner coordinates a write by its view.
+    /// An owner coordinates a write by its routing table.
     fn write(&mut self, at: usize) {
         let partition = PartitionId(self.chance.below(WRITTEN as usize) as u16);
         let node = &mut self.nodes[at];
@@ -244,7 +243,7 @@ impl Cluster {
         });
     }
 
-    /// One copy of a write arrives, or is given up.
+    /// Delivers or loses one copy of a write.
     fn deliver(&mut self) {
         let place = self.chance.below(self.writes.len());
         let Some(write) = self.writes.get_mut(place) else {
@@ -279,7 +278,7 @@ impl Cluster {
         }
     }
 
-    /// A member reads R owners: what of the acknowledged do they lack?
+    /// Reads R owners, and returns an error message if they all lack an acknowledged write.
     fn read(&mut self, at: usize) -> Option<String> {
         let partition = PartitionId(self.chance.below(WRITTEN as usize) as u16);
         let by = self.nodes[at].view.reads.clone()?;
@@ -326,7 +325,7 @@ impl Cluster {
         }
     }
 
-    /// An exchange ends; those of partitions that nobody writes take no time.
+    /// Ends one random sync, and all syncs of partitions that get no writes.
     fn exchange(&mut self, at: usize) {
         let empty = |one: &Exchange| u64::from(one.partition.0) >= WRITTEN;
         while let Some(place) = self.nodes[at].exchanges.iter().position(empty) {
@@ -405,7 +404,7 @@ impl Cluster {
         self.step(at, Input::Looked);
     }
 
-    /// One thing happens; what is wrong after it.
+    /// Runs one random event, and returns any violation.
     fn happen(&mut self, calm: bool) -> Option<String> {
         let at = self.chance.below(self.nodes.len());
         if !self.nodes[at].up {
@@ -433,7 +432,7 @@ impl Cluster {
         None
     }
 
-    /// Is nothing under way any more?
+    /// Whether all members have completed the change to the newest layout.
     fn is_done(&self) -> bool {
         let newest = self
             .nodes
@@ -449,7 +448,8 @@ impl Cluster {
     }
 }
 
-/// Runs a seed, perhaps with one full disk after the other: what was broken, and how many changes there were.
+/// Runs one seed, optionally filling each node's disk in turn. Returns any violation, and the
+/// number of changes.
 fn run(seed: u64, fault: Fault, fills_disks: bool) -> (Option<String>, u64) {
     let mut cluster = Cluster::new(seed, fault);
     for at in 0..cluster.nodes.len() {
@@ -487,7 +487,7 @@ fn what_was_acknowledged_is_read_throughout_changes() {
     assert!(changes > 20, "{changes} changes are too few to tell");
 }
 
-/// Nobody waits for a member that takes no writes, unless it is to hold more than it does.
+/// A read-only member stalls a change only if it must store more.
 #[test]
 fn a_full_disk_hides_nothing_and_stops_no_change() {
     for seed in 1..=12 {

@@ -1,7 +1,4 @@
 //! Tests of the wire format of seat messages.
-//!
-//! The bytes of seat messages: they come back as they were, nothing else is accepted, nothing
-//! panics, and version 1 is frozen.
 
 use proptest::prelude::*;
 
@@ -130,11 +127,11 @@ fn what_is_refused_says_why() {
     assert_eq!(decode(&[1, 9, 0]), Err(BadMessage::Kind(9)));
     let malformed: &[&[u8]] = &[
         &[],
-        // No partition; a partition past the last; something behind the end.
+        // No partition; a partition out of range; a trailing byte.
         &[1, 1, 0, 0],
         &[1, 4, 1, 0x80, 0x20, 0],
         &[1, 4, 1, 0, 0, 0],
-        // Served what was not yielded; a number spelt too long.
+        // A served partition that was not yielded; an overlong varint.
         &[1, 2, 0, 1, 0, 0, 1, 1, 0],
         &[1, 1, 0x80, 0, 1, 0, 0],
         // More runs than there are bytes.

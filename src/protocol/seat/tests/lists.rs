@@ -1,6 +1,6 @@
 //! Tests of the seat machine's effects.
 //!
-//! The machine by its whole effect lists: a start, a failover, a return, refusals, many partitions.
+//! They compare complete effect lists for startup, failover, handback, refusals and large rings.
 
 use super::{node, table};
 use crate::protocol::seat::{
@@ -118,7 +118,7 @@ fn a_first_owner_asks_waits_exchanges_and_is_seated() {
     let effects = step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     let asked = [Effect::Publish, send(2, claim(10)), send(3, claim(10))];
     assert_eq!(effects, asked);
-    // It has forgotten who serves, so it names the next owner until all have answered.
+    // It does not know the serving node, so it names the next owner that has not yielded.
     assert_eq!(seats.standing(P), elsewhere(2));
     let effects = step(&mut seats, 1, 11, heard(2, give(10, false)));
     assert_eq!(effects, [Effect::Publish, exchange(10, &[2])]);
@@ -134,8 +134,7 @@ fn a_first_owner_asks_waits_exchanges_and_is_seated() {
     assert_eq!(step(&mut seats, 4, 15, exchanged(10, 3)), []);
 }
 
-/// What it has lost it cannot stand for: it takes one owner more.
-/// The seat is drained: it serves on until whoever comes first now has claimed. Nobody else's claim begins anew.
+/// A drained seat keeps serving until the new first owner claims. No claim is renewed.
 #[test]
 fn another_order_of_the_same_owners_leaves_claims_as_they_are() {
     let mut seats = seat_of_three();
@@ -151,7 +150,7 @@ fn another_order_of_the_same_owners_leaves_claims_as_they_are() {
         assert_eq!(step(&mut seats, 0, 20, order(ids)), [Effect::Publish]);
         assert_eq!(seats.standing(P), standing);
     }
-    // Node 2 has yielded, at whatever place it stands: only the third would need the epoch of a write.
+    // Node 2's yield survives the reordering, so only writes to node 3 need a stamp.
     let map = seats.map();
     assert_eq!(map.stamp(P, node(2)), None);
     assert_eq!(map.stamp(P, node(3)), Some(epoch(10, 1)));
@@ -170,7 +169,7 @@ fn a_claimant_that_lacks_data_counts_the_others_alone() {
     assert_eq!(effects, [Effect::Publish, exchange(10, &[2, 3])]);
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 3 });
     assert_eq!(step(&mut seats, 3, 14, exchanged(10, 3)), []);
-    // Whole again, the one exchange is enough; and not when it is lost once more.
+    // After the rebuild, one sync is enough. After another data loss, it is not.
     let whole = Input::Lacks(Partitions::new());
     assert_eq!(step(&mut seats, 4, 15, whole), [Effect::Publish, seated()]);
     step(&mut seats, 5, 16, Input::Lacks(one()));
@@ -184,18 +183,18 @@ fn a_dead_seat_costs_one_detection_time() {
     let mut seats = Seats::new(node(2));
     step(&mut seats, 0, 5, layout(1, 3, 3, 2));
     let effects = step(&mut seats, 0, 11, heard(1, claim(10)));
-    // Promised by the seat's epoch; nobody served here.
+    // Node 2 promises the seat's epoch. It was not serving.
     assert_eq!(effects, [Effect::Publish, send(1, give(10, false))]);
     assert_eq!(seats.standing(P), elsewhere(1));
     let effects = step(&mut seats, 50, 20, Input::BelievedDown(node(1)));
     assert_eq!(effects, [Effect::Publish, send(3, claim(20))]);
-    // It coordinates at once, reading.
+    // It coordinates at once, but reads before each write.
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
     let effects = step(&mut seats, 51, 21, heard(3, give(20, false)));
     assert_eq!(effects, [Effect::Publish, exchange(20, &[3])]);
     let effects = step(&mut seats, 52, 22, exchanged(20, 3));
     assert_eq!(effects, [Effect::Publish, seated()]);
-    // The old seat is back: it is told, and later asks.
+    // The old seat returns. It receives our claim, and later makes its own.
     let effects = step(&mut seats, 60, 30, Input::BelievedUp(node(1)));
     assert_eq!(effects, [send(1, claim(20))]);
     let effects = step(&mut seats, 61, 31, heard(1, claim(30)));
@@ -241,7 +240,7 @@ fn an_earlier_claim_is_refused_with_the_later_epoch() {
     );
 }
 
-/// Whoever is named cannot be reached: the two see each other differently, and swap the seat once a second at most.
+/// The notice names an unreachable node, so the hold limits seat swaps to one a second.
 #[test]
 fn a_notice_unseats_and_the_seat_is_asked_for_again_later() {
     let mut seats = seat_of_three();
@@ -270,8 +269,9 @@ fn a_notice_unseats_and_the_seat_is_asked_for_again_later() {
     assert_eq!(effects, [Effect::Publish, send(3, claim(60))]);
 }
 
-/// Node 2 had claimed while it was cut off, reached node 3 alone, and dropped its claim once it heard of node 1 again. The
-/// first write after that showed it, much later: nodes 1 and 2 then named each other for a second, and no write was run.
+/// Node 2 claimed while it could reach only node 3, and dropped the claim when node 1 reappeared.
+/// Node 1 learns of the claim much later, from its next write. With a hold, nodes 1 and 2 would
+/// forward to each other for a second and run no write.
 #[test]
 fn a_seat_that_hears_of_a_dropped_claim_takes_its_partition_back_at_once() {
     let mut seats = seat_of_three();
@@ -394,7 +394,7 @@ fn a_replica_tells_the_writer_and_the_seat() {
     };
     let effects = step(&mut seats, 1, 12, wrote(Some(epoch(8, 1)), node(1)));
     assert_eq!(effects, [send(2, Message::Foreign { partitions: one() })]);
-    // A later epoch whose claim was lost: the write is as good as one.
+    // The claim for this later epoch was lost, so the write acts as the claim.
     let effects = step(&mut seats, 2, 13, wrote(Some(epoch(12, 1)), node(1)));
     assert_eq!(effects, [Effect::Publish, send(1, give(12, false))]);
 }
@@ -470,7 +470,7 @@ fn a_clock_that_went_back_claims_nothing() {
     assert_eq!(seats.deadline(), Some(MonoMs(HOLD_MS + RESEND_MS)));
 }
 
-/// A node that claims anew may stop the moment after: whoever comes next must not hold back for it.
+/// A node may stop right after it renews its claim. Its successor must not wait for the hold.
 #[test]
 fn whoever_follows_one_that_stops_takes_over_at_once() {
     let mut seats = Seats::new(node(2));
@@ -501,7 +501,7 @@ fn whoever_was_cut_off_hears_of_all_before_it_claims() {
     let due = seats.deadline().expect("it holds back").0;
     let effects = step(&mut seats, due, 22, Input::Ticked);
     assert_eq!((effects, seats.deadline()), (Vec::new(), None));
-    // It is not.
+    // The seat stays down.
     let mut seats = cut_off();
     let effects = step(&mut seats, due, 22, Input::Ticked);
     assert!(effects.contains(&send(3, claim(22))), "{effects:?}");

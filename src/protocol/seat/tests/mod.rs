@@ -1,5 +1,5 @@
-//! Tests of the seat: whole effect lists, the codec, and a model of clusters under faults, with
-//! planted bugs that the model must find.
+//! Tests of seats: exact effect lists, the codec, and a cluster model with faults and injected
+//! bugs.
 
 mod codec;
 mod lists;
@@ -9,20 +9,19 @@ mod sim;
 
 use crate::types::NodeId;
 
-/// A bug planted in the machine.
+/// A bug injected into the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// Correct.
     None,
-    /// Answers a claim with a yield and goes on as if it had not.
+    /// Yields to a claim, but keeps serving.
     ServeAfterYield,
-    /// Takes a start for a clean slate: what was promised before may be broken.
+    /// Starts with no promise, and so may break the promises made before the restart.
     TrustAfterRestart,
-    /// Takes each owner that yields again for one that has promised nobody else meanwhile.
+    /// Assumes that an owner that yields again has promised no other node in between.
     CountWhoForgot,
 }
 
-/// The node of a small number.
 fn node(id: u8) -> NodeId {
     NodeId(u128::from(id))
 }

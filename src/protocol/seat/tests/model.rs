@@ -1,14 +1,15 @@
 //! A randomized model test of seats.
 //!
-//! The model: random faults of every kind from a seed, then calm. Whatever happened, clean writes
-//! are in order; after the calm the first owners are seated and every increment is clean.
+//! Each run injects seeded random faults and then heals the cluster. Serialized (`clean`) writes
+//! must always be ordered. After healing, the first owners must be seated and every increment
+//! serialized.
 
 use proptest::prelude::*;
 
 use super::Fault;
 use super::sim::{Bug, Setting, Sim};
 
-/// What a run came to: increments acknowledged under chaos, and how many of them were clean.
+/// The number of increments acknowledged during the faults, and how many of them were serialized.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     acked: usize,
@@ -85,7 +86,8 @@ fn rough(nodes: u8, n: u8, w: u8) -> Setting {
     }
 }
 
-/// Runs seeds; at least some increments must have been clean, or the checker looks at nothing.
+/// Runs each seed. Over a quarter of the increments must be serialized, so that the check is not
+/// vacuous.
 fn runs(setting: Setting, seeds: std::ops::Range<u64>) {
     let mut all = Tally::default();
     for seed in seeds {
@@ -120,7 +122,8 @@ fn five_owners_do_too() {
 fn the_extreme_quorums_do_too() {
     runs(rough(3, 3, 3), 300..320);
     for seed in 320..340 {
-        // With W = 1 a claimant needs everybody: few writes are clean, and those are in order.
+        // With W = 1 a claimant needs all owners. Few writes are serialized, so check only their
+        // order.
         run(rough(3, 3, 1), seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
 }
@@ -138,7 +141,7 @@ proptest! {
     }
 }
 
-/// The number of the first seed that finds the bug, if one of so many does.
+/// The first seed below `seeds` whose run fails.
 fn found(setting: Setting, seeds: u64) -> Option<u64> {
     (0..seeds).find(|seed| run(setting, *seed).is_err())
 }

@@ -1,8 +1,7 @@
 //! Scenario tests of seats.
 //!
-//! The executions that made the seat necessary, by name: F9 and G4 of the counterexamples, a return
-//! without a fault, a change of layout without a fault (F11), and nodes that see each other
-//! differently.
+//! They cover the counterexamples that motivate seats (F9, G4, and the fault-free layout change
+//! F11), a handback, and nodes that disagree about reachability.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +36,7 @@ fn f9_a_first_owner_that_returns_does_not_answer_from_its_old_copy() {
     sim.run_until(2000);
     let away = traffic(&mut sim, 9, 5);
     sim.restart(0);
-    // Its hints are pending: nobody has sent it what it missed. It is asked at once.
+    // Its hints are still pending, so it lacks the missed writes when the next commands arrive.
     let back = traffic(&mut sim, 600, 5);
     sim.run_until(sim.now + 500);
     sim.exact(&back).unwrap();
@@ -105,13 +104,13 @@ fn f11_a_join_without_a_fault_coordinates_nothing_twice() {
 #[test]
 fn nodes_that_see_each_other_differently_swap_the_seat_once_a_second_at_most() {
     let mut sim = three();
-    // Only node 3 sees both: nodes 1 and 2 take each other for dead.
+    // Nodes 1 and 2 consider each other down. Node 3 reaches both.
     sim.cut(0, 1);
     sim.run_until(sim.now + 500);
     let before: usize = sim.messages.values().sum();
     let ops = traffic(&mut sim, 2000, 5);
     let spent = sim.messages.values().sum::<usize>() - before;
-    // Ten seconds: a claim and a yield per swap and link, what is told, and claims sent again.
+    // Ten seconds allow a claim and a yield per swap and link, plus reports and resent claims.
     assert!(spent < 200, "{spent} messages");
     let acked: BTreeSet<_> = ops
         .iter()

@@ -1,11 +1,13 @@
 //! A simulated cluster for seat tests.
 //!
-//! A cluster of seat machines under a simulated network, with one register per partition: a set of
-//! increments, whose reply is its size. One thread, one seed, everything drawn from it.
+//! Each partition holds one register: a set of increments, each of which returns the set's size.
+//! The run is single-threaded and determined by its seed.
 //!
-//! The checkers: clean increments of a partition are totally ordered by what they have seen and in
-//! real time; nobody is seated under an epoch at or below one that it has yielded to; no epoch seats
-//! two lives; what was acknowledged is at W owners.
+//! The checkers verify that:
+//! - the serialized increments of a partition have a total causal order that matches real time;
+//! - no node is seated under an epoch at or below one that it has yielded to;
+//! - no epoch seats two incarnations;
+//! - W owners hold every acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +17,11 @@ use crate::protocol::seat::{
 };
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
-/// A bug planted in the driver rather than in the machine.
+/// A bug injected into the driver rather than the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     None,
-    /// Exchanges are reported that did not take place.
+    /// Syncs are reported as finished without running.
     NoExchange,
     /// Replicas do not look at who sent a write.
     NoNotice,
@@ -168,11 +170,11 @@ struct Machine {
     hlc: u64,
     sets: Vec<Set>,
     down: BTreeSet<usize>,
-    /// The life that each other node was last seen in.
+    /// The last seen incarnation of each peer.
     lives: BTreeMap<usize, u32>,
-    /// Running exchanges: claim, what is left, with whom.
+    /// The running syncs: claim, remaining partitions and peer.
     exchanges: BTreeMap<usize, (Hlc, Partitions, usize)>,
-    /// The latest epoch it has yielded to, in any life.
+    /// The latest epoch that it has yielded to, in any incarnation.
     yielded: BTreeMap<u16, Epoch>,
     tick_at: Option<u64>,
 }
@@ -256,7 +258,7 @@ impl Sim {
         self.machines[at].seats.standing(PartitionId(partition))
     }
 
-    // The world.
+    // Faults and the network.
 
     pub(super) fn crash(&mut self, at: usize) {
         self.machines[at].alive = false;
@@ -276,7 +278,7 @@ impl Sim {
         machine.lives.clear();
         machine.exchanges.clear();
         machine.tick_at = None;
-        // The hybrid clock is leased: it starts above all that it has given out or heard.
+        // The hybrid clock is leased, so it restarts above every time that it issued or received.
         machine.hlc += 1000;
         self.give_layouts(at);
         self.detect_all();
@@ -319,14 +321,14 @@ impl Sim {
         }
     }
 
-    /// A node takes itself to have stood still.
+    /// Makes a node detect a stall.
     pub(super) fn wake(&mut self, at: usize) {
         if self.machines[at].alive {
             self.step(at, Input::StoodStill);
         }
     }
 
-    /// A detector errs: the truth comes a little later.
+    /// Makes `by` wrongly consider `of` down for a while.
     pub(super) fn suspect(&mut self, by: usize, of: usize) {
         if by != of && self.machines[by].alive && self.machines[by].down.insert(of) {
             self.believe(by, of, false);
@@ -534,7 +536,7 @@ impl Sim {
             self.step(at, input);
             return;
         }
-        // A later exchange takes the place of an earlier one that still runs.
+        // A new sync replaces a running one of the same partitions.
         for (_, left, other) in self.machines[at].exchanges.values_mut() {
             if *other == with {
                 *left = left.iter().filter(|p| !partitions.contains(*p)).collect();
@@ -683,7 +685,7 @@ impl Sim {
                     let hops = hops + 1;
                     self.send(at, to, &Packet::Forward { op, hops });
                 } else if self.ops[op].tries < 300 {
-                    // Refused unexecuted: it may be tried again.
+                    // The command was refused without running, so it can be retried.
                     self.ops[op].tries += 1;
                     self.schedule(10, Event::Start { op });
                 }
@@ -823,7 +825,7 @@ impl Sim {
         }
     }
 
-    /// All that must hold whatever happened.
+    /// Checks the invariants that must hold under any faults.
     pub(super) fn verdict(&self) -> Result<(), String> {
         if let Some(wrong) = &self.wrong {
             return Err(wrong.clone());
@@ -859,7 +861,8 @@ impl Sim {
         Ok(())
     }
 
-    /// Every one of `ops` was acknowledged, and all are in order, clean or handed over.
+    /// Checks that all of `ops` were acknowledged and are ordered, including those in flight during
+    /// a handover.
     pub(super) fn exact(&self, ops: &[usize]) -> Result<(), String> {
         self.verdict()?;
         if let Some(a) = ops.iter().find(|a| self.ops[**a].acked.is_none()) {
@@ -887,7 +890,7 @@ impl Sim {
         self.machines[at].alive
     }
 
-    /// Who is seated in `partition`.
+    /// The live nodes that are seated in `partition`.
     pub(super) fn seats_of(&self, partition: u16) -> Vec<usize> {
         (0..self.machines.len())
             .filter(|at| self.machines[*at].alive)
@@ -895,7 +898,8 @@ impl Sim {
             .collect()
     }
 
-    /// When everything reaches everything and time has passed, the first owner is seated, alone.
+    /// Checks that each partition's first owner is its only seat, as it must be in a settled
+    /// cluster.
     pub(super) fn quiescent(&self) -> Result<(), String> {
         for partition in 0..self.setting.partitions {
             let first = place(self.layouts[0][usize::from(partition)][0]);
