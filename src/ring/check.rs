@@ -1,5 +1,6 @@
-//! The validator: walks every partition of a layout before it can be committed, whoever made it, and
-//! says what is wrong with it; and the warnings that a plan prints beside a layout which is right.
+//! Layout validation, and the warnings that a plan shows for a valid layout.
+//!
+//! Every layout is validated before it is committed, whichever node computed it.
 
 use std::fmt;
 
@@ -12,56 +13,56 @@ use crate::types::{NodeId, PartitionId};
 /// A rule that a layout breaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// The number of partitions is no power of two from 64 to 4096, or n is 0.
+    /// The number of partitions is not a power of two from 64 to 4096, or n is 0.
     Shape,
-    /// Nobody, too many, or not each once and by id.
+    /// The member list is empty, too long, not sorted by ID, or has duplicates.
     Members,
-    /// The lists of owners do not hold as many as there are partitions times replicas.
+    /// The total number of owners is not partitions × replicas.
     Length {
-        /// Owners in all lists.
+        /// The actual number.
         found: usize,
-        /// What there should be.
+        /// The expected number.
         wanted: usize,
     },
     /// A partition has too many or too few owners.
     Replicas {
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
-        /// How many it has.
+        /// The actual number of owners.
         found: usize,
-        /// How many it should have.
+        /// The expected number.
         wanted: usize,
     },
-    /// An owner is no member.
+    /// An owner is not a member.
     Unknown {
-        /// Of which partition.
+        /// The partition.
         partition: PartitionId,
-        /// The place in the list of members that does not exist.
+        /// The member index, which is out of range.
         place: u16,
     },
     /// One node owns a partition twice.
     Repeated {
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
-        /// Which node.
+        /// The repeated owner.
         node: NodeId,
     },
     /// A zone holds more or fewer replicas of a partition than it must.
     Zone {
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
-        /// Which zone.
+        /// The zone.
         zone: Box<str>,
-        /// What it holds.
+        /// The actual number of replicas.
         found: u16,
-        /// The least.
+        /// The minimum allowed.
         least: u16,
-        /// The most.
+        /// The maximum allowed.
         most: u16,
     },
-    /// A node's load is not what its capacity says.
+    /// A node's load differs from its quota.
     Load {
-        /// Which node.
+        /// The node.
         node: NodeId,
         /// Replicas that it holds.
         found: u32,
@@ -70,46 +71,46 @@ pub enum Violation {
     },
     /// A node is first owner too often or too rarely.
     First {
-        /// Which node.
+        /// The node.
         node: NodeId,
-        /// How often it is.
+        /// The number of partitions in which it is first.
         found: u32,
-        /// The least.
+        /// The minimum allowed.
         least: u32,
-        /// The most.
+        /// The maximum allowed.
         most: u32,
     },
 }
 
-/// What an operator should know about a layout that keeps all rules.
+/// A drawback of a valid layout that the operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
     /// There are fewer replicas than wanted.
     FewNodes {
-        /// Members.
+        /// The number of members.
         members: usize,
         /// Wanted replicas.
         n: u8,
     },
     /// Some replicas share a zone.
     FewZones {
-        /// Zones.
+        /// The number of zones.
         zones: usize,
         /// Wanted replicas.
         n: u8,
     },
-    /// Zones, or too few nodes, keep a node's load from what its capacity asks for.
+    /// A node's load is out of proportion to its capacity, because of zones or too few nodes.
     Capacity {
-        /// Which node.
+        /// The node.
         node: NodeId,
         /// Replicas that it holds.
         holds: u32,
         /// Replicas in proportion to its capacity, rounded.
         fair: u32,
     },
-    /// Capacities differ, and every member holds everything all the same.
+    /// Capacities differ but have no effect, because every member holds every partition.
     Weightless {
-        /// Members.
+        /// The number of members.
         members: usize,
         /// Wanted replicas.
         n: u8,
@@ -117,7 +118,7 @@ pub enum Warning {
 }
 
 impl Warning {
-    /// In words, with the names that nodes have.
+    /// Formats the warning, using `name` to name nodes.
     pub fn told(&self, name: impl Fn(NodeId) -> String) -> String {
         match self {
             Self::FewNodes { members, n } => format!(
@@ -145,7 +146,7 @@ impl fmt::Display for Warning {
 }
 
 impl Layout {
-    /// Walks every partition and every member. Everything that is wrong, or nothing.
+    /// Checks every partition and member, and returns all violations.
     pub fn validate(&self) -> Result<(), Vec<Violation>> {
         let mut found = Vec::new();
         let in_range = (PARTITIONS_MIN..=PARTITIONS_MAX).contains(&self.partitions);
@@ -169,7 +170,7 @@ impl Layout {
         for partition in self.every_partition() {
             self.walk(partition, &zones, &mut found);
         }
-        // Loads mean something only in lists that are right.
+        // Loads are meaningful only if the owner lists are valid.
         if found.is_empty() {
             self.weigh(&zones, &mut found);
         }
@@ -219,7 +220,8 @@ impl Layout {
         }
     }
 
-    /// Replicas of each member, and of how many of them it is first owner.
+    /// For each member, the number of its replicas, and of the partitions in which it is first
+    /// owner.
     fn loads(&self) -> (Vec<u32>, Vec<u32>) {
         let mut held = vec![0u32; self.members.len()];
         let mut first = held.clone();
@@ -241,7 +243,7 @@ impl Layout {
 
     fn weigh(&self, zones: &Zones, found: &mut Vec<Violation>) {
         let (held, first) = self.loads();
-        // Quotas prefer what is held: loads that are in proportion are their own quotas.
+        // Ties favour the current loads, so proportional loads equal their quotas.
         let quotas = quotas(&self.members, zones, self.partitions, self.replicas, &held);
         let loads = held.iter().zip(quotas).zip(first);
         for (member, ((held, quota), first)) in self.members.iter().zip(loads) {
@@ -264,7 +266,7 @@ impl Layout {
         }
     }
 
-    /// What a plan should print beside this layout.
+    /// The warnings that a plan should show for this layout.
     pub fn warnings(&self) -> Vec<Warning> {
         let mut found = Vec::new();
         let (members, n) = (self.members.len(), self.n);
@@ -272,7 +274,7 @@ impl Layout {
             found.push(Warning::FewNodes { members, n });
         }
         let zones = Zones::new(&self.members, self.replicas).all.len();
-        // One zone for all is how a cluster without zones looks.
+        // A single zone means that the cluster does not use zones.
         if zones > 1 && zones < usize::from(n).min(members) {
             found.push(Warning::FewZones { zones, n });
         }
@@ -289,7 +291,7 @@ impl Layout {
         for (member, holds) in self.members.iter().zip(self.loads().0) {
             let share = replicas * u64::from(member.capacity.thousandths());
             let fair = (share + all / 2) / all.max(1);
-            // One replica is rounding, one in twenty the balance that equal nodes are promised.
+            // Allow one replica for rounding, or the 5 % imbalance that equal nodes may have.
             if u64::from(holds).abs_diff(fair) > (fair / 20).max(1) {
                 found.push(Warning::Capacity {
                     node: member.id,

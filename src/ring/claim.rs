@@ -1,4 +1,5 @@
-//! The claim: from a layout and the members to be, the next layout. A pure function.
+//! Computes the next layout from the previous one and the new members. This is unrelated to
+//! claiming a seat.
 //!
 //! ```text
 //!            replicas              0 if it holds one, else 1         quota
@@ -6,16 +7,16 @@
 //!                        └───────────▲ at most `most`, at least `least` a zone
 //! ```
 //!
-//! 1. Quotas: how many replicas each member is to hold (`quota.rs`).
-//! 2. Placement: the cheapest flow through the network above, a unit of flow being a replica and its
-//!    cost 1 if it has to be moved there (`flow.rs`). The shares `quota / Q` are a flow if parts of
-//!    replicas were allowed, so a whole one exists: a claim never gets stuck. Cheapest means that no
-//!    layout with these quotas moves fewer.
-//! 3. Order: who stays keeps its place on the list, who comes takes the place of who goes, and first
-//!    places are balanced (`order.rs`).
+//! 1. Quotas: decide how many replicas each member gets (`quota.rs`).
+//! 2. Placement: find a minimum-cost flow through the network above (`flow.rs`). A unit of flow is
+//!    a replica, and costs 1 if it must move. The shares `quota / Q` form a fractional flow, so an
+//!    integral flow exists and placement always succeeds. No layout with these quotas moves fewer
+//!    replicas.
+//! 3. Order: remaining owners keep their positions, and new owners fill the vacated ones. First
+//!    positions are then balanced (`order.rs`).
 //!
-//! The least that any claim must move is `sum over nodes of max(0, quota - held)`, and, where zones
-//! changed, at least the replicas that are in no legal place any more.
+//! Any change must move at least `sum over nodes of max(0, quota - held)` replicas. If zones
+//! changed, it must also move every replica whose placement is no longer valid.
 
 use thiserror::Error;
 
@@ -26,45 +27,46 @@ use super::zones::Zones;
 use super::{Layout, MEMBERS_MAX, Member, Violation, ZONE_BYTES_MAX, order};
 use crate::types::{NodeId, PartitionId};
 
-/// Why there is no next layout. Nothing has changed.
+/// An error in computing a layout.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ClaimError {
-    /// Nobody would own anything.
+    /// The member list is empty.
     #[error("a layout needs a member")]
     NoMembers,
     /// More than [`MEMBERS_MAX`].
     #[error("{members} members exceed the limit of {MEMBERS_MAX}")]
     TooManyMembers {
-        /// How many there are.
+        /// The number of members.
         members: usize,
     },
     /// One node is named twice.
     #[error("node {node} is listed twice")]
     Repeated {
-        /// Which.
+        /// The repeated node.
         node: NodeId,
     },
     /// A zone's name is longer than [`ZONE_BYTES_MAX`].
     #[error("the zone of node {node} has more than {ZONE_BYTES_MAX} bytes")]
     ZoneTooLong {
-        /// Whose zone.
+        /// The node in that zone.
         node: NodeId,
     },
     /// n is 0.
     #[error("n must be at least 1")]
     NoReplicas,
-    /// Not a power of two in the bounds of a ring.
+    /// The number of partitions is out of range, or not a power of two.
     #[error("{partitions} partitions: must be a power of two from 64 to 4096")]
     Partitions {
-        /// How many were asked for.
+        /// The requested number.
         partitions: u16,
     },
-    /// The layout came out wrong: a defect of the claim, found before it could be committed.
+    /// The computed layout failed validation. This is a bug in the algorithm.
     #[error("the computed layout is invalid: {0:?}")]
     Broken(Vec<Violation>),
 }
 
-/// The layout after `previous` for these members, in any order, and `n` wanted replicas.
+/// Computes the layout that follows `previous`, for `n` wanted replicas. `members` may be in any
+/// order.
 pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, ClaimError> {
     let members = checked(members, n)?;
     let replicas = members.len().min(n.into()) as u16;
@@ -109,7 +111,7 @@ pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, Cla
     Ok(layout)
 }
 
-/// The members, sorted by id, if they can be members of a layout.
+/// Validates the arguments, and returns the members sorted by ID.
 fn checked(members: &[Member], n: u8) -> Result<Vec<Member>, ClaimError> {
     if n == 0 {
         return Err(ClaimError::NoReplicas);
@@ -136,7 +138,7 @@ fn checked(members: &[Member], n: u8) -> Result<Vec<Member>, ClaimError> {
     Ok(sorted)
 }
 
-/// The owners in the previous layout, as places among the new members; none for who leaves.
+/// Each partition's previous owners, as indexes into `members`. An owner that leaves is `None`.
 fn kept_places(previous: &Layout, members: &[Member]) -> Vec<Vec<Option<u16>>> {
     let place = |id: NodeId| {
         let place = members.binary_search_by_key(&id, |member| member.id);
@@ -154,7 +156,7 @@ fn kept_places(previous: &Layout, members: &[Member]) -> Vec<Vec<Option<u16>>> {
         .collect()
 }
 
-/// What a placement is found from.
+/// The inputs of the placement step.
 struct Ring<'a> {
     members: &'a [Member],
     zones: &'a Zones,
@@ -174,7 +176,7 @@ struct Choice {
     member: u16,
 }
 
-/// The members of each partition, in the order of its draw.
+/// Chooses the owners of each partition, in a pseudorandom order.
 fn place(ring: &Ring<'_>) -> Vec<Vec<u16>> {
     let crowded = ring.zones.all.iter().filter(|zone| zone.members.len() > 1);
     let per_partition = 1 + crowded.count();
@@ -185,7 +187,7 @@ fn place(ring: &Ring<'_>) -> Vec<Vec<u16>> {
         // At most the number of partitions, 4096.
         network.edge(member, SINK, *quota as u16, 0);
     }
-    // Partitions in an order of their own: who joins takes them from all over the ring.
+    // Shuffle the partitions, so that a joining node takes them from all over the ring.
     let mut order: Vec<u16> = (0..partitions as u16).collect();
     order.sort_by_key(|partition| of_partition(PartitionId(*partition)));
     let mut choices = Vec::with_capacity(partitions * members);
@@ -206,8 +208,7 @@ fn place(ring: &Ring<'_>) -> Vec<Vec<u16>> {
     placed
 }
 
-/// The part of the network that is one partition's, its vertices numbered from `vertex`. Returns the
-/// number after them.
+/// Adds one partition's vertices and edges, numbered from `vertex`. Returns the next free vertex.
 fn connect(
     ring: &Ring<'_>,
     network: &mut Network,
@@ -239,7 +240,7 @@ fn connect(
     zones.sort_by_cached_key(|zone| zone.members.first().map(|first| drawn(*first)));
     for zone in zones {
         let from = if let [_] = *zone.members {
-            // One member: no vertex between.
+            // A zone with one member needs no vertex of its own.
             if zone.least == 1 { SOURCE } else { free }
         } else {
             let from = vertex;
@@ -257,7 +258,7 @@ fn connect(
     vertex
 }
 
-/// The list of a partition: who stays keeps its place, who comes takes one that is free.
+/// Orders a partition's owners. Remaining owners keep their positions, and new ones fill the gaps.
 fn in_order(kept: &[Option<u16>], placed: Vec<u16>) -> Vec<u16> {
     let replicas = placed.len();
     let mut coming = Vec::new();

@@ -1,4 +1,5 @@
-//! Layout encoding, version 1. Frozen: `tests/fixtures/layout_v1_*.hex` must open for ever.
+//! Layout encoding, version 1. The format is frozen: `tests/fixtures/layout_v1_*.hex` must always
+//! decode.
 //!
 //! ```text
 //!  version 1 (1)   number (8)   parent's hash (16)   n (1)   partitions (2)   members (2)
@@ -6,8 +7,8 @@
 //!  each partition:   min(n, members) owners, places in the list of members (2 each)
 //! ```
 //!
-//! Integers are little-endian and of fixed width, so that a layout has one spelling only. Decoding is
-//! total and says that the bytes *are* a layout; whether it is a good one, [`Layout::validate`] says.
+//! Integers are little-endian and fixed-width, so each layout has exactly one encoding. The decoder
+//! never panics, and checks only the structure. [`Layout::validate`] checks the placement.
 
 use thiserror::Error;
 
@@ -18,19 +19,19 @@ use crate::types::NodeId;
 
 const VERSION: u8 = 1;
 
-/// Why bytes are no layout.
+/// An error in decoding a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadLayout {
-    /// There should be more of them.
+    /// The input ends too early.
     #[error("the layout is truncated")]
     Truncated,
-    /// There should be fewer.
+    /// The input has trailing bytes.
     #[error("unexpected bytes after the layout")]
     Trailing,
-    /// Written by a later program.
+    /// The format version is unknown, as when a later release wrote it.
     #[error("unknown layout version {0}")]
     Version(u8),
-    /// A field holds what no layout has; its name is inside.
+    /// The named field has an invalid value.
     #[error("the layout has an invalid {0}")]
     Field(&'static str),
 }
@@ -46,7 +47,7 @@ pub fn encode(layout: &Layout, out: &mut Vec<u8>) {
     for member in &layout.members {
         out.extend_from_slice(&member.id.0.to_le_bytes());
         out.extend_from_slice(&member.capacity.thousandths().to_le_bytes());
-        // Whoever makes a layout has checked the length: claim, found and decode.
+        // `claim`, `Layout::found` and `decode` all enforce this length.
         debug_assert!(member.zone.len() <= ZONE_BYTES_MAX);
         out.push(member.zone.len() as u8);
         out.extend_from_slice(member.zone.as_bytes());

@@ -1,12 +1,12 @@
-//! Cheapest largest flow through a small network: what a claim that must not get stuck stands on.
+//! A minimum-cost maximum flow solver for replica placement.
 //!
-//! The primal-dual method: prices (potentials) of the vertices by Dijkstra; then as much flow as the
-//! edges of no reduced cost let through, by Dinic's layered search; then new prices. Costs are small
-//! whole numbers, so that there are few rounds. An edge that carries flow can give it back: a search
-//! that ends in a full member shifts replicas of others to make room, however long the chain.
+//! It uses the primal-dual method. Each round computes vertex prices (potentials) with Dijkstra's
+//! algorithm, then saturates the edges of zero reduced cost with Dinic's. Costs are small integers,
+//! so there are few rounds. Reverse edges let a path undo earlier flow, so a full member can make
+//! room by shifting replicas along a chain of any length.
 //!
-//! Always true: no edge with room left has a negative reduced cost. That is the proof that no other
-//! flow of this size costs less, and [`Network::is_cheapest`] checks it.
+//! Invariant: no edge with residual capacity has a negative reduced cost. This proves that no flow
+//! of the same size costs less. [`Network::is_cheapest`] checks it.
 
 #![allow(
     clippy::indexing_slicing,
@@ -16,14 +16,14 @@
 
 const UNREACHED: u32 = u32::MAX;
 
-/// A directed network under construction or at work.
+/// A directed flow network, with the solver's state.
 pub(super) struct Network {
     vertices: usize,
-    /// Head of each half-edge; edge 2k goes forward, edge 2k + 1 is its way back.
+    /// The head of each half-edge. Half-edge 2k is a forward edge, and 2k + 1 is its reverse.
     to: Vec<u32>,
-    /// What each half-edge can still carry.
+    /// The residual capacity of each half-edge.
     room: Vec<u16>,
-    /// Cost of one unit on edge 2k; on its way back it is refunded.
+    /// The unit cost of each forward edge. Its reverse has the negated cost.
     costs: Vec<i8>,
     /// Half-edges by tail, in the order in which they were added; `starts[v]..starts[v + 1]` are v's.
     starts: Vec<u32>,
@@ -36,7 +36,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// A network of so many vertices and no edge.
+    /// Creates a network without edges.
     pub(super) fn new(vertices: usize) -> Self {
         Self {
             vertices,
@@ -51,7 +51,7 @@ impl Network {
         }
     }
 
-    /// Adds an edge that can carry `room` at a cost of `cost` (0 or more) a unit. Returns its name.
+    /// Adds an edge with capacity `room` and a non-negative unit cost, and returns its ID.
     pub(super) fn edge(&mut self, from: u32, to: u32, room: u16, cost: i8) -> u32 {
         assert!((from.max(to) as usize) < self.vertices && cost >= 0);
         let edge = self.to.len() as u32;
@@ -61,12 +61,12 @@ impl Network {
         edge
     }
 
-    /// What flows through an edge.
+    /// The flow through an edge.
     pub(super) fn carried(&self, edge: u32) -> u16 {
         self.room[(edge ^ 1) as usize]
     }
 
-    /// Sends as much as can be sent, as cheaply as that can be, and returns how much.
+    /// Computes a minimum-cost maximum flow, and returns its size.
     pub(super) fn run(&mut self, source: u32, sink: u32) -> u64 {
         self.index();
         let mut sent = 0;
@@ -78,7 +78,7 @@ impl Network {
         sent
     }
 
-    /// Has each edge with room left a reduced cost of 0 or more?
+    /// Whether every edge with residual capacity has a non-negative reduced cost.
     pub(super) fn is_cheapest(&self) -> bool {
         (0..self.to.len() as u32).all(|edge| {
             let tail = self.to[(edge ^ 1) as usize];
@@ -114,8 +114,8 @@ impl Network {
         self.starts[vertex as usize]..self.starts[vertex as usize + 1]
     }
 
-    /// New prices, after which the cheapest way to the sink has no reduced cost. False: there is no
-    /// way left. Dijkstra with a list for each distance.
+    /// Updates the prices so that the cheapest path to the sink has zero reduced cost. Returns
+    /// false if no path remains. Uses Dijkstra's algorithm with one bucket per distance.
     fn price(&mut self, source: u32, sink: u32) -> bool {
         let mut distances = vec![UNREACHED; self.vertices];
         let mut queues: Vec<Vec<u32>> = vec![vec![source]];
@@ -158,7 +158,8 @@ impl Network {
         self.room[edge as usize] > 0 && self.reduced(tail, edge) == 0
     }
 
-    /// Levels of the vertices by open edges. False: the sink cannot be reached by them.
+    /// Assigns breadth-first levels over the open edges. Returns false if they do not reach the
+    /// sink.
     fn layer(&mut self, source: u32, sink: u32) -> bool {
         self.levels.fill(UNREACHED);
         self.levels[source as usize] = 0;
@@ -180,7 +181,8 @@ impl Network {
         self.levels[sink as usize] != UNREACHED
     }
 
-    /// Fills the layered network: every shortest way by open edges, until each has a full edge.
+    /// Sends a blocking flow, which saturates an edge on every shortest open path. Returns its
+    /// size.
     fn push(&mut self, source: u32, sink: u32) -> u64 {
         let mut sent = 0;
         let mut path: Vec<u32> = Vec::new();
@@ -188,7 +190,7 @@ impl Network {
         loop {
             if vertex == sink {
                 sent += u64::from(self.fill(&path));
-                // Go on from where the first edge is full now.
+                // Continue from the tail of the first saturated edge.
                 let full = path.iter().position(|edge| self.room[*edge as usize] == 0);
                 let full = full.unwrap_or_default();
                 vertex = self.to[(path[full] ^ 1) as usize];
@@ -197,7 +199,7 @@ impl Network {
                 path.push(edge);
                 vertex = self.to[edge as usize];
             } else if let Some(edge) = path.pop() {
-                // A dead end: never again in this layering.
+                // Exclude this dead end until the levels are recomputed.
                 self.levels[vertex as usize] = UNREACHED;
                 vertex = self.to[(edge ^ 1) as usize];
                 self.next[vertex as usize] += 1;
@@ -238,8 +240,8 @@ mod tests {
 
     use super::*;
 
-    /// Cost of each amount of flow, by the cheapest single ways one after the other (Bellman-Ford):
-    /// slow and plain.
+    /// A slow, simple reference: successive shortest paths by Bellman-Ford. Returns the flow and
+    /// its cost.
     fn oracle(
         vertices: usize,
         edges: &[(u32, u32, u16, i8)],
@@ -281,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_full_vertex_makes_room() {
-        // The cheap way 0-2-4-1 must be given back in part for both units to pass.
+        // The cheap path 0-2-4-1 must be partly undone for both units to pass.
         let mut network = Network::new(6);
         for (from, to, cost) in [
             (0, 2, 0),
@@ -301,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_dear_flow_is_told_from_a_cheap_one() {
-        // Negative control: a unit sent by the dear one of two ways, by hand.
+        // Move the unit to the more expensive of two parallel edges.
         let mut network = Network::new(3);
         network.edge(0, 2, 1, 0);
         let cheap = network.edge(2, 1, 1, 0);

@@ -1,8 +1,8 @@
-//! A layout: one numbered version of "which nodes own which partition", immutable.
+//! A layout: an immutable, numbered assignment of partitions to nodes.
 //!
-//! Members are sorted by id, owners are places in that list, so that a layout of 256 partitions and
-//! three replicas is 1.5 KiB of owners. Its hash is that of its encoded bytes, parent included:
-//! equal hashes mean equal layouts with equal pasts.
+//! Members are sorted by ID, and owners are indexes into that list. With 256 partitions and three
+//! replicas, the owners take 1.5 KiB. The hash covers the encoded layout, including its parent's
+//! hash, so equal hashes mean equal layouts with equal ancestry.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -13,16 +13,17 @@ use super::claim::ClaimError;
 use super::{Member, PARTITIONS_MAX, PARTITIONS_MIN, ZONE_BYTES_MAX, encode};
 use crate::types::{NodeId, PartitionId};
 
-/// The key of layout hashes. Fixed and public: the hash settles ties and names plans; whoever may
-/// commit layouts needs no collisions to do harm.
+/// The key of layout hashes. It can be public, because the hash only breaks ties and identifies
+/// plans. An attacker who can commit layouts needs no collision to do harm.
 const HASH_KEY: &[u8; 16] = b"dynamo layout v1";
 
-/// Which layout: its number, and its hash, since two may have been committed under one number.
+/// Identifies a layout. The number alone is not enough, because two layouts can be committed under
+/// one number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LayoutId {
-    /// Counts layouts of the cluster.
+    /// The layout's sequence number in the cluster.
     pub number: u64,
-    /// Of its content, its past included.
+    /// The hash of its content and ancestry.
     pub hash: [u8; 16],
 }
 
@@ -34,7 +35,7 @@ pub struct Layout {
     pub(super) n: u8,
     pub(super) partitions: u16,
     pub(super) members: Box<[Member]>,
-    /// Replicas of each partition: how many owners stand side by side.
+    /// The number of entries per partition in `owners`.
     pub(super) replicas: u16,
     /// The owners of partition 0, first owner first, then those of partition 1, and so on.
     pub(super) owners: Box<[u16]>,
@@ -81,7 +82,7 @@ impl Layout {
         Ok(first.hashed())
     }
 
-    /// The same with its hash set.
+    /// Returns the layout with its hash computed.
     pub(super) fn hashed(mut self) -> Self {
         let mut bytes = Vec::new();
         encode(&self, &mut bytes);
@@ -91,7 +92,7 @@ impl Layout {
         self
     }
 
-    /// The same members with the same partitions, as the layout after `newest`.
+    /// A copy of this layout that succeeds `newest`. Committing it rolls a change back.
     #[must_use]
     pub fn again(&self, newest: &Self) -> Self {
         let next = Self {
@@ -110,7 +111,7 @@ impl Layout {
         }
     }
 
-    /// Which version this is: 1 for the founder's, then one more with each change.
+    /// The sequence number. It starts at 1 and rises by one with each change.
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -120,7 +121,7 @@ impl Layout {
         self.hash
     }
 
-    /// Hash of the layout that this one was claimed from; zeros for layout 1.
+    /// The hash of the preceding layout, or zeros for layout 1.
     pub fn parent(&self) -> [u8; 16] {
         self.parent
     }
@@ -135,7 +136,7 @@ impl Layout {
         usize::from(self.n).min(self.members.len())
     }
 
-    /// The members, by id.
+    /// The members, sorted by ID.
     pub fn members(&self) -> &[Member] {
         &self.members
     }
@@ -156,7 +157,7 @@ impl Layout {
         places.filter_map(|place| self.members.get(usize::from(*place)).map(|m| m.id))
     }
 
-    /// Does this node own the partition?
+    /// Whether `node` owns the partition.
     pub fn owns(&self, node: NodeId, partition: PartitionId) -> bool {
         self.place(node)
             .is_some_and(|place| self.places(partition).contains(&place))
@@ -174,14 +175,14 @@ impl Layout {
         (0..self.partitions).map(PartitionId)
     }
 
-    /// The owners of a partition as places in the list of members.
+    /// The owners of a partition, as indexes into the member list.
     pub(super) fn places(&self, partition: PartitionId) -> &[u16] {
         let width = usize::from(self.replicas);
         let from = usize::from(partition.0) * width;
         self.owners.get(from..from + width).unwrap_or_default()
     }
 
-    /// The place of a node in the list of members.
+    /// The index of a node in the member list.
     pub(super) fn place(&self, id: NodeId) -> Option<u16> {
         let place = self.members.binary_search_by_key(&id, |member| member.id);
         place.ok().map(|place| place as u16)

@@ -1,18 +1,19 @@
-//! Who can own partitions: a node with its zone and capacity, and the limits of a ring.
+//! A member of a layout, with its zone and capacity, and the limits of a ring.
 
 use crate::types::NodeId;
 
-/// Members of one layout. A cluster of this size at the most partitions has three replicas a node;
-/// more nodes want more partitions than there may be.
+/// The maximum members of a layout. Even with the most partitions, N = 3 then leaves only three
+/// replicas per node.
 pub const MEMBERS_MAX: usize = 4096;
 
-/// Bytes of a zone's name: its length is one byte of an encoded layout.
+/// The maximum length of a zone's name, which the encoding stores in one byte.
 pub const ZONE_BYTES_MAX: usize = 255;
 
 /// The fewest partitions: fewer than this cannot be spread evenly over a dozen nodes.
 pub const PARTITIONS_MIN: u16 = 64;
 
-/// The most partitions: four slots each; more would make hash trees and layouts large for nothing.
+/// The maximum number of partitions, with four slots each. More would only enlarge Merkle trees and
+/// layouts.
 pub const PARTITIONS_MAX: u16 = 4096;
 
 /// The greatest capacity, 1000.0: the configuration's bound for `node.capacity`.
@@ -24,7 +25,7 @@ pub const CAPACITY_MAX: u32 = 1_000_000;
 pub struct Capacity(u32);
 
 impl Capacity {
-    /// 1.0, what a node has unless it says otherwise.
+    /// The default capacity, 1.0.
     pub const ONE: Self = Self(1000);
 
     /// A capacity in thousandths; none for 0 and for more than [`CAPACITY_MAX`].
@@ -47,7 +48,7 @@ impl Capacity {
 pub struct Member {
     /// The node.
     pub id: NodeId,
-    /// What fails together: replicas of a partition are in distinct zones where that can be.
+    /// Its failure domain. The replicas of a partition go to distinct zones where possible.
     pub zone: Box<str>,
     /// Its share of the load, relative to the others.
     pub capacity: Capacity,

@@ -1,17 +1,18 @@
-//! The ring: which nodes own which partition, as numbered layouts, and whom to ask in which order.
-//! Pure values: the same inputs give the same bytes on every machine.
+//! The ring: numbered layouts that assign partitions to nodes, and each partition's preference
+//! list. Everything here is deterministic: the same inputs give the same bytes on every machine.
 //!
 //! ```text
 //!  key ─ slot ─ partition ──▶ owners (distinct nodes, distinct zones) ──▶ fallbacks, zone by zone
 //!                             └────────────── preference list ─────────────────────────────┘
-//!  layout k ── claim(members, n) ──▶ layout k + 1        least moves, load as capacities say
+//!  layout k ── claim(members, n) ──▶ layout k + 1        fewest moves, load in line with capacity
 //! ```
 //!
-//! The paper's partitioning "strategy 3" (section 6.2): Q equal parts, placed apart from each other
-//! (sections 4.2 and 4.3). `docs/internals/ring.md` tells how a claim works and what it reaches.
+//! This is "strategy 3" of the Dynamo paper (section 6.2): Q equal partitions, each replicated on
+//! distinct nodes (sections 4.2 and 4.3). `docs/internals/ring.md` describes the algorithm and its
+//! results.
 //!
-//! Always true: a layout that [`claim`] returned has passed [`Layout::validate`], and no legal layout
-//! with the same loads would have moved fewer replicas.
+//! Invariant: every layout that [`claim`] returns has passed [`Layout::validate`], and no valid
+//! layout with the same loads would move fewer replicas.
 
 mod check;
 pub(crate) mod claim;

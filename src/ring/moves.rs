@@ -1,31 +1,31 @@
-//! What a change of layout moves: who gets a copy of which partition, and who may let one go.
+//! Lists the replicas that a layout change adds and removes.
 
 use crate::types::{NodeId, PartitionId};
 
 use super::Layout;
 
-/// A replica that comes to be with the new layout.
+/// A replica that the new layout adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Move {
-    /// Of which partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// The owner whose place it takes, which may have left; none if the partition has more replicas
-    /// than before. Any owner of the older layout can be copied from.
+    /// The owner that it replaces, which may have left, or `None` if the partition gains a replica.
+    /// The data can come from any old owner.
     pub from: Option<NodeId>,
-    /// Who is to hold it.
+    /// The new owner.
     pub to: NodeId,
 }
 
-/// A replica that ceases to be once the old layout has retired.
+/// A replica that is dropped once the old layout has retired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dropped {
-    /// Of which partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// Who owned it.
+    /// The former owner.
     pub node: NodeId,
 }
 
-/// Every replica that `new` has and `old` has not, by partition.
+/// The replicas that are in `new` but not in `old`, in partition order.
 ///
 /// Both are layouts of one cluster: the number of partitions never changes.
 pub fn moves(old: &Layout, new: &Layout) -> Vec<Move> {
@@ -42,7 +42,8 @@ pub fn moves(old: &Layout, new: &Layout) -> Vec<Move> {
     found
 }
 
-/// Every replica that `old` has and `new` has not, by partition; those of nodes that left too.
+/// The replicas that are in `old` but not in `new`, in partition order. Includes those of departed
+/// nodes.
 pub fn drops(old: &Layout, new: &Layout) -> Vec<Dropped> {
     let mut found = Vec::new();
     for partition in old.every_partition() {

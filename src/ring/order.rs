@@ -1,13 +1,14 @@
-//! Who comes first: the first owner coordinates a partition's writes, so first places are shared out
-//! as the replicas are. Places after it too: the second owner takes over when the first is down.
+//! Balances the order of owners. The first owner coordinates a partition's writes, so first
+//! positions are spread like replicas. Later positions are too, because the second owner takes over
+//! when the first is down.
 //!
-//! A swap of two owners moves no data, but it moves the seat. So the order that is there stays, and
-//! only as many swaps are made as balance needs, along the shortest chains: a gives its first place
-//! of a partition to b, b one of another partition to c, until it ends with somebody who has too few.
+//! Swapping two owners moves no data, but it moves the seat. So the algorithm makes only the swaps
+//! that balance needs, along shortest chains: a gives b its first position in one partition, b
+//! gives c its first position in another, and so on up to a member that has too few.
 //!
-//! Always reached: of the lists that a member is on, it is first on `1 / length` of them, rounded up
-//! or down. If everybody that a chain can reach had enough, then together they would be first more
-//! often than they are on lists.
+//! Each member ends up first on `1 / length` of its lists, rounded up or down. A chain always
+//! exists: if no reachable member could take a position, those members together would be first more
+//! often than their share of the lists allows.
 
 #![allow(
     clippy::indexing_slicing,
@@ -15,8 +16,8 @@
               here have these lengths"
 )]
 
-/// Balances every place of the lists, the first ones first. All lists have one length, and hold
-/// members from 0 to `members - 1`, none twice.
+/// Balances each position of the lists in turn. The lists must have equal lengths, and hold
+/// distinct member indexes below `members`.
 pub(super) fn balance(lists: &mut [Vec<u16>], members: usize) {
     let width = lists.first().map_or(0, Vec::len);
     for place in 0..width.saturating_sub(1) {
@@ -24,7 +25,7 @@ pub(super) fn balance(lists: &mut [Vec<u16>], members: usize) {
     }
 }
 
-/// How often a member may be first of lists with `width` members, of which it is on `on`.
+/// The minimum and maximum first positions for a member that is on `on` lists of length `width`.
 pub(super) fn bounds(on: u32, width: usize) -> (u32, u32) {
     let width = width.max(1) as u32;
     (on / width, on.div_ceil(width))
@@ -32,11 +33,11 @@ pub(super) fn bounds(on: u32, width: usize) -> (u32, u32) {
 
 struct Balance<'a> {
     lists: &'a mut [Vec<u16>],
-    /// The place at hand; those before it are settled.
+    /// The position being balanced. Earlier positions are final.
     place: usize,
-    /// The lists on which each member has that place.
+    /// For each member, the lists in which it has that position.
     first_on: Vec<Vec<u16>>,
-    /// The least and the most of those.
+    /// For each member, the minimum and maximum number of such lists.
     bounds: Vec<(u32, u32)>,
 }
 
@@ -68,8 +69,7 @@ impl<'a> Balance<'a> {
 
     fn run(&mut self) {
         let members = 0..self.bounds.len();
-        // Those with too many give to whoever can take one more, then those with too few take from
-        // whoever can spare one.
+        // First bring each member down to its maximum, then up to its minimum.
         for member in members.clone() {
             while self.count(member) > self.bounds[member].1
                 && self.shift(&[member], |this, b| this.count(b) < this.bounds[b].1)
@@ -88,9 +88,10 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Shifts one first place along the shortest chain from one of `from` to a member that `takes`.
+    /// Moves one position along the shortest chain from a member in `from` to one that satisfies
+    /// `takes`. Returns false if there is no chain.
     fn shift(&mut self, from: &[usize], takes: impl Fn(&Self, usize) -> bool) -> bool {
-        // For each member reached: from whom, and by which list of his.
+        // For each member reached, its predecessor and the list that links them.
         let mut came: Vec<Option<(usize, u16)>> = vec![None; self.bounds.len()];
         let mut seen = vec![false; self.bounds.len()];
         let mut queue = from.to_vec();

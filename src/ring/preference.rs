@@ -1,10 +1,10 @@
-//! Whom to ask for a partition, and in which order: the preference list (paper, section 4.3), and the
-//! first N of it that can be reached (sloppy quorum, section 4.6).
+//! A partition's preference list (the Dynamo paper, section 4.3), and its first N reachable nodes
+//! (the sloppy quorum, section 4.6).
 //!
-//! After the owners come all other members as fallbacks. A fallback from a zone with fewer nodes
-//! before it on the list comes first; within that, by a draw of its own for each partition, weighted
-//! by capacity. So the load of a dead node falls on all others, not on one neighbour as on a ring
-//! that is walked clockwise.
+//! All other members follow the owners as fallbacks. A fallback comes first if its zone has fewer
+//! nodes earlier in the list. Ties are broken per partition by rendezvous hashing, weighted by
+//! capacity. A dead node's load thus spreads over all others, instead of falling on its clockwise
+//! neighbour.
 
 use smallvec::SmallVec;
 
@@ -22,14 +22,14 @@ pub struct Target {
     pub stands_in_for: Option<NodeId>,
 }
 
-/// Targets of one operation: N is 3 nearly always.
+/// The targets of one operation, stored inline because N is nearly always 3.
 pub type Targets = SmallVec<[Target; 4]>;
 
 impl Layout {
     /// All members: the owners of the partition, first owner first, then the fallbacks.
     ///
-    /// A sort of all members, for when an owner is down or a table of fallbacks is made; a healthy
-    /// operation needs [`Layout::owners`] alone.
+    /// This sorts all members. Use it when an owner is down, or to build a table of fallbacks.
+    /// Otherwise [`Layout::owners`] is enough.
     pub fn preference(&self, partition: PartitionId) -> Vec<NodeId> {
         let owners = self.places(partition);
         let zones = Zones::new(&self.members, self.replicas);
@@ -65,7 +65,7 @@ impl Layout {
 }
 
 struct Fallback {
-    /// How many nodes of its zone stand before it on the list.
+    /// The number of nodes of its zone that precede it in the list.
     round: u16,
     zone: u16,
     rarity: u64,
@@ -82,11 +82,11 @@ impl Fallback {
     }
 }
 
-/// The first `n` nodes of a preference list that can be reached, in its order. Each one that is not
-/// among the first `n` of the list stands in for one unreachable owner, the first for the first.
+/// The first `n` reachable nodes of a preference list. Each fallback among them replaces one
+/// unreachable owner, matched in list order.
 ///
-/// `n` is the layout's [`Layout::replicas`]. Fewer targets than that come back when fewer nodes are
-/// reachable; no node is named twice.
+/// `n` is the layout's [`Layout::replicas`]. The result is shorter if fewer nodes are reachable,
+/// and never repeats a node.
 pub fn reachable(preference: &[NodeId], n: usize, is_up: impl Fn(NodeId) -> bool) -> Targets {
     let (owners, fallbacks) = preference.split_at_checked(n).unwrap_or((preference, &[]));
     let mut targets = Targets::new();

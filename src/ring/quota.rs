@@ -1,11 +1,11 @@
-//! How many replicas each member is to hold: in proportion to capacity, as far as zones and the rule
-//! of one replica a node and partition allow. Whole numbers, the same everywhere.
+//! Computes each member's quota of replicas. Quotas are proportional to capacity, within the limits
+//! of zones and of one replica per node and partition. Integer arithmetic makes them equal on every
+//! machine.
 //!
-//! Replicas are dealt one by one to the member with the greatest `capacity / (dealt + 1/2)`, whoever
-//! is full stands aside (the method of Webster and Sainte-Laguë). Among equal members that is the
-//! same as largest remainders; among unequal ones it has what largest remainders lack: a joining
-//! member never raises the quota of another, a leaving one never lowers it. So nothing need move
-//! between two members that stay.
+//! Replicas are dealt one at a time to the member with the greatest `capacity / (dealt + 1/2)`,
+//! skipping full members (the Webster or Sainte-Laguë method). For equal members this matches the
+//! largest remainder method. Unlike that method, a join never raises another member's quota and a
+//! leave never lowers one. So quotas force no move between remaining members.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -18,7 +18,8 @@ use super::zones::Zones;
 struct Hand {
     capacity: u32,
     dealt: u32,
-    /// Holds more than it was dealt so far: wins ties, so that ties move nothing.
+    /// Whether it already holds more than it was dealt. It then wins ties, so that ties move no
+    /// data.
     holds_more: bool,
     member: u16,
 }
@@ -42,8 +43,8 @@ impl PartialOrd for Hand {
 
 /// The quota of each member: they add up to `partitions * replicas`, and none is above `partitions`.
 ///
-/// `held` is what each member holds now. It settles ties only, and in such a way that loads which are
-/// in proportion already are their own quotas.
+/// `held` is each member's current load. It only breaks ties, so that loads that are already
+/// proportional equal their quotas.
 pub(super) fn quotas(
     members: &[Member],
     zones: &Zones,
@@ -61,7 +62,7 @@ pub(super) fn quotas(
     };
     let all = u32::from(partitions) * u32::from(replicas);
     let mut left = all;
-    // What a zone must hold is dealt among its own members first.
+    // First deal each zone's minimum among its own members.
     for (place, zone) in zones.all.iter().enumerate() {
         let least = u32::from(zone.least) * u32::from(partitions);
         if let Some(room) = deal.room.get_mut(place) {
@@ -99,7 +100,7 @@ impl Deal<'_> {
         })
     }
 
-    /// Deals so many replicas among these members and says how many found a place.
+    /// Deals up to `count` replicas among these members, and returns how many it dealt.
     fn run(&mut self, among: &[u16], count: u32) -> u32 {
         let mut queue: BinaryHeap<Hand> = among.iter().filter_map(|m| self.hand(*m)).collect();
         let mut done = 0;

@@ -1,15 +1,15 @@
 //! Zones of a layout's members, and how many replicas of one partition each zone must and may hold.
 //!
-//! Replicas are poured into the zones like water into jars of different heights: no zone holds a
-//! second replica while another one that could take its first has none, and so on. With at least as
-//! many zones as replicas that is at most one each.
+//! Replicas are spread as evenly as zone sizes allow. A zone gets its second replica only when
+//! every zone has one, and so on, skipping full zones. With at least as many zones as replicas,
+//! each holds at most one.
 
 use super::Member;
 
-/// One zone of the members at hand.
+/// A zone and its replica limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Zone {
-    /// Places of its members, ascending.
+    /// The indexes of its members, ascending.
     pub(super) members: Vec<u16>,
     /// The fewest replicas of a partition that it holds.
     pub(super) least: u16,
@@ -27,7 +27,8 @@ pub(super) struct Zones {
 }
 
 impl Zones {
-    /// The zones of `members`, when every partition has so many replicas, at most one a member.
+    /// Groups `members` by zone, and computes the limits for `replicas` replicas per partition, at
+    /// most one per member.
     pub(super) fn new(members: &[Member], replicas: u16) -> Self {
         let mut names: Vec<&str> = members.iter().map(|member| &*member.zone).collect();
         names.sort_unstable();

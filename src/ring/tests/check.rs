@@ -1,4 +1,4 @@
-//! The validator's negative controls: each violation planted by hand and seen.
+//! Tests that the validator detects each kind of violation.
 
 use super::{equals, grown, member};
 use crate::ring::{Layout, Violation, Warning};
@@ -58,7 +58,7 @@ fn an_unknown_owner_is_seen() {
 
 #[test]
 fn a_zone_with_two_replicas_is_seen() {
-    // The places of one zone differ by three: another node of the second owner's zone comes first.
+    // Indexes in one zone differ by three, so this puts the first owner in the second owner's zone.
     let found = damaged(|layout| layout.owners[3] = (layout.owners[4] + 3) % 9);
     let zones: Vec<_> = found
         .iter()
@@ -74,7 +74,7 @@ fn a_zone_with_two_replicas_is_seen() {
 
 #[test]
 fn a_load_beyond_the_quota_is_seen() {
-    // One replica goes from a node to another of its zone: everything else is as it should be.
+    // Move replicas between two nodes of one zone, so that only the loads are wrong.
     let mut before = [0; 2];
     let found = damaged(|layout| {
         let lists: Vec<&[u16]> = layout.owners.chunks(3).collect();

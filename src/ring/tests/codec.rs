@@ -1,4 +1,4 @@
-//! The layout encoding: frozen bytes, one spelling per layout, no panic on any bytes.
+//! Tests that the layout encoding is frozen and canonical, and that no input causes a panic.
 
 use proptest::prelude::*;
 
@@ -33,7 +33,7 @@ fn five() -> Layout {
     claim(&founder(), &members, 3).unwrap()
 }
 
-/// The bytes of a version 1 layout open as this layout, and it has these bytes, for ever.
+/// Checks that a version 1 fixture decodes to `layout` and encodes to the same bytes.
 fn assert_frozen(hex: &str, layout: &Layout) {
     let bytes = fixture(hex);
     let opened = decode(&bytes).expect("a fixture opens for ever");
@@ -129,7 +129,7 @@ proptest! {
         }
         if let Ok(layout) = decode(&bytes) {
             prop_assert_eq!(encoded(&layout), bytes);
-            // Whatever opened, asking it does not panic.
+            // Checking a decoded layout never panics.
             let _ = layout.validate();
             let _ = layout.warnings();
         }

@@ -1,5 +1,5 @@
-//! Frozen claims: nodes of different versions compute layouts and fallbacks each for itself, so what
-//! comes of given inputs never changes silently. A failure here means a new format version.
+//! Golden tests. Nodes of different releases compute layouts and fallbacks independently, so the
+//! results must not change. A change here needs a new format version.
 
 use super::{equals, grown, member};
 use crate::ring::{Layout, claim};

@@ -1,8 +1,8 @@
-//! The laws of a claim over random histories: 3 to 200 nodes that join and leave, change zone and
-//! capacity, under a changing n. Checked without the validator's own code, and by it.
+//! Property tests of layout computation. Between 3 and 200 nodes join, leave and change zone or
+//! capacity, while n varies. Each layout is checked by the validator and by independent code.
 //!
-//! That no legal layout with the same loads moves fewer is proven anew in each of these claims: the
-//! claim asserts its flow's reduced costs in debug builds.
+//! In debug builds, `claim` also checks its flow's reduced costs. That proves that no valid layout
+//! with the same loads moves fewer replicas.
 
 use std::collections::BTreeSet;
 
@@ -107,13 +107,13 @@ impl History {
         }
     }
 
-    /// Do zones leave the claim free?
+    /// Whether zones leave placement unconstrained: there is one zone, or one per node.
     fn is_free(&self) -> bool {
         self.zones == 1 || self.zones == u128::MAX
     }
 }
 
-/// The rules of a layout, spelled out anew.
+/// Checks the layout with the validator, and again with independent code.
 fn assert_legal(layout: &Layout, members: &[Member]) {
     assert_eq!(layout.validate(), Ok(()));
     let wanted = members.len().min(layout.n().into());
@@ -134,7 +134,8 @@ fn assert_legal(layout: &Layout, members: &[Member]) {
     }
 }
 
-/// Equal nodes and free zones: the best that whole numbers allow, for replicas and for first places.
+/// Checks that replicas and first positions are as even as integers allow. Needs equal nodes and
+/// unconstrained zones.
 fn assert_even(layout: &Layout) {
     let members = layout.members().len();
     let partitions = usize::from(layout.partitions());
@@ -167,7 +168,7 @@ fn forced(old: &Layout, new: &Layout) -> usize {
 }
 
 proptest! {
-    // The same histories every time: a change of the claim is judged by what it changes.
+    // A fixed seed, so that results change only when the algorithm does.
     #![proptest_config(ProptestConfig {
         cases: 48,
         rng_seed: RngSeed::Fixed(1),
@@ -189,8 +190,8 @@ proptest! {
             }
             let moved = moves(&layout, &next).len();
             let least = least(&layout, &next).max(forced(&layout, &next));
-            // One node that joins or leaves, capacities equal and zones free: exactly the least. What is
-            // not bounded stands in docs/internals/ring.md.
+            // A single join or leave, with equal capacities and unconstrained zones, meets the
+            // lower bound exactly. docs/internals/ring.md describes the other cases.
             let single = match change {
                 Change::Join(who) => who.len() == 1,
                 Change::Leave(who) => who.len() == 1,
@@ -206,7 +207,7 @@ proptest! {
                     prop_assert_eq!(stayed.count(), 0, "a join moves to who joins only");
                 }
             }
-            // The order of the arguments means nothing, nor does who computes it.
+            // The result is deterministic, whatever the order of the members.
             members.reverse();
             prop_assert_eq!(&claim(&layout, &members, n).unwrap(), &next);
             layout = next;
@@ -261,7 +262,7 @@ fn a_join_changes_as_few_first_owners_as_it_must() {
     let after = claim(&before, &all, 3).unwrap();
     let first = |layout: &Layout, p| layout.owners(PartitionId(p)).next();
     let changed = (0..256).filter(|p| first(&before, *p) != first(&after, *p));
-    // The newcomer's own first places, and what evens out the places it took from the others.
+    // The changes are the new node's first positions, plus a few swaps that rebalance the others.
     assert_eq!(firsts(&after)[11], 21);
     assert!(changed.count() <= 28);
 }

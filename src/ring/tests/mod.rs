@@ -1,5 +1,5 @@
-//! Tests of the ring: laws over random histories of members, the validator against planted faults,
-//! fallbacks, frozen bytes and frozen claims, and the table of `docs/internals/ring.md`.
+//! Tests of the ring: properties of random membership changes, the validator, fallbacks, the frozen
+//! encoding and algorithm, and the tables in `docs/internals/ring.md`.
 
 mod check;
 mod codec;
@@ -27,7 +27,7 @@ fn equals(count: u128) -> Vec<Member> {
     (1..=count).map(|id| member(id, "z", 1000)).collect()
 }
 
-/// The layout of a cluster founded by the first member, which all the others joined at once.
+/// The layout after all other members have joined the first one at once.
 fn grown(members: &[Member], partitions: u16, n: u8) -> Layout {
     let founder = Layout::found(members[0].clone(), partitions, n).unwrap();
     claim(&founder, members, n).unwrap()
@@ -52,8 +52,7 @@ fn firsts(layout: &Layout) -> Vec<usize> {
     counts
 }
 
-/// The least that any change from `old` to loads such as those of `new` can move: what each member
-/// must hold beyond what it holds.
+/// A lower bound on the moves from `old` to the loads of `new`: the sum of the members' gains.
 fn least(old: &Layout, new: &Layout) -> usize {
     let gains = new.members().iter().zip(loads(new));
     gains

@@ -1,4 +1,5 @@
-//! Quotas: in proportion to capacity, bounded by zones and by one replica a node and partition.
+//! Tests that quotas follow capacity, within the limits of zones and of one replica per node and
+//! partition.
 
 use super::{equals, grown, loads, member};
 use crate::ring::claim;
@@ -29,7 +30,7 @@ fn zones_go_before_capacity() {
         .map(|(id, zone)| member(id, zone, 1000))
         .into();
     assert_eq!(loads(&grown(&members, 64, 3)), [22, 21, 21, 64, 32, 32]);
-    // Two zones and three replicas: two and one, each way, as capacity asks.
+    // Three replicas in two zones: the larger zone holds two of each partition.
     let members = &members[..4];
     let layout = grown(members, 64, 3);
     assert_eq!(loads(&layout), [43, 43, 42, 64]);

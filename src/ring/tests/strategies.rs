@@ -1,11 +1,12 @@
-//! The paper's comparison of its three ways to partition (section 6.2, figure 8) with 100 nodes: how evenly
-//! requests fall on them, for equal numbers of entries that each node must know. Print it with
-//! `cargo test --lib ring::tests::strategies -- --nocapture`; it stands in `docs/internals/ring.md`.
+//! Repeats the Dynamo paper's comparison of three partitioning strategies (section 6.2, figure 8).
+//! It measures the load balance of 100 nodes with equal amounts of metadata.
+//! `cargo test --lib ring::tests::strategies -- --nocapture` prints the table for
+//! `docs/internals/ring.md`.
 //!
 //! ```text
-//!   1  T random tokens a node; a key belongs to the next N nodes clockwise
-//!   2  the same tokens; Q equal partitions, each of the next N nodes behind its end
-//!   3  Q equal partitions, placed: ours
+//!   1  T random tokens per node; a key belongs to the next N nodes clockwise
+//!   2  the same tokens; each of Q equal partitions belongs to the next N nodes after its end
+//!   3  Q equal partitions, placed explicitly (ours)
 //! ```
 
 use super::{equals, grown};
@@ -15,13 +16,13 @@ use crate::types::PartitionId;
 const NODES: usize = 100;
 const N: usize = 3;
 
-/// Partitions of the second way: many more than tokens, as the paper wants it.
+/// The number of partitions in strategy 2. The paper requires many more than there are tokens.
 const FIXED: u64 = 1 << 13;
 
-/// Keys that are asked for unevenly.
+/// The number of keys in the skewed load.
 const KEYS: u64 = 100_000;
 
-/// The next of a sequence without pattern (`SplitMix64`).
+/// The next `SplitMix64` pseudorandom number.
 fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -29,10 +30,10 @@ fn random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Requests: places on the ring, and how many go there.
+/// Ring positions, each with its request rate.
 type Load = Vec<(u64, f64)>;
 
-/// The same everywhere.
+/// A uniform load.
 fn even() -> Load {
     (0..1 << 16).map(|n| (n << 48 | 1 << 47, 1.0)).collect()
 }
@@ -45,7 +46,7 @@ fn skewed() -> Load {
         .collect()
 }
 
-/// Mean requests of a node over those of the busiest; every owner of a key has work with a request.
+/// The mean load divided by the busiest node's load. A request counts for every owner of its key.
 fn efficiency(load: &Load, owners: impl Fn(u64) -> Vec<usize>) -> f64 {
     let mut busy = vec![0.0; NODES];
     for (place, requests) in load {
@@ -57,7 +58,7 @@ fn efficiency(load: &Load, owners: impl Fn(u64) -> Vec<usize>) -> f64 {
     sum / NODES as f64 / busy.iter().copied().fold(0.0, f64::max)
 }
 
-/// So many random tokens of all nodes together, in order.
+/// `count` random tokens, spread over all nodes and sorted.
 fn tokens(count: usize) -> Vec<(u64, usize)> {
     let mut state = 11;
     let tokens = (0..count).map(|n| (random(&mut state), n % NODES));
@@ -66,7 +67,7 @@ fn tokens(count: usize) -> Vec<(u64, usize)> {
     tokens
 }
 
-/// The first nodes clockwise from a place.
+/// The first N distinct nodes clockwise from a position.
 fn clockwise(tokens: &[(u64, usize)], place: u64) -> Vec<usize> {
     let first = tokens.partition_point(|(token, _)| *token < place);
     let mut found = Vec::with_capacity(N);

@@ -11,7 +11,7 @@ fn peak(counts: &[usize]) -> f64 {
     most as f64 * counts.len() as f64 / sum as f64
 }
 
-/// What whole numbers allow at best: the mean rounded up, over the mean.
+/// The best ratio that integers allow: the mean rounded up, divided by the mean.
 fn best(sum: usize, nodes: usize) -> f64 {
     (sum.div_ceil(nodes) * nodes) as f64 / sum as f64
 }
@@ -43,7 +43,7 @@ fn equal_nodes_from_3_to_64() {
         );
         assert_eq!((joined.0, left.0), (joined.1, left.1));
         assert!(load <= best(768, nodes) && first <= best(256, nodes));
-        // Beyond 1.05 only where 768 replicas in whole numbers cannot do better.
+        // The ratio exceeds 1.05 only where no split of 768 replicas can do better.
         assert!(
             load <= 1.05 || [45, 51, 54, 58, 59, 63].contains(&nodes),
             "{nodes}"
