@@ -1,7 +1,7 @@
 //! Anti-entropy driver: compares Merkle trees with other replicas.
 //!
-//! Drives anti-entropy (`protocol::anti_entropy`) beside the exchanges that it ends in: grows this node's
-//! hash trees, asks other owners for theirs, and exchanges what differs, or what an operator wants.
+//! It runs `protocol::anti_entropy`: it builds this node's trees, requests the other owners'
+//! hashes, and starts partition syncs for differences and for repairs that an operator requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,35 +19,35 @@ use crate::protocol::anti_entropy::{Comparer, Effect, Input, Moment, Row};
 use crate::protocol::partition_sync::{self, Place, Purpose, Stretch};
 use crate::types::{Database, MonoMs, NodeId, PartitionId, Token};
 
-/// Pages of the table that go into trees in one step: half a millisecond out of twenty.
+/// The memtable pages hashed per step, which takes about half a millisecond in every twenty.
 const PAGES: usize = 32;
 
-/// Trees that are all built are looked at again after this: a flush begins them anew.
+/// The interval between checks once all trees are built. FLUSHDB resets them.
 const REST_MS: u64 = 500;
 
-/// See the module's head.
+/// The state of the anti-entropy driver.
 #[derive(Default)]
 pub(crate) struct Comparing {
     machine: RefCell<Comparer>,
-    /// What the machine was told of whom it shares partitions with.
+    /// The routing table from which the machine's shared partitions were last computed.
     view: RefCell<Arc<View>>,
-    /// The partition whose trees grow, and how many were found built since the first.
+    /// The partition being hashed, and the number of complete partitions found in this pass.
     growing: Cell<(u16, u64)>,
-    /// None grows before.
+    /// When the next pass starts, or 0 during a pass.
     rests_until: Cell<MonoMs>,
     /// The disk is being read for a tree.
     reading: Cell<bool>,
 }
 
 impl Comparing {
-    /// Does no tree grow?
+    /// Whether tree building is idle.
     pub(crate) fn rests(&self) -> bool {
         self.rests_until.get() > MonoMs(0)
     }
 }
 
 impl Exchanger {
-    /// Some time has passed.
+    /// Runs on each tick: builds trees, starts requested repairs and advances the comparison.
     pub(super) fn compare_step(self: &Rc<Self>) {
         let node = &self.worker.node;
         let view = node.view.load_full();
@@ -127,7 +127,8 @@ impl Exchanger {
         }
     }
 
-    /// What differs may be what a flush has taken here, of which the other has never heard: no exchange would end that.
+    /// Sends this node's FLUSHDB markers. If the peer has missed one, no sync could remove the
+    /// difference.
     fn tell_markers(&self, with: NodeId) {
         let mut plane = self.worker.refreshed();
         if let Some(to) = plane.view.index_of(with).filter(|to| plane.is_up(*to)) {
@@ -151,7 +152,7 @@ impl Exchanger {
         });
     }
 
-    /// Exchanges with all other owners that can be reached.
+    /// Starts a requested repair with every other reachable owner.
     fn repair(self: &Rc<Self>, view: &View, demand: Demand) {
         let (partition, stretch) = match demand {
             Demand::Partition(partition) => (partition, Stretch::ALL),
@@ -166,7 +167,7 @@ impl Exchanger {
         }
     }
 
-    /// Puts some more records into hash trees.
+    /// Adds the next few pages to the Merkle trees.
     fn grow(self: &Rc<Self>, view: &View) {
         let Comparing {
             growing,
@@ -206,7 +207,7 @@ impl Exchanger {
                     if !reading.replace(true) {
                         task::local("hash", Rc::clone(self).grow_cold(partition, databases));
                     }
-                    // Others may have their records in memory.
+                    // Continue with other partitions, which may be in memory.
                     growing.set((id + 1, built));
                 }
             }
@@ -214,12 +215,12 @@ impl Exchanger {
         node.stepped(Work::Trees, STEP);
     }
 
-    /// The same of a partition that the table does not have whole.
+    /// Adds the next few pages of a partition that is partly on disk.
     async fn grow_cold(self: Rc<Self>, partition: PartitionId, databases: u8) {
         let node = &self.worker.node;
         node.turn(Work::Trees).await;
         let began = node.mono_us();
-        // The next one follows at once, unless the disk cannot be read.
+        // Start the next pass at once, unless the disk read failed.
         if self.hash_cold(partition, databases, PAGES).await != Hashing::Cold {
             self.comparing.rests_until.set(MonoMs(0));
         }
@@ -228,7 +229,8 @@ impl Exchanger {
     }
 }
 
-/// Is it allowed, and the time? Where records are evicted copies differ by design.
+/// Whether comparisons are enabled and the repair window is open. They never run with eviction,
+/// where replicas differ by design.
 fn may_compare(node: &Node) -> bool {
     let config = node.config.load();
     config.repair.enabled
@@ -245,7 +247,7 @@ pub(crate) fn others(view: &View, partition: PartitionId) -> Vec<NodeId> {
     known.map(|known| known.id).collect()
 }
 
-/// With whom this node owns which partitions, as runs of their roots.
+/// The partitions shared with each reachable peer, as runs of roots.
 fn shared(view: &View) -> BTreeMap<NodeId, Vec<Row>> {
     let mut all: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
     for id in (0..view.routes.len() as u16).map(PartitionId) {
@@ -263,7 +265,7 @@ fn shared(view: &View) -> BTreeMap<NodeId, Vec<Row>> {
     all
 }
 
-/// The place of one key.
+/// The range that holds a single token.
 fn one(database: Database, token: Token) -> Stretch {
     let next = match token.0.checked_add(1) {
         Some(next) => Some(Place {

@@ -1,7 +1,7 @@
 //! Collection sync driver: sends the elements that another replica lacks.
 //!
-//! Drives the telling of large collections (`protocol::collection_sync`): shows the machine this node's copy, and
-//! asks the other node what it wants to know.
+//! It passes the local copy to `protocol::collection_sync`, and carries the resulting requests to
+//! the peer.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::replication::rpc;
 use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
 
-/// What is on its way to the other node anyway arrives meanwhile, and need not be told.
+/// The initial delay, which lets writes in flight arrive so that they need not be sent again.
 const SETTLING: Duration = Duration::from_millis(50);
 
-/// Tells a node what it lacks of a large collection; the bytes that it took, both ways. `None`: it has
-/// not heard of all.
+/// Sends a peer the elements of a large collection that it lacks. Returns the bytes transferred in
+/// both directions, or `None` if the sync failed.
 pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) -> Option<usize> {
     let node = &worker.node;
     let place = Place {
@@ -59,7 +59,8 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
     }
 }
 
-/// Looks at a key under its partition's lock, once it is in the table. `None`: the disk does not give it.
+/// Loads a key if it is cold, and calls the closure under the partition lock. Returns `None` if the
+/// key is unreadable.
 async fn shown<T>(
     worker: &Worker,
     key: &MissedKey,

@@ -1,7 +1,7 @@
 //! Tombstone garbage collection (GC) driver: raises the watermarks.
 //!
-//! Drives what owners know of each other's writes (`protocol::gc`) beside their comparisons: asks how far
-//! the other knows, and raises this node's floors, period by period.
+//! It runs `protocol::gc`: it requests a peer's floors before each Merkle comparison, and raises
+//! this node's floors once per period.
 
 pub(crate) mod replication_barrier;
 
@@ -17,36 +17,36 @@ use crate::protocol::gc::Rising;
 use crate::replication::rpc;
 use crate::types::{NodeId, PartitionId};
 
-/// Periods that pass before something dead is forgotten: comparisons with all other owners take about two,
-/// and what is learned ripens for as long before it counts.
+/// The number of periods before a tombstone is collected. Comparing with all other owners takes
+/// about two, and a learned floor waits about as long before it takes effect.
 pub(crate) const PERIODS: u64 = 6;
 
-/// While nothing dead waits only every so many periods count: some minutes.
+/// The periods skipped between updates while there are no tombstones. They last a few minutes.
 const RESTS: u32 = 30;
 
-/// How long a period is.
+/// The length of a GC period.
 pub(crate) fn period_ms(config: &Config) -> u64 {
     config.repair.forget_after_ms / PERIODS
 }
 
-/// See the module's head.
+/// The state of the GC driver.
 #[derive(Default)]
 pub(crate) struct Knowing {
     pub(super) rising: RefCell<Rising>,
-    /// Floors that had been lost when the last period began.
+    /// The count of floor losses at the start of the current period.
     lost: Cell<u64>,
-    /// The next begins then.
+    /// When the next period is due.
     due_ms: Cell<u64>,
     rested: Cell<u32>,
     /// When the present period began.
     begun: RefCell<Moment>,
-    /// The group of the log that has what was kept then.
+    /// The commit group that holds the most recently logged floors.
     kept: Cell<u64>,
 }
 
 impl Knowing {
-    /// May the period end? What is learned in one is kept with the next, when all that it rests on is in the log, and
-    /// holds with the one after that, when it is itself on the disk. For this a period is as long as it takes.
+    /// Whether the current period may end. A floor may be logged only after the writes that it
+    /// covers, and used only once it is on disk. A period is extended until both hold.
     fn is_settled(&self, node: &Node) -> bool {
         let durable = node.durable.as_ref();
         self.begun.borrow().is_logged()
@@ -55,7 +55,7 @@ impl Knowing {
 }
 
 impl Exchanger {
-    /// A comparison is about to begin: how far does the other owner know these partitions?
+    /// Requests a peer's floors for the partitions that are about to be compared.
     pub(super) async fn ask_floors(&self, with: NodeId, rows: &[Row]) {
         let node = &self.worker.node;
         let ids = rows.iter().flat_map(|row| row.partitions());
@@ -66,7 +66,7 @@ impl Exchanger {
         rising.told(with, floors.unwrap_or_default());
     }
 
-    /// Some time has passed.
+    /// Runs on each tick, and ends the current period if it is due.
     pub(super) fn know_step(&self, view: &View) {
         let node = &self.worker.node;
         let (knowing, keyspace) = (&self.knowing, &node.keyspace);
@@ -82,14 +82,15 @@ impl Exchanger {
         let lost = keyspace.floors.lost();
         let mut rising = knowing.rising.borrow_mut();
         if knowing.lost.replace(lost) != lost {
-            // It may rest on records that are gone.
+            // The pending floors may cover records that this node has since dropped.
             *rising = Rising::default();
         }
         let is_kept = |id: &PartitionId| {
             let mut keepers = view.route(*id).keepers();
             keepers.any(|owner| owner == NodeIndex::ME) && !node.wholeness.lacks(*id)
         };
-        // Time passes also where nothing is written: what waits is looked at again above the last floor.
+        // Advance the clock even without writes: waiting tombstones are rechecked only when the
+        // floor rises.
         keyspace.tick(node.clock.wall());
         let moment = keyspace.moment();
         let own = keyspace.begin_period(&moment, keyspace.partition_ids().filter(is_kept));

@@ -1,6 +1,7 @@
-//! Hinted handoff driver: delivers hints and missed keys. Gives back what this node keeps for others: hints and missed
-//! keys go out as operations of the worker's link, and are forgotten once acknowledged. One worker does it for the
-//! node.
+//! Hinted handoff driver: delivers hints and missed keys.
+//!
+//! They are sent as operations on the worker's peer link, and removed once acknowledged. One worker
+//! does this for the entire node.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,16 +26,16 @@ use crate::types::{ActorIndex, MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
 
-/// How often the machines look,
+/// The normal polling interval.
 const STEP: Duration = Duration::from_millis(50);
 
-/// while something is on its way: what has arrived makes room for more,
+/// The interval while deliveries are in flight, since each acknowledgement frees window space.
 const SENT_STEP: Duration = Duration::from_millis(5);
 
-/// and while nothing is kept for anybody.
+/// The interval while there is nothing to deliver.
 const IDLE_STEP: Duration = Duration::from_millis(250);
 
-/// Something that is on its way.
+/// A delivery in progress.
 #[derive(Debug)]
 struct Sent {
     what: What,
@@ -43,7 +44,7 @@ struct Sent {
 }
 
 impl Sent {
-    /// How it stands by now.
+    /// The current state, after polling the background task if there is one.
     fn how(&mut self) -> &How {
         if let How::Aside(ends) = &mut self.how
             && let Ok(how) = ends.try_recv()
@@ -54,16 +55,16 @@ impl Sent {
     }
 }
 
-/// How a sending stands.
+/// The state of a delivery.
 #[derive(Debug)]
 enum How {
-    /// It is still being read or sent, and this is to come.
+    /// A background task is reading or sending, and will report the next state.
     Aside(oneshot::Receiver<How>),
     /// This peer must acknowledge all of these.
     Awaited(NodeIndex, Operations),
-    /// This node has merged it itself, and is to have it on its disk.
+    /// Merged on this node, and waiting for an fsync.
     Merged,
-    /// It is over, and has succeeded or not.
+    /// Finished; true on success.
     Over(bool),
 }
 
@@ -71,7 +72,7 @@ enum How {
 enum What {
     Hint(hints::Delivery),
     Batch(Batch),
-    /// Of a whole partition, where too many keys of it were missed to name them.
+    /// A partition sync that replaces a list of missed keys.
     Exchange(PartitionId),
 }
 
@@ -80,11 +81,11 @@ struct Giver {
     repair: Rc<Repair>,
     sent: Vec<Sent>,
     up: BTreeMap<NodeIndex, bool>,
-    /// Missed keys are read for each node one batch after the other: no more of them are on their way than have room.
+    /// One lock per peer. Its batches are read one at a time, which bounds the bytes in flight.
     turns: BTreeMap<NodeId, Rc<Mutex<()>>>,
 }
 
-/// Runs as long as the worker lives.
+/// The delivery loop. Runs for the lifetime of the worker.
 pub(crate) async fn give_back(repair: Rc<Repair>) {
     let mut giver = Giver {
         worker: Rc::clone(&repair.worker),
@@ -95,7 +96,7 @@ pub(crate) async fn give_back(repair: Rc<Repair>) {
     };
     let node = Rc::clone(&giver.worker).node.clone();
     loop {
-        // Made before the look: no newer view is missed.
+        // Subscribe before the check, so that no new routing table is missed.
         let viewed = node.viewed.notified();
         if node.view.load().alone {
             viewed.await;
@@ -107,7 +108,7 @@ pub(crate) async fn give_back(repair: Rc<Repair>) {
             (_, false) => SENT_STEP,
         };
         sleep(step).await;
-        // What has been acknowledged makes room for more: both wait for their turn.
+        // The throttle also delays acknowledgements, because handling one sends more.
         if giver.worker.node.is_early(Work::Handoff) {
             continue;
         }
@@ -173,14 +174,14 @@ impl Giver {
         self.worker.want_fan_out();
     }
 
-    /// Who can be sent to, and could not be when this was last asked.
+    /// The peers that have become reachable and connected since the last call.
     fn newly_up(&mut self, view: &View) -> Vec<NodeIndex> {
-        // With the newest view: without it nothing is taken in for others.
+        // Refresh first: without the current routing table, the worker queues nothing for peers.
         let plane = self.worker.refreshed();
         let mut up = Vec::new();
         for (place, known) in view.nodes.iter().enumerate().skip(1) {
             let index = NodeIndex(place as u16);
-            // What is sent before the connection stands may be given up.
+            // Operations sent before the connection is established may be dropped.
             let is_up = known.reachable && plane.is_linked(index);
             let before = self.up.insert(index, is_up);
             if is_up && before != Some(true) {
@@ -194,7 +195,7 @@ impl Giver {
         self.worker.stage.borrow_mut().own(kind, bytes);
     }
 
-    /// What of it has been acknowledged, or never will be.
+    /// Reports finished and failed deliveries to the state machines, and collects their effects.
     fn look_at_sent(
         &mut self,
         now: MonoMs,
@@ -280,7 +281,7 @@ impl Giver {
         operations.map_or(How::Over(false), |all| How::Awaited(index, all))
     }
 
-    /// This node has become an owner of what it kept.
+    /// Merges a hint locally, because this node has become an owner of its key.
     async fn merge_here(&self, hint: &Hint) -> How {
         for _ in 0..LOADS {
             match self.absorb(hint) {
@@ -295,8 +296,8 @@ impl Giver {
         How::Over(false)
     }
 
-    /// Whatever was merged here is over once it is on the disk, all of it with one fsync: a hint that goes leaves the
-    /// disk, too, and may be the last copy of a write that was acknowledged long ago.
+    /// Completes all local merges with one fsync. A hint may be the last copy of an acknowledged
+    /// write, so it must not be removed from disk before the merged record is durable.
     async fn keep_merged(&mut self) {
         let is_merged = |sent: &Sent| matches!(sent.how, How::Merged);
         if !self.sent.iter().any(is_merged) {
@@ -366,17 +367,18 @@ impl Giver {
                 purpose: partition_sync::Purpose::Missed,
             });
         }
-        // An exchange ends early when its node is believed down, which this one is already; and it may never come back.
+        // Fail at once. A sync is abandoned only when its peer *goes* down, so one with a peer that
+        // is already down might never end.
         let (what, how) = (What::Exchange(partition), How::Over(false));
         self.sent.push(Sent { what, to, how });
     }
 }
 
-/// Sends by itself: a node that takes its time holds up nothing that is kept for others.
+/// Runs a delivery in its own task, so that a slow peer delays no other.
 fn aside(sending: impl Future<Output = How> + 'static) -> How {
     let (done, how) = oneshot::channel();
     task::local("handoff", async move {
-        // Nobody waits for it any more where the worker ends.
+        // The receiver is gone if the worker is stopping.
         let _ = done.send(sending.await);
     });
     How::Aside(how)

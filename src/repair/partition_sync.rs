@@ -1,7 +1,7 @@
 //! Partition sync driver: exchanges a partition with another replica.
 //!
-//! Drives exchanges of partitions (`protocol::partition_sync`) on worker 0: reads pages, asks the other side,
-//! sends records as operations of the worker's link; and answers what others ask.
+//! It runs `protocol::partition_sync` on worker 0: it reads pages, offers them to the peer, and
+//! sends records as operations on the worker's link. It also answers other nodes' offers.
 
 mod compare;
 mod pages;
@@ -26,36 +26,35 @@ use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 use crate::version::Floor;
 use crate::worker::Worker;
 
-/// How often the machine looks at the time, and at who is believed down.
+/// The interval between checks of deadlines and of peer reachability.
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
-/// The same while nothing is exchanged,
+/// The interval while no sync is running.
 const IDLE_STEP: Duration = Duration::from_millis(100);
 
-/// and while there is nobody else.
+/// The interval on a single node.
 const ALONE_STEP: Duration = Duration::from_millis(250);
 
-/// See the module's head.
+/// Runs this node's partition syncs, and the anti-entropy, GC and rebuild drivers that use them.
 pub(crate) struct Exchanger {
     pub(crate) worker: Rc<Worker>,
     repair: Rc<Repair>,
     pub(crate) machine: RefCell<Exchanges>,
-    /// What of it comes from comparing hash trees.
     pub(super) comparing: Comparing,
-    /// How far this node's floors have come.
     pub(super) knowing: Knowing,
-    /// Exchanges that are to make this node whole.
+    /// The syncs in progress for this node's rebuild.
     pub(super) regaining: RefCell<BTreeSet<(PartitionId, NodeId)>>,
-    /// Pages that are compared.
+    /// The current page of each sync.
     pages: RefCell<BTreeMap<JobId, Page>>,
-    /// How far the other side knew the partition when its exchange began, and the floors lost by then.
+    /// The peer's floor at the start of each sync, with the local count of floor losses at that
+    /// time.
     told: RefCell<BTreeMap<JobId, (Floor, u64)>>,
-    /// Partitions exchanged for missed lists, and whether to their end.
+    /// The ended syncs for missed lists, each with whether it succeeded.
     ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
 }
 
 impl Exchanger {
-    /// Runs as long as its worker does.
+    /// Starts the driver's task, which runs for the lifetime of the worker.
     pub(crate) fn start(repair: Rc<Repair>) -> Rc<Self> {
         let exchanger = Rc::new(Self {
             worker: Rc::clone(&repair.worker),
@@ -100,7 +99,7 @@ impl Exchanger {
         }
     }
 
-    /// Partitions for a claim.
+    /// Starts the syncs for a seat claim.
     pub(crate) fn claimed(self: &Rc<Self>, claim: Hlc, partitions: &Partitions, with: NodeId) {
         tracing::debug!(partitions = partitions.len(), %with, "syncing partitions for a seat claim");
         for partition in partitions.iter() {
@@ -113,12 +112,12 @@ impl Exchanger {
         }
     }
 
-    /// Claims have what they need.
+    /// Lowers the priority of the remaining claim syncs of these partitions.
     pub(crate) fn seated(self: &Rc<Self>, partitions: Partitions) {
         self.step(Input::Seated(partitions));
     }
 
-    /// A partition that changes its owners.
+    /// Starts the sync of a partition that changes owners.
     pub(crate) fn moved(self: &Rc<Self>, purpose: Purpose, partition: PartitionId, with: NodeId) {
         let node = &self.worker.node;
         node.transfers.began(partition, with, node.mono_ms());
@@ -140,7 +139,7 @@ impl Exchanger {
         transfers.ended((partition, with), how);
     }
 
-    /// What has become of exchanges for missed lists.
+    /// Takes the results of the syncs for missed lists.
     pub(crate) fn take_ended(&self) -> Vec<(NodeId, PartitionId, bool)> {
         std::mem::take(&mut self.ended.borrow_mut())
     }
@@ -166,7 +165,7 @@ impl Exchanger {
         told.retain(|job, _| machine.is_running(*job));
     }
 
-    /// `job`: the exchange that has gone on, and may have ended with it.
+    /// Executes one effect. `job` is the sync that the last input advanced, and may have finished.
     fn execute(self: &Rc<Self>, effect: Effect, job: Option<JobId>) {
         let this = Rc::clone(self);
         match effect {
@@ -196,16 +195,17 @@ impl Exchanger {
                 purpose,
             } => {
                 if purpose == Purpose::Repair {
-                    // Of some stretches only.
+                    // A repair may cover only some ranges.
                     return self.repaired(with, partition, true);
                 }
                 if let Purpose::Move { gives: true, .. } = purpose {
-                    // Of the other side's records this node has heard nothing: it knows what it knew before.
+                    // This node has received none of the peer's records, so it must not adopt the
+                    // peer's floor.
                     return self.done(partition, with, purpose);
                 }
                 let told = job.and_then(|job| self.told.borrow_mut().remove(&job));
                 task::local("exchanged", async move {
-                    // Before anybody counts on this copy.
+                    // Adopt the floor before this copy counts as synced.
                     this.know(partition, told).await;
                     this.done(partition, with, purpose);
                     this.exchanged(partition, with);
@@ -218,7 +218,8 @@ impl Exchanger {
             } => {
                 let view = self.worker.node.view.load();
                 let owners = &view.route(partition).owners;
-                // Who comes to own the partition is given all of it (`protocol::rebalance`).
+                // An incoming owner needs no repair: it receives the entire partition
+                // (`protocol::rebalance`).
                 if view
                     .index_of(with)
                     .is_some_and(|with| owners.contains(&with))
@@ -238,15 +239,15 @@ impl Exchanger {
                 Purpose::Missed => self.ended.borrow_mut().push((with, partition, false)),
                 Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, false),
                 Purpose::Whole => self.not_regained(partition, with),
-                // A claim asks again when the node is back; trees are compared again.
+                // The seat machine requests the sync again when the peer returns.
                 Purpose::Claim(_) => {}
                 Purpose::Repair => self.repaired(with, partition, false),
             },
         }
     }
 
-    /// All of a partition was exchanged: this node knows what the other side knew when that began, also what is
-    /// dead and forgotten there.
+    /// After a full sync, persists and adopts the peer's initial floor. It accounts for the
+    /// tombstones that the peer has collected.
     async fn know(&self, partition: PartitionId, told: Option<(Floor, u64)>) {
         let Some((floor, lost)) = told.filter(|(floor, _)| !floor.is_empty()) else {
             return;

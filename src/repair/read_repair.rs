@@ -7,7 +7,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::Late;
 use crate::worker::Worker;
 
-/// Reads what the answers of a peer wait for that have come just now.
+/// Starts a task for each new reply from a peer that is waiting for a cold key.
 pub(crate) fn take_in(worker: &Rc<Worker>, from: NodeIndex) {
     let late = worker.plane.borrow_mut().take_late(from);
     for answer in late {
@@ -24,7 +24,7 @@ async fn read(worker: Rc<Worker>, from: NodeIndex, answer: Late) {
             return;
         }
         if hold.is_none() {
-            // It may have left the table before it was looked at.
+            // The key may have been evicted again before the merge.
             hold = worker.node.hold_cache().await;
         }
     }
@@ -38,7 +38,7 @@ fn is_over(worker: &Worker, from: NodeIndex, answer: &Late) -> bool {
     worker.add_sums(&mut stage);
     if is_over {
         plane.wake_concerned();
-        // What was merged or is to be repaired goes with the next group.
+        // Merged records and repairs go out with the next commit group.
         worker.want_fan_out();
     }
     is_over

@@ -8,7 +8,7 @@ use crate::protocol::partition_sync::{Input, Purpose};
 use crate::types::{NodeId, PartitionId};
 
 impl Exchanger {
-    /// Goes on with what makes this node whole again.
+    /// Starts the next syncs of a rebuild, if one is in progress.
     pub(crate) fn regain(self: &Rc<Self>, view: &View) {
         let wholeness = &self.worker.node.wholeness;
         if !wholeness.is_partial() {
@@ -30,14 +30,14 @@ impl Exchanger {
         }
     }
 
-    /// An exchange of a whole partition is over.
+    /// Records that an entire partition has been synced with a peer.
     pub(crate) fn exchanged(&self, partition: PartitionId, with: NodeId) {
         let wholeness = &self.worker.node.wholeness;
         wholeness.exchanged(partition, with);
         self.not_regained(partition, with);
     }
 
-    /// It may be asked for again.
+    /// Marks a rebuild sync as no longer running, so that it can be requested again.
     pub(super) fn not_regained(&self, partition: PartitionId, with: NodeId) {
         self.regaining.borrow_mut().remove(&(partition, with));
     }

@@ -1,7 +1,7 @@
 //! Sends records to a replica, with flow control.
 //!
-//! Sends records to an owner that lacks them, one by one: missed keys, and what an exchange has found to differ. Only
-//! so many bytes are on their way at a time, for what clients write goes to that owner by the same link.
+//! Missed keys and partition syncs both use this. It limits the bytes in flight, because client
+//! writes share the link.
 
 use bytes::Bytes;
 
@@ -15,20 +15,20 @@ use crate::types::NodeId;
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
 
-/// Bytes of records on their way to one node, beyond which more are not read.
+/// The bytes in flight to one peer at which reading more records pauses.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A key may be evicted between its load and the look at it; more than this is bad luck, and the batch
-/// is sent again when it fails.
+/// The attempts to load a cold key. It can be evicted again before it is used, but rarely this
+/// often.
 pub(super) const LOADS: usize = 8;
 
-/// Operations for one node, by their numbers: the first and the last of each run. Between runs stands what others put
-/// in, clients above all: that may be refused, and says nothing of these.
+/// The sequence numbers of a transfer's operations, as inclusive runs. The gaps hold other
+/// operations, mostly client writes, whose refusal does not affect the transfer.
 #[derive(Debug, Default)]
 pub(crate) struct Operations(Vec<(u64, u64)>);
 
 impl Operations {
-    /// One more, behind all others.
+    /// Appends a number, which must be greater than all earlier ones.
     pub(crate) fn add(&mut self, number: u64) {
         match self.0.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
@@ -36,12 +36,13 @@ impl Operations {
         }
     }
 
-    /// The last one; 0 is before all.
+    /// The last number, or 0 if there is none.
     fn last(&self) -> u64 {
         self.0.last().map_or(0, |(_, last)| *last)
     }
 
-    /// What has become of them. Nothing is said before the last one has ended, and all others with it.
+    /// The combined outcome. It is pending until the last operation has ended, which implies that
+    /// all have.
     pub(super) fn fate(&self, plane: &Plane, to: NodeIndex) -> Fate {
         let fate = |run: &(u64, u64)| plane.fate(to, *run);
         match self.0.last().map_or(Fate::Committed, fate) {
@@ -51,18 +52,17 @@ impl Operations {
     }
 }
 
-/// Records for one node, one after the other.
+/// A transfer of records to one peer.
 pub(crate) struct Sending<'w> {
     worker: &'w Worker,
     to: NodeIndex,
-    /// Long ones and large collections are not among them: these have arrived when they are sent.
+    /// Excludes large records and collections, which have already arrived when `send` returns.
     operations: Operations,
-    /// Bytes since nothing of them was on its way.
+    /// The bytes sent since the window was last empty.
     bytes: usize,
 }
 
 impl<'w> Sending<'w> {
-    /// Nothing is sent yet.
     pub(crate) fn new(worker: &'w Worker, to: NodeIndex) -> Self {
         Self {
             worker,
@@ -72,7 +72,7 @@ impl<'w> Sending<'w> {
         }
     }
 
-    /// Waits until there is room for one more. False: the node is down, or has not said anything for too long.
+    /// Waits for room in the window. Returns false if the peer is down or times out.
     pub(crate) async fn has_room(&mut self) -> bool {
         if self.bytes > WINDOW_BYTES {
             let last = self.operations.last();
@@ -86,9 +86,12 @@ impl<'w> Sending<'w> {
         true
     }
 
-    /// Sends one record as it now stands; its length. It goes with the next group; a long one has arrived when this
-    /// returns, and of a large collection what the other node lacks. With `spelled` it says all that this node knows of
-    /// the key: for an owner that holds something else. `None`: a disk does not give it, or the node has not taken it.
+    /// Sends a key's current record and returns the bytes sent, or `None` if either side cannot
+    /// read the key or the peer refuses it.
+    ///
+    /// A small record leaves with the next commit group. A large record, or the missing part of a
+    /// large collection, has arrived when this returns. If `spelled`, the record includes the floor
+    /// in its history, for a peer that has a different version.
     pub(crate) async fn send(&mut self, key: &MissedKey, spelled: bool) -> Option<usize> {
         let (worker, to) = (self.worker, self.to);
         let named = Named {
@@ -147,9 +150,9 @@ impl<'w> Sending<'w> {
         send_cells(worker, to, key).await
     }
 
-    /// Waits until the node has all of them.
+    /// Waits for the transfer to end, and returns whether the peer has committed every record.
     pub(crate) async fn arrived(self) -> bool {
-        // The last one alone says nothing of those before it: a full disk takes some and refuses others.
+        // Check every operation, because a peer with a full disk accepts some and refuses others.
         let fate = |plane: &Plane| self.operations.fate(plane, self.to);
         let is_known = |plane: &Plane| fate(plane) != Fate::OnTheirWay;
         self.worker.hears(self.to, self.bytes, is_known).await
@@ -157,8 +160,8 @@ impl<'w> Sending<'w> {
     }
 }
 
-/// Reads records of missed keys as they now stand and sends them; what is on its way, and to whom. `None`: the node is
-/// down, or has not said anything for too long.
+/// Sends the current records of missed keys, and returns the peer's index and the operations in
+/// flight. Returns `None` if the peer is down or times out.
 pub(super) async fn send_current(
     worker: &Worker,
     to: NodeId,
@@ -181,7 +184,8 @@ pub(super) async fn send_current(
         if !worker.refreshed().is_up(index) {
             return None;
         }
-        // A disk does not give it, here or there: it must not hold up all that were noted behind it.
+        // The key is unreadable here or on the peer. Leave it to a partition sync, so that it does
+        // not block later keys.
         let stage = &mut worker.stage.borrow_mut();
         let handoff = &worker.node.keyspace.handoff;
         handoff.note_partition(to, key.partition, stage);

@@ -1,8 +1,8 @@
 //! Waits until earlier writes have reached all their replicas.
 //!
-//! How far what nodes have written by now has come. For each write only W copies are counted; WAIT and
-//! WAITAOF ask every node for more this way. So does a node that evicts keys, before it forgets what is dead: copies
-//! differ there, and comparing them says nothing (`docs/internals/tombstone-gc.md`).
+//! A normal write waits for only W acknowledgements. WAIT and WAITAOF use this barrier to wait for
+//! more. A node with eviction uses it before it collects tombstones, because its replicas differ by
+//! design and cannot be compared (`docs/internals/tombstone-gc.md`).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +19,8 @@ use crate::types::Hlc;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
 
-/// Waits until nothing that these workers have written by now is on its way any more. False: the node is stopping.
+/// Waits until none of these workers' earlier writes is in flight. Returns false if the node is
+/// stopping.
 pub(crate) async fn end_writes(workers: Vec<Sender<WorkerMessage>>) -> bool {
     let mut ends = Vec::with_capacity(workers.len());
     for worker in workers {
@@ -36,7 +37,7 @@ pub(crate) async fn end_writes(workers: Vec<Sender<WorkerMessage>>) -> bool {
     true
 }
 
-/// Follows how far everything has come where keys are evicted. Runs as long as the worker lives.
+/// Runs the barrier once per GC period while eviction is on. Never returns.
 pub(crate) async fn follow(worker: Rc<Worker>) {
     let mut before = None;
     loop {
@@ -46,8 +47,10 @@ pub(crate) async fn follow(worker: Rc<Worker>) {
     }
 }
 
-/// Has everything that was written by now come to all its owners? If so, what was written until when. That counts from the
-/// next time on, when it is `before`: what an owner had sent just before it heard of a delete has arrived by then.
+/// Runs one barrier, and returns its start time if all earlier writes have reached all owners.
+///
+/// That time takes effect only when the next barrier succeeds with it as `before`. By then, old
+/// values that an owner sent just before it received a delete have arrived.
 async fn look(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     let node = &worker.node;
     let keyspace = &node.keyspace;
@@ -58,8 +61,8 @@ async fn look(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     }
     let now = keyspace.tick(node.clock.wall());
     let within = Duration::from_millis(node.view.load().request_timeout_ms);
-    // Who was started anew keeps nothing for anybody, since it has lost what it kept. And who has not let go yet of what
-    // others own has old values, and may come to own them again.
+    // A restarted node reports no hints only because it has lost them. A node that has not released
+    // a moved partition has old values, and may own it again. `WHOLE` rules out both.
     let barrier = Barrier(worker);
     let is_everywhere =
         barrier.is_everywhere(within).await && barrier.all_reached(rpc::WHOLE, within).await;
@@ -76,14 +79,14 @@ async fn look(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
 pub(crate) struct Barrier<'w>(pub(crate) &'w Worker);
 
 impl Barrier<'_> {
-    /// Has everything that was written by now, on whatever node, come to all its owners?
+    /// Whether all earlier writes, from every node, have reached all their owners.
     pub(crate) async fn is_everywhere(&self, within: Duration) -> bool {
-        // Those who stand in for owners have theirs before they are asked what they keep.
+        // The order matters: fallbacks must receive their hints before they report having none.
         self.all_reached(rpc::PEERS, within).await && self.all_reached(rpc::OWNERS, within).await
     }
 
-    /// Do all members say of what they have written that it has come so far? One that cannot be asked may have written
-    /// what it has not sent.
+    /// Whether every member confirms the condition `what`. False if one is unreachable, because it
+    /// may have unsent writes.
     pub(crate) async fn all_reached(&self, what: &[u8], within: Duration) -> bool {
         const YES: &[u8] = b":1\r\n";
         let mut pass = Pass::default();
@@ -106,7 +109,8 @@ impl Barrier<'_> {
         here && told.all(|reply| reply.as_deref() == Some(YES))
     }
 
-    /// Answers [`rpc::REACHED`]. What has not come so far in time has not: a peer may be silent.
+    /// Answers [`rpc::REACHED`] for this node. Returns false on a timeout, since a peer may be
+    /// unreachable.
     pub(crate) async fn has_reached(&self, what: &[u8], within: Duration) -> bool {
         let reached = async {
             match what {
@@ -120,7 +124,7 @@ impl Barrier<'_> {
         tokio::time::timeout(within, reached).await.unwrap_or(false)
     }
 
-    /// Has this node all that it owns, and nothing of what only others own?
+    /// Whether this node has all the partitions that it owns, and no data of others.
     fn is_whole(&self) -> bool {
         let (node, view) = (&self.0.node, self.0.node.view.load());
         let is_left = |id| !view.route(id).kept() && node.keyspace.lock(id).is_used();
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
     use crate::node::keyspace::eviction::victims::EvictionPolicy;
 
-    /// Where keys are evicted no owner ever knew that all had heard of a delete, and all remembered it for ever.
+    /// With eviction there are no floors, so without the barrier tombstones would stay forever.
     #[test]
     fn what_had_come_to_all_owners_the_last_time_may_be_forgotten() {
         let worker = Worker::alone();

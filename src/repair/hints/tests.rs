@@ -1,7 +1,6 @@
 //! Tests of the hinted handoff and partition sync drivers.
 //!
-//! What becomes of hints and missed keys at a node with a log, beside another one of which no more is there than what
-//! the view says.
+//! They run one node with a commit log. Its peers exist only in the routing table.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -58,12 +57,12 @@ fn node(clock: Clock) -> Arc<Node> {
     opened.expect("opens")
 }
 
-/// Runs on a worker that commits.
+/// Runs a test on a worker with a running committer.
 fn run<F: Future<Output = ()>>(act: impl FnOnce(Rc<Worker>) -> F) {
     run_by(Clock::System, act);
 }
 
-/// The same by this clock. A simulated one stands still unless all wait.
+/// Like [`run`], with the given clock. A simulated clock advances only when all tasks are waiting.
 fn run_by<F: Future<Output = ()>>(clock: Clock, act: impl FnOnce(Rc<Worker>) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -89,7 +88,7 @@ fn giver(worker: &Rc<Worker>) -> Giver {
     }
 }
 
-/// Until nothing is on its way any more.
+/// Steps the driver until no delivery is in flight.
 async fn finish(giver: &mut Giver) {
     giver.step().await;
     while !giver.sent.is_empty() {
@@ -98,12 +97,12 @@ async fn finish(giver: &mut Giver) {
     }
 }
 
-/// What the node routes by from now on: who owns everything, and whether the other node is believed up.
+/// Publishes a routing table with one peer, in which `owners` own every partition.
 fn show(worker: &Worker, number: u64, owners: &[NodeIndex], reachable: bool) {
     show_nodes(worker, number, owners, &[OTHER], reachable);
 }
 
-/// The same with these other nodes.
+/// Publishes such a routing table with the peers `others`.
 fn show_nodes(
     worker: &Worker,
     number: u64,
@@ -154,7 +153,7 @@ fn set(worker: &Worker, key: &str, value: &[u8]) {
     set.expect("nothing is there");
 }
 
-/// A page of who holds nothing.
+/// The offer of an empty replica.
 fn offer_nothing(partition: PartitionId) -> Vec<u8> {
     let offer = Offer {
         partition,
@@ -167,20 +166,20 @@ fn offer_nothing(partition: PartitionId) -> Vec<u8> {
     body
 }
 
-/// Waits until the other node is being told so many pages.
+/// Waits until this many pages are being sent.
 async fn told(repair: &Repair, pages: usize) {
     while repair.telling.borrow().len() < pages {
         yield_now().await;
     }
 }
 
-/// Operations that were ever put in for the other node.
+/// The total number of operations queued for the peer.
 fn sent(worker: &Worker) -> u64 {
     let fanout = &mut worker.stage.borrow_mut().fanout;
     fanout.as_mut().map_or(0, |fanout| fanout.batch(THERE).last)
 }
 
-/// This key, which stands here.
+/// Writes a key, and returns it as a [`MissedKey`].
 fn standing(worker: &Worker, key: &str, value: &[u8]) -> MissedKey {
     set(worker, key, value);
     let Place { partition, token } = worker.node.keyspace.place(key.as_bytes());
@@ -215,8 +214,8 @@ fn acknowledge(worker: &Worker, committed: u64, refused: u64) {
     received.expect("all of them were sent");
 }
 
-/// A client's write between them was refused, since what it was based on had not come yet: the page had failed, and was
-/// compared and sent once more.
+/// The peer may refuse an interleaved client write whose base has not arrived yet. That must not
+/// fail the page, which would then be compared and sent again.
 #[test]
 fn records_have_arrived_whatever_becomes_of_writes_between_them() {
     run(|worker| async move {
@@ -235,8 +234,8 @@ fn records_have_arrived_whatever_becomes_of_writes_between_them() {
     });
 }
 
-/// The disk had failed for a moment: the key counted as told, and whoever had lost its disk took itself for whole
-/// without it.
+/// If a key with a transient read error counted as sent, a peer would finish its rebuild without
+/// it.
 #[test]
 fn an_exchange_waits_for_a_key_that_the_disk_does_not_give() {
     run(|worker| async move {
@@ -250,7 +249,8 @@ fn an_exchange_waits_for_a_key_that_the_disk_does_not_give() {
     });
 }
 
-/// Each further sending of a page that took longer than its asker waits made all of them slower: none ended.
+/// If a slow page were resent after each timeout, the transfers would slow each other and none
+/// would finish.
 #[test]
 fn a_page_that_is_asked_for_again_is_not_sent_twice() {
     run(|worker| async move {
@@ -285,8 +285,8 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
     });
 }
 
-/// It was refused as long as the same page was told in the background, and writes of the partition read other nodes
-/// first until then.
+/// A background transfer of the same page must not block the claim, because writes need extra reads
+/// until it is seated.
 #[test]
 fn a_claim_does_not_wait_for_a_page_that_takes_its_turn() {
     run(|worker| async move {
@@ -312,7 +312,8 @@ fn a_claim_does_not_wait_for_a_page_that_takes_its_turn() {
     });
 }
 
-/// Whose disk was full took nothing, and could not give its partitions away: it was sent the same again and again.
+/// A node with a full disk refuses records. If it were sent any, it could never hand over its
+/// partitions.
 #[test]
 fn who_gives_a_partition_away_is_sent_nothing_of_it() {
     run(|worker| async move {
@@ -321,7 +322,7 @@ fn who_gives_a_partition_away_is_sent_nothing_of_it() {
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
-        // Another exchange of it, which goes both ways, may fail again and again.
+        // A two-way sync of the same page may keep failing, and must not block this one.
         let page = (OTHER, partition, partition_sync::Place::FIRST, false);
         repair.telling.borrow_mut().insert(page);
         let body = offer_nothing(partition);
@@ -331,7 +332,7 @@ fn who_gives_a_partition_away_is_sent_nothing_of_it() {
     });
 }
 
-/// Each that asked again waited beside all before it, for as long as the first took.
+/// Otherwise repeated offers would pile up for as long as the first transfer takes.
 #[test]
 fn nobody_waits_for_a_page_longer_than_whoever_asks() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
@@ -362,7 +363,7 @@ fn a_missed_key_that_the_disk_does_not_give_becomes_its_partition() {
     });
 }
 
-/// Nothing was sent for it, and the note went.
+/// The key has no record, but the peer must still learn that its old versions are dead.
 #[test]
 fn a_missed_delete_that_was_forgotten_is_told_all_the_same() {
     run(|worker| async move {
@@ -385,7 +386,8 @@ fn a_missed_delete_that_was_forgotten_is_told_all_the_same() {
     });
 }
 
-/// Four batches of 256 records of a mebibyte went at once, and writes were refused until they had arrived.
+/// Without a window, four batches of 256 records of 1 MiB would fill the link, and client writes
+/// would be refused.
 #[test]
 fn what_was_missed_leaves_room_for_writes() {
     const RECORD_BYTES: usize = 512 << 10;
@@ -411,7 +413,7 @@ fn what_was_missed_leaves_room_for_writes() {
     });
 }
 
-/// At each mebibyte for a node that acknowledged nothing, all others waited for what was kept for them.
+/// One peer's full window must not block deliveries to the others.
 #[test]
 fn a_node_that_takes_its_time_holds_up_no_other() {
     const BESIDE: NodeIndex = NodeIndex(2);
@@ -435,7 +437,7 @@ fn a_node_that_takes_its_time_holds_up_no_other() {
     });
 }
 
-/// Each further key was put in and waited for in vain, and then its partition was exchanged.
+/// Otherwise each remaining key would time out in turn, and schedule a partition sync.
 #[test]
 fn a_node_that_says_nothing_is_sent_no_more_of_a_batch() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
@@ -450,7 +452,8 @@ fn a_node_that_says_nothing_is_sent_no_more_of_a_batch() {
     });
 }
 
-/// It went on for ever, also once the other node was removed: this one could neither let go of partitions nor leave.
+/// A sync that outlived its peer's removal would keep this node from releasing partitions or
+/// leaving.
 #[test]
 fn an_exchange_with_a_node_that_is_down_ends() {
     run(|worker| async move {
@@ -467,8 +470,8 @@ fn an_exchange_with_a_node_that_is_down_ends() {
     });
 }
 
-/// A hint went at once when its holder had become an owner. If the power failed then, so did the tree's copy of it, and
-/// what it had been merged into was not on the disk yet.
+/// If the hint were removed right after the local merge, a power failure could lose both the hint
+/// and the record.
 #[test]
 fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
     run(|worker| async move {

@@ -1,7 +1,7 @@
 //! Compares Merkle trees before a partition sync.
 //!
-//! Compares hash trees before an exchange: what is equal is not read. Trees that are not built yet are built first, on
-//! this side: that costs what reading the partition for the exchange would, and spares the other side the same.
+//! The sync then skips equal leaves. Missing local trees are built first. That costs as much as
+//! reading the partition for the sync, and saves the peer from reading it too.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::protocol::partition_sync::{Input, JobId, Leaves};
 use crate::replication::rpc;
 use crate::types::{NodeId, PartitionId};
 
-/// Pages of the table that are put into a tree before others have their turn.
+/// The memtable pages hashed before yielding to other tasks.
 const PAGES: usize = 8;
 
 impl Exchanger {
-    /// For [`Effect::Look`](crate::protocol::partition_sync::Effect::Look).
+    /// Executes [`Effect::Look`](crate::protocol::partition_sync::Effect::Look).
     pub(super) async fn look_first(
         self: Rc<Self>,
         job: JobId,
@@ -33,7 +33,8 @@ impl Exchanger {
         });
     }
 
-    /// Where the trees of two owners differ; the inner `None`: one of them has none. The outer: no answer.
+    /// The leaves that differ. Returns `Some(None)` if either side has no tree, and `None` if the
+    /// peer does not answer.
     async fn differing(&self, with: NodeId, partition: PartitionId) -> Option<Option<Leaves>> {
         let mut descent = Descent::new(partition);
         if self.worker.node.view.load().has_transactions() {
@@ -45,7 +46,8 @@ impl Exchanger {
                 return Some(Some(descent.found()));
             }
             let theirs = self.hashes_of(with, &rows).await?;
-            // Read last: what the other side had when it was asked is here, or shows.
+            // Read the local hashes last, so that any write that the peer had is either here or
+            // shows as a difference.
             let ours = self.worker.node.hashes(&rows);
             if !descent.looked(&rows, &ours, &theirs) {
                 return Some(None);
@@ -53,7 +55,7 @@ impl Exchanger {
         }
     }
 
-    /// What another node holds of these rows.
+    /// Requests a peer's hashes for these rows.
     pub(in crate::repair) async fn hashes_of(
         &self,
         with: NodeId,
@@ -89,7 +91,7 @@ impl Exchanger {
         }
     }
 
-    /// Builds the trees of a partition that the table does not have whole, so many pages of them at most.
+    /// Hashes up to `pages` pages of a partition that is partly on disk.
     pub(in crate::repair) async fn hash_cold(
         &self,
         partition: PartitionId,
@@ -109,7 +111,7 @@ impl Exchanger {
     }
 }
 
-/// Takes so many steps at most, while there is more to do.
+/// Calls `step` up to `steps` times, while it has more to do.
 fn go_on(steps: usize, step: impl Fn() -> Hashing) -> Hashing {
     let mut all = (0..steps).map(|_| step());
     let end = all.find(|hashing| *hashing != Hashing::Going);

@@ -14,19 +14,19 @@ use crate::replication::rpc;
 use crate::types::{NodeId, PartitionId};
 use crate::version::Floor;
 
-/// A page on its way.
+/// The page that a sync is working on.
 pub(super) struct Page {
     partition: PartitionId,
     held: HeldPage,
     /// When it was read, in microseconds.
     began_us: u64,
-    /// How far this node knew the partition before it was read.
+    /// The local floor before the page was read.
     known: Floor,
-    /// Floors that had been lost by then.
+    /// The count of floor losses before the page was read.
     lost: u64,
-    /// All that it is of, if not of everything.
+    /// The leaves to which the page is limited, if any.
     leaves: Option<Arc<Leaves>>,
-    /// Where the other side holds nothing.
+    /// The locations where the peer has no record.
     absent: Vec<Place>,
 }
 
@@ -43,7 +43,8 @@ impl Exchanger {
         let Some(held) = self.worker.node.held(wanted).await else {
             return self.step(Input::Failed { job });
         };
-        // What was let go while the page was read is missing in it, and is not dead.
+        // Records that were released during the read are missing from the page. The floor would
+        // mark them as dead.
         let is_lost = self.worker.node.keyspace.floors.lost() != lost;
         let known = if is_lost { Floor::default() } else { known };
         let offer = Offer {
@@ -88,7 +89,7 @@ impl Exchanger {
         let mut words = vec![rpc::EXCHANGE, &body, how, &known];
         words.extend(leaves);
         let reply = self.worker.ask_inner(to, &words).await;
-        // What is compared, by the tokens of the first database, which nearly all use.
+        // Estimate progress from the tokens of database 0, which usually has all the keys.
         let percent = match offer.from.database.0 {
             0 => (((offer.from.token.0 >> 32) * 100) >> 32) as u8,
             _ => 99,
@@ -98,7 +99,8 @@ impl Exchanger {
         match reply.and_then(|body| decode_reply(&body).ok()) {
             Some((mut answer, absence)) => {
                 if let Some(absence) = absence {
-                    // What was passed over was compared before the other side said how far it knows it.
+                    // Adopt the peer's floor only from the start of a full scan. Skipped leaves
+                    // were compared before the peer reported it.
                     let is_first = offer.from == Place::FIRST && leaves.is_none();
                     self.heed((job, is_first), &mut answer, absence).await;
                 }
@@ -112,7 +114,8 @@ impl Exchanger {
         }
     }
 
-    /// Where the other side holds nothing it may know that what is here is dead: that goes, and is not sent.
+    /// Drops the local records that the peer's floor proves dead, and removes them from the wanted
+    /// list.
     async fn heed(&self, (job, is_first): (JobId, bool), answer: &mut Answer, absence: Absence) {
         let Ok(floor) = rpc::decode_floor(&self.worker.node, &absence.floor) else {
             return;

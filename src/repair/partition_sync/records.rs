@@ -1,7 +1,7 @@
 //! The steps that both sides of a partition sync share.
 //!
-//! What either side of an exchange does: reads what it holds, sends records, drops what the other side knows to
-//! be dead, and answers an offer.
+//! They read pages, send records, drop records that the peer's floor proves dead, and answer
+//! offers.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use crate::types::{Database, NodeId, PartitionId};
 use crate::version::Floor;
 use crate::worker::peer_wait::RPC_TIMEOUT;
 
-/// Records that are sent before clients have their turn: a tenth of a millisecond or two.
+/// The records sent before yielding to clients, which takes 0.1 to 0.2 ms.
 const AT_ONCE: usize = 64;
 
 /// The keys of a page at these places.
@@ -44,15 +44,15 @@ fn is_held(held: &[Held], place: Place) -> bool {
     held.binary_search_by_key(&place, |held| held.place).is_ok()
 }
 
-/// A page that a peer is being told: whose, where it begins, and whether a claim waits for it. That is not held up by
-/// what takes its turn.
+/// Identifies a page whose records are being sent: peer, partition, start and urgency. Urgency is
+/// included so that a claim does not wait for a throttled transfer of the same page.
 pub(crate) type Told = (NodeId, PartitionId, Place, bool);
 
-/// Lasts as long as the records of a page are on their way.
+/// A guard that marks a page as being sent.
 struct Telling<'w>(&'w RefCell<BTreeSet<Told>>, Told);
 
 impl<'w> Telling<'w> {
-    /// `None`: they are already.
+    /// Returns `None` if the page is already being sent.
     fn begin(all: &'w RefCell<BTreeSet<Told>>, page: Told) -> Option<Self> {
         let is_new = all.borrow_mut().insert(page);
         is_new.then(|| Self(all, page))
@@ -66,7 +66,7 @@ impl Drop for Telling<'_> {
 }
 
 impl Repair {
-    /// How far this node knows a partition, as far as its word counts.
+    /// The floor to report to peers. It is empty while the partition is being rebuilt.
     pub(super) fn known(&self, partition: PartitionId) -> Floor {
         if self.worker.node.wholeness.lacks(partition) {
             return Floor::default();
@@ -74,8 +74,8 @@ impl Repair {
         self.worker.node.keyspace.known(partition)
     }
 
-    /// Another owner has no record of these keys, and knows the partition so far: what is dead by that goes
-    /// here too. Places of which nothing is left.
+    /// Drops the versions of `keys` that are dead according to the floor of a peer that has no
+    /// record of them. Returns the locations that have no version left.
     pub(super) async fn refute(
         &self,
         partition: PartitionId,
@@ -134,7 +134,7 @@ impl Repair {
         false
     }
 
-    /// The page that begins there.
+    /// The read request for the first page of a range.
     pub(super) fn wanted(&self, partition: PartitionId, stretch: Stretch) -> Wanted {
         Wanted {
             partition,
@@ -144,14 +144,15 @@ impl Repair {
         }
     }
 
-    /// Bytes that say what this node holds go to another.
+    /// Counts an outgoing message in the metric of comparison bytes.
     pub(super) fn note_compared(&self, body: &[u8]) {
         let bytes = &self.worker.node.repairs.compared_bytes;
         bytes.fetch_add(body.len() as u64, Relaxed);
     }
 
-    /// Sends records as operations; where the other side has something else, with all that is known of them.
-    /// False: not all of them are acknowledged.
+    /// Sends records as operations, and returns whether all were acknowledged. Unless its location
+    /// is in `absent`, a record includes the floor in its history, because the peer has a different
+    /// version.
     pub(super) async fn send_records(
         &self,
         to: NodeId,
@@ -193,7 +194,8 @@ impl Repair {
         sending.arrived().await
     }
 
-    /// Is a peer being told this page? If so, this returns when that has ended, or whoever asks has given up.
+    /// Whether this page was already being sent. If so, first waits until that ends or the
+    /// requester has timed out.
     async fn is_told(&self, page: &Told) -> bool {
         const LOOK: Duration = Duration::from_millis(10);
         let is_told = || self.telling.borrow().contains(page);
@@ -205,10 +207,13 @@ impl Repair {
         was_told
     }
 
-    /// Answers an offer, once the peer has what it lacks, unless that gives the partition away ([`rpc::GIVES`]).
-    /// Comparing is cheap and done at once; records wait for their turn, unless a claim waits for them
-    /// ([`rpc::URGENT`]). `known`: how far the peer knows the partition; one of an earlier version does not say.
-    /// `leaves`: those that the offer is of, if not of everything.
+    /// Answers an offer, after sending the records that the peer lacks. The comparison is cheap and
+    /// runs at once, but the records are throttled.
+    ///
+    /// - `how`: [`rpc::URGENT`] skips the throttle, for a claim. [`rpc::GIVES`] sends no records,
+    ///   because the peer is giving the partition away.
+    /// - `known`: the peer's floor, which earlier releases do not send.
+    /// - `leaves`: the leaves to which the offer is limited, if any.
     pub(crate) async fn answer_offer(
         &self,
         peer: NodeId,
@@ -222,15 +227,15 @@ impl Repair {
             return None;
         }
         let (is_urgent, tells) = (how == rpc::URGENT, how != rpc::GIVES);
-        // Whoever has waited for long asks again: the same records would go a second time, beside the first. Once those
-        // are there the offer is out of date, and the peer makes a new one.
+        // A peer that times out repeats its offer. Do not send the same records in parallel. Once
+        // the first transfer ends, this offer is stale, so fail it and let the peer make a new one.
         let told = (peer, offer.partition, offer.from, is_urgent);
         if tells && self.is_told(&told).await {
             return None;
         }
         let lost = self.worker.node.keyspace.floors.lost();
         let floor = self.known(offer.partition);
-        // By what this page has: it may be whole a moment later.
+        // Check before reading the page, because the rebuild may finish in between.
         let whole = !self.worker.node.wholeness.lacks(offer.partition);
         let leaves = match leaves {
             Some(leaves) => Some(Leaves::decode(leaves)?.into()),
@@ -243,7 +248,8 @@ impl Repair {
         };
         let wanted = self.wanted(offer.partition, stretch);
         let page = self.worker.node.held(wanted).await?;
-        // What was let go while the page was read is missing in it, and is not dead.
+        // Records that were released during the read are missing from the page. The floor would
+        // mark them as dead.
         let is_lost = self.worker.node.keyspace.floors.lost() != lost;
         let floor = if is_lost { Floor::NONE } else { &floor };
         let floor = rpc::encode_floor(&self.worker.node, floor);
