@@ -47,7 +47,7 @@ pub(crate) struct Round {
     pub(crate) has_cluster: bool,
 }
 
-/// What follows a round.
+/// The action after a round.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     /// Create the cluster, and vote no more.
@@ -57,7 +57,7 @@ pub(crate) enum Next {
     Wait(Waiting),
 }
 
-/// One node's part.
+/// One node's bootstrap state machine.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     me: NodeId,
@@ -99,7 +99,8 @@ impl Bootstrap {
         true
     }
 
-    /// Whether an admission from the current round counts. One from before a vote may be of a cluster that is gone.
+    /// Whether an admission from the current round is valid. One that predates a vote may come from
+    /// a cluster that no longer exists.
     pub(crate) fn may_join(&self) -> bool {
         !self.is_void
     }

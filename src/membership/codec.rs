@@ -1,4 +1,4 @@
-//! Keys and items as bytes, for messages and for the disk alike. Frozen by the fixtures
+//! The encoding of keys and items, in messages and on disk. It is frozen by
 //! `tests/fixtures/gossip_v1_*.hex` and `membership_v1.hex`.
 //!
 //! ```text
@@ -10,9 +10,9 @@
 //!            3 fact     name | hlc u64 | node 16 | value
 //! ```
 //!
-//! u64 are little-endian, numbers LEB128, all that has no fixed size length first. An item says how long it is, so
-//! an older reader passes over what it does not know, and carries a member's later fields along: a
-//! node that does not understand a field must not make the cluster forget it.
+//! Fields marked u64 are little-endian, other numbers are LEB128, and variable-size fields have a
+//! length prefix. Items have one too, so an older release can skip unknown kinds. It relays a
+//! member's unknown fields unchanged, so that the cluster does not lose them.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -27,7 +27,7 @@ const MEMBER: u8 = 1;
 const LAYOUT: u8 = 2;
 const FACT: u8 = 3;
 
-/// Why bytes are no message and no saved state.
+/// An error in decoding a message or saved state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CodecError {
     /// Written by a later version of this program, or damaged.
@@ -39,10 +39,11 @@ pub enum CodecError {
     /// The bytes end too early.
     #[error("unexpected end of data")]
     Truncated,
-    /// Unsorted, repeated, left over, or spelled in another way than the one there is.
+    /// The input is unsorted, has duplicates, trailing bytes or invalid UTF-8, or is otherwise not
+    /// canonical.
     #[error("non-canonical encoding")]
     NotCanonical,
-    /// More than the bound on it, or a text that is none.
+    /// A field exceeds its size limit.
     #[error("a field exceeds its size limit")]
     TooLarge,
 }
@@ -88,7 +89,7 @@ fn read_text(reader: &mut Reader<'_>) -> Result<String, CodecError> {
     Ok(text.to_owned())
 }
 
-/// Bytes, length first, with which an item or a key ends.
+/// Reads a length-prefixed field that must end the input.
 fn read_last(reader: &mut Reader<'_>, max: usize) -> Result<Bytes, CodecError> {
     let bytes = Bytes::copy_from_slice(read_bytes(reader, max)?);
     if reader.is_empty() {
@@ -117,7 +118,7 @@ pub(super) fn put_key(out: &mut Vec<u8>, key: &Key) {
     }
 }
 
-/// A key; `None` if its kind is not known here, and passed over.
+/// Reads a key. Skips it and returns `None` if its kind is unknown.
 pub(super) fn read_key(reader: &mut Reader<'_>) -> Result<Option<Key>, CodecError> {
     let kind = reader.byte()?;
     let bytes = read_bytes(reader, MAX_NAME_BYTES)?;
@@ -158,7 +159,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: &Item) {
     put_bytes(out, &body);
 }
 
-/// Bytes of a message that an item takes, about: enough to keep messages near their size.
+/// The approximate encoded size of an item, for keeping messages near their target size.
 pub(super) fn item_bytes(item: &Item) -> usize {
     match item {
         Item::Member(entry) => {
@@ -171,7 +172,7 @@ pub(super) fn item_bytes(item: &Item) -> usize {
     }
 }
 
-/// An item; `None` if its kind is not known here, and passed over.
+/// Reads an item. Skips it and returns `None` if its kind is unknown.
 pub(super) fn read_item(reader: &mut Reader<'_>) -> Result<Option<Item>, CodecError> {
     // A layout is the largest item; its number and hash come on top.
     let body = read_bytes(reader, MAX_LAYOUT_BYTES + 64)?;
@@ -198,7 +199,7 @@ pub(super) fn read_item(reader: &mut Reader<'_>) -> Result<Option<Item>, CodecEr
     }
 }
 
-/// Whether an item is within its bounds, as everything is that was ever decoded.
+/// Whether an item is within its size limits. Every decoded item is.
 pub(super) fn is_bounded(item: &Item) -> bool {
     match item {
         Item::Member(entry) => entry.is_bounded(),

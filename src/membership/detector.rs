@@ -1,6 +1,6 @@
-//! Who seems to be down: this node's own opinion, from its own traffic first and probes second (paper,
-//! section 4.8.3). It steers requests and nothing else: no opinion is gossiped, none changes a status
-//! or a layout.
+//! The failure detector (the Dynamo paper, section 4.8.3). It judges peers by this node's own
+//! traffic, and by probes when needed. Its verdicts affect only routing: they are not gossiped, and
+//! change no status or layout.
 //!
 //! ```text
 //!            silent 200 ms,            silent 400 ms,
@@ -11,15 +11,16 @@
 //!     └────◀──────────── enough answers in a row, over a time that grows with each relapse
 //! ```
 //!
-//! *Silent* is: something was asked, and since then no answer or acknowledgement of anything was heard. A
-//! node that is slow answers one thing late but is heard, so it is never down (that is for hedged
-//! requests). A suspected node is probed, because what it was asked may be slow while its link is well.
-//! Requests of its own prove nothing: they come through a link that is cut in one direction, too. A node that seemed down and
-//! seems up again is believed the first time soon, later ever more slowly: writes that hop between an
-//! owner and its fallbacks leave hints behind each time.
+//! A peer is *silent* if it was sent a request, and no reply or acknowledgement of any kind has
+//! arrived since. A slow peer that still replies is never down; hedged requests deal with it. A
+//! suspect is probed, because its request may be slow while its link is healthy. Requests *from* a
+//! peer prove nothing, because they also arrive when the link works in only one direction.
 //!
-//! When this process itself stood still, everybody seems silent at once. A deadline that is met very
-//! late says so, and every silence begins anew.
+//! A peer that recovers is marked up quickly the first time, and more slowly after each relapse.
+//! This damps flapping, which would leave hints behind each time that writes switch to a fallback.
+//!
+//! When this process stalls, all peers seem silent at once. The detector recognizes a stall by a
+//! very late tick, and restarts every silence timer.
 
 use std::collections::BTreeMap;
 
@@ -31,60 +32,60 @@ const SUSPECT_AFTER_MS: u64 = 200;
 /// Silence after which a node on a LAN is down. With a timer that is 100 ms late it is under half a second.
 pub const DOWN_AFTER_MS: u64 = 400;
 
-/// Probes of a suspect: two before it is down.
+/// The probe interval for a suspect. It gets two probes before it is down.
 const SUSPECT_PROBE_MS: u64 = 100;
 
-/// Probes of a node that nothing is asked of.
+/// The probe interval for an idle peer.
 const IDLE_PROBE_MS: u64 = 1000;
 
-/// Probes of a node that is down: from this, doubling,
+/// The initial probe interval for a peer that is down. It doubles with each probe.
 const DOWN_PROBE_MS: u64 = 250;
 
-/// to this. A restarted node is noticed so soon even if it says nothing itself.
+/// The maximum of that interval, and so the time to notice a restarted peer that sends nothing.
 const DOWN_PROBE_MAX_MS: u64 = 4000;
 
-/// Time over which answers must come in a row: from this, doubling with each relapse,
+/// How long a peer must keep replying before it is up again. It doubles with each relapse.
 const HOLD_MS: u64 = 100;
 
-/// to this.
+/// The maximum of that time.
 const HOLD_MAX_MS: u64 = 30_000;
 
-/// Answers in a row that are ever asked for.
+/// The most consecutive replies that a recovery can require.
 const ANSWERS_MAX: u32 = 6;
 
-/// One relapse is forgiven for so long a time up.
+/// The uptime that cancels one relapse.
 const FORGIVE_MS: u64 = 60_000;
 
-/// A deadline met so late means that this process stood still.
+/// A tick this late means that this process stalled.
 const STALL_MS: u64 = 200;
 
-/// What is thought of a node.
+/// The detector's verdict on a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Belief {
     /// It answers.
     Up,
-    /// It has been silent for a while; ask another first if there is a choice.
+    /// It has been silent for a while. Prefer another node if possible.
     Suspect,
-    /// It does not answer; a fallback stands in.
+    /// It does not answer. A fallback takes its place.
     Down,
 }
 
-/// What happened.
+/// An event for the failure detector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// These are the other members now.
+    /// The current set of other members.
     PeersSet(Vec<NodeId>),
-    /// An answer or an acknowledgement came, of whatever was asked.
+    /// A reply or acknowledgement arrived, for any request.
     Heard(NodeId),
-    /// The node sent something of its own: it lives, whether or not it hears us.
+    /// The peer sent a request. It is alive, but may not be able to hear this node.
     Contacted(NodeId),
-    /// The node has started anew.
+    /// The peer has restarted.
     Restarted(NodeId),
-    /// Something that has to be answered went to the node.
+    /// A request that needs a reply was sent to the peer.
     Asked(NodeId),
     /// The connection to the node closed.
     ConnectionLost(NodeId),
-    /// Nobody listens at the node's address.
+    /// A connection to the peer's address was refused.
     ConnectRefused(NodeId),
     /// The node answered a probe.
     ProbeAnswered(NodeId),
@@ -92,22 +93,22 @@ pub enum Input {
     ProbeDue,
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Connect if there is no connection, and ask for a sign of life.
+    /// Send a probe, connecting first if necessary.
     Probe {
-        /// Whom.
+        /// The peer to probe.
         to: NodeId,
     },
     /// Route around the node.
     BelievedDown {
-        /// Which.
+        /// The peer that is down.
         node: NodeId,
     },
     /// Route to the node again.
     BelievedUp {
-        /// Which.
+        /// The peer that is up.
         node: NodeId,
     },
 }
@@ -129,21 +130,21 @@ enum Phase {
 #[derive(Clone, Copy, Debug)]
 struct Peer {
     phase: Phase,
-    /// When something was asked after which nothing was heard.
+    /// When the first request since the last reply was sent.
     asked: Option<MonoMs>,
-    /// When something was last heard.
+    /// When the last reply arrived.
     heard: Option<MonoMs>,
-    /// When to look at it again.
+    /// When the next check is due.
     due: MonoMs,
-    /// When it was last believed to have come up.
+    /// When it was last marked up.
     up_since: MonoMs,
-    /// How often it went down, less what was forgiven.
+    /// How often it has gone down, minus the relapses that uptime has cancelled.
     relapses: u32,
     /// Silence after which it is down.
     patience_ms: u64,
 }
 
-/// One node's opinion of all others.
+/// One node's failure detector for all its peers.
 #[derive(Clone, Debug, Default)]
 pub struct Detector {
     peers: BTreeMap<NodeId, Peer>,
@@ -152,7 +153,7 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// What is thought of a node; an unknown one is down.
+    /// The verdict on a node. An unknown node is down.
     pub fn belief(&self, node: NodeId) -> Belief {
         match self.peers.get(&node).map(|peer| peer.phase) {
             Some(Phase::Up) => Belief::Up,
@@ -161,7 +162,7 @@ impl Detector {
         }
     }
 
-    /// How often a node that is down has been down lately; zero if it is up.
+    /// The number of recent outages of a node that is down, or zero if it is up.
     pub(crate) fn outages(&self, node: NodeId) -> u32 {
         let peer = self.peers.get(&node);
         let down = peer.filter(|peer| matches!(peer.phase, Phase::Down { .. }));
@@ -178,7 +179,7 @@ impl Detector {
         self.next
     }
 
-    /// Takes one input. All but `PeersSet` and `ProbeDue` cost one look-up.
+    /// Handles one input. All inputs except `PeersSet` and `ProbeDue` cost one lookup.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::PeersSet(peers) => self.set_peers(now, &peers),
@@ -200,7 +201,7 @@ impl Detector {
         }
     }
 
-    /// Newcomers count as up until they are silent: routing to them is how one finds out.
+    /// Replaces the set of peers. New ones start as up, since only traffic can show otherwise.
     fn set_peers(&mut self, now: MonoMs, peers: &[NodeId]) {
         self.peers.retain(|node, _| peers.contains(node));
         for node in peers {
@@ -239,7 +240,7 @@ impl Peer {
                 self.phase = Phase::Up;
                 self.asked = None;
             }
-            // A late answer. Only answers to probes are counted, one at a time.
+            // A late reply only brings the next probe forward. Recovery counts probe replies alone.
             Phase::Down { .. } => self.contacted(now),
         }
     }
@@ -250,8 +251,8 @@ impl Peer {
         }
     }
 
-    /// A new process claims its seats at once. Who went on doubting it for its former lives would take them back from it,
-    /// every second.
+    /// Clears earlier relapses. A restarted node claims its seats at once, and a peer that still
+    /// considered it down would take them back every second.
     fn restarted(&mut self, now: MonoMs) {
         self.relapses = self.relapses.min(1);
         if matches!(self.phase, Phase::Down { .. }) {
@@ -285,7 +286,7 @@ impl Peer {
             return self.heard(now);
         };
         if self.asked.take().is_none() {
-            // An answer to a probe that was given up counts for none.
+            // Ignore a reply to a probe that has timed out.
             return;
         }
         if *answers == 0 {
@@ -303,14 +304,14 @@ impl Peer {
         }
     }
 
-    /// The due time has come.
+    /// Runs the check that is due.
     fn look(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
         let silent = self.asked.map_or(0, |asked| now.0.saturating_sub(asked.0));
         let gave_up = self.asked.is_some() && silent >= self.patience_ms;
         match &mut self.phase {
             Phase::Up | Phase::Suspect if gave_up => self.down(node, now, effects),
             Phase::Up if silent >= SUSPECT_AFTER_MS => self.suspect(node, now, effects),
-            // Asked by traffic a moment ago, or by the last look.
+            // A recent request or probe is still outstanding.
             Phase::Up if self.asked.is_some() => {
                 self.due = MonoMs(now.0 + SUSPECT_AFTER_MS - silent);
             }
@@ -335,7 +336,7 @@ impl Peer {
                     return;
                 }
                 if gave_up {
-                    // The probe was not answered: the row is broken, and the next one waits.
+                    // The probe timed out. Reset the count of replies and back off.
                     self.asked = None;
                     if std::mem::take(answers) > 0 {
                         *back_off = DOWN_PROBE_MS;
@@ -380,12 +381,13 @@ impl Peer {
         effects.push(Effect::BelievedDown { node });
     }
 
-    /// Two after the first fall, one more after each relapse.
+    /// The consecutive replies needed to recover: two after the first outage, and one more per
+    /// relapse.
     fn answers_needed(&self) -> u32 {
         self.relapses.saturating_add(1).clamp(2, ANSWERS_MAX)
     }
 
-    /// The time between the first and the last of the answers in a row.
+    /// The minimum time between the first and the last of those replies.
     fn hold(&self) -> u64 {
         let doublings = self.relapses.saturating_sub(1).min(16);
         (HOLD_MS << doublings).min(HOLD_MAX_MS)

@@ -1,9 +1,9 @@
-//! Digest, then delta: how two nodes find out what either lacks, in bounded messages.
+//! Reconciles two nodes' gossip states with digests and deltas of bounded size.
 //!
-//! A digest names a range of keys and what its sender has in it, by fingerprint. The answer holds the
-//! receiver's items that differ or were missing, the keys that it wants in turn, and where the next
-//! digest has to begin if a bound cut it short. Which of two differing items is the newer is not
-//! asked: both are joined, so whoever sends too much loses bytes and nothing else.
+//! A digest lists the fingerprints of the sender's items in a key range. The delta that answers it
+//! holds the receiver's differing items, the keys that it wants, and where the next digest must
+//! start if a limit cut it short. Neither side decides which item is newer. Both merge, so sending
+//! too much only costs bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,25 +11,25 @@ use std::ops::Bound;
 use super::codec::item_bytes;
 use super::state::{Item, Key, State};
 
-/// A message of items or keys is closed once it has grown to this many bytes: one frame that delays
-/// nobody on the link. A single item may be larger and then travels alone.
+/// The target size of a message: one frame that is too small to delay other traffic. The item that
+/// reaches this size ends the message, and may exceed it.
 pub const MESSAGE_BYTES: usize = 16 * 1024;
 
-/// Keys that one delta may want: their items fill about four messages.
+/// The maximum keys that one delta may request. Their items fill about four messages.
 pub const MAX_WANTED: usize = 64;
 
-/// What the sender has of the keys in `from..until`.
+/// The fingerprints of the sender's items in `from..until`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// The first key of the range; `None`: from the beginning.
     pub from: Option<Key>,
-    /// The first key behind it; `None`: to the end.
+    /// The exclusive end of the range, or `None` if it is unbounded.
     pub until: Option<Key>,
-    /// Fingerprints of what the sender has in the range.
+    /// The fingerprint of each item in the range.
     pub versions: BTreeMap<Key, u64>,
 }
 
-/// What the receiver of a digest has to say to it.
+/// The reply to a [`Digest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
     /// Its items that differ from the sender's, or that the sender lacks.
@@ -41,13 +41,13 @@ pub struct Delta {
 }
 
 impl Delta {
-    /// Whether there is nothing to say.
+    /// Whether the delta need not be sent.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty() && self.wanted.is_empty() && self.resume.is_none()
     }
 }
 
-/// Bytes of a key and its fingerprint in a digest, about.
+/// The approximate size of a key and its fingerprint in a digest.
 fn key_bytes(key: &Key) -> usize {
     match key {
         Key::Member(_) => 26,
@@ -57,7 +57,7 @@ fn key_bytes(key: &Key) -> usize {
 }
 
 impl State {
-    /// A digest of what is held from `from` on, as far as a message reaches.
+    /// A digest of the items starting at `from`, as many as fit in one message.
     pub fn digest(&self, from: Option<&Key>) -> Digest {
         let mut digest = Digest {
             from: from.cloned(),

@@ -8,14 +8,17 @@
 //!   joins                      ◀──       items that A wanted; the next digest, if A's delta says so
 //! ```
 //!
-//! News does not wait for a round: who changes something, or learns something new, passes it on to a
-//! few others at once, each once. That reaches nearly all in a few hops; the rounds reach the rest,
-//! and carry whatever was lost. Every tenth round also goes to a seed, member or not known at all, so
-//! that two halves that never heard of each other meet.
+//! A node that makes or learns a change also pushes it to a few peers at once, one time only.
+//! Pushes reach nearly all nodes in a few hops. Rounds reach the rest, and make up for lost
+//! messages. Every tenth round also goes to a seed, which need not be a known member, so that two
+//! halves of a cluster find each other.
 //!
-//! What is always true: `Persist` stands before every effect that rests on what it holds, and the
-//! driver carries effects out in order. Nothing but joins changes the state. Only this node raises its
-//! incarnation; whoever says something else of it is answered with a greater one.
+//! Invariants:
+//! - `Persist` precedes every effect that depends on its items, and the driver executes effects in
+//!   order.
+//! - Only merges change the state.
+//! - Only a node itself raises its incarnation. It overrides any other description of itself with a
+//!   greater one.
 
 mod apply;
 mod chance;
@@ -34,32 +37,34 @@ use crate::types::{Actor, Hlc, MonoMs, NodeId};
 /// Time between rounds: the paper's one peer a second.
 pub const ROUND_MS: u64 = 1000;
 
-/// Seeds that are kept; more are not needed to meet.
+/// The maximum number of seeds used. This is plenty for finding the cluster.
 pub const MAX_SEEDS: usize = 32;
 
-/// Every so many rounds one goes to a seed, too. Ten seconds to heal a split cluster is soon enough,
-/// and a seed of 200 nodes hears twenty of them a second.
+/// One round in this many also goes to a seed. Ten seconds is fast enough to heal a split cluster,
+/// and with 200 nodes a seed gets twenty rounds a second.
 const SEED_EVERY: u64 = 10;
 
-/// Peers to whom news is passed on at once. Of n nodes all but some e^-3 hear it so, in log3(n) hops.
+/// The number of peers that a change is pushed to. Pushes reach all but about e^-3 of n nodes, in
+/// log3(n) hops.
 const PUSH_TO: usize = 3;
 
-/// News that comes sooner than this after other news waits and goes along: a bound on messages when
+/// The minimum time between pushes. Changes in between are batched, which bounds the traffic when
 /// hundreds of nodes start at once.
 const PUSH_GAP_MS: u64 = 50;
 
 /// A change that this node makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// What the node says of itself; incarnation, id, status and first sight in it are not looked at.
+    /// This node's new description. The entry's incarnation, ID, status and first-seen time are
+    /// ignored.
     Described(Box<MemberEntry>),
-    /// A node that asked was admitted.
+    /// A joining node was admitted.
     Admitted(Box<MemberEntry>),
-    /// A node has come further.
+    /// A node's status has advanced.
     Advanced {
         /// The node.
         node: NodeId,
-        /// How far.
+        /// Its new status.
         status: Status,
     },
     /// A fact was set, or deleted with an empty value.
@@ -75,116 +80,117 @@ pub enum Change {
     LayoutCommitted(Layout),
 }
 
-/// What happened.
+/// An event for the gossip machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The deadline passed.
     Ticked,
     /// A message came.
     Received {
-        /// From whom; the link has proved it.
+        /// The sender, as authenticated by the link.
         from: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// This node changed something.
     Changed(Change),
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Others know this node by an actor of a life that it does not remember.
+    /// Peers know this node under another actor, from an incarnation that its saved state does not
+    /// record.
     LivedSince(Actor),
     /// Make these items durable before the next effect is carried out.
     Persist(Vec<Item>),
     /// Send to a member.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Send to whoever answers at a seed's address.
+    /// Send to a seed's address.
     SendSeed {
         /// The address, as it was configured.
         address: String,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Look at these entries again.
+    /// These member entries have changed.
     MembersChanged(Vec<NodeId>),
-    /// Look at these facts again.
+    /// These facts have changed.
     FactsChanged(Vec<Bytes>),
-    /// A layout is new here.
+    /// This node has a new layout.
     LayoutChanged(Layout),
     /// Two layouts have one number: stage the loser's changes again, if it was committed here.
     LayoutDisputed {
         /// The one that every node keeps.
         kept: Layout,
-        /// The other.
+        /// The discarded layout.
         lost: Layout,
     },
-    /// The node's name belongs to another one; it goes by its default name now.
+    /// Another node has this node's name, so it now uses its default name.
     LoseName {
         /// The name.
         name: String,
-        /// Who keeps it.
+        /// The node that keeps it.
         keeper: NodeId,
     },
     /// This node was removed: it takes no part from now on.
     Retire(Status),
-    /// An own change was not made, or an item was not taken in.
+    /// A local change or a received item was rejected.
     Refuse {
-        /// Of what.
+        /// The item's key.
         key: Key,
-        /// Why.
+        /// The cause.
         reason: Reason,
     },
 }
 
-/// Why something was not taken in.
+/// Why a change or item was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The bound on its kind is reached.
+    /// The limit on items of its kind is reached.
     Full,
-    /// It is larger than its own bound.
+    /// It exceeds its size limit.
     TooLarge,
-    /// It speaks of a node that is no member, or of a layout older than those kept.
+    /// It refers to an unknown node, or to a layout older than those kept.
     Unknown,
 }
 
 /// What a node starts with.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The node as it is configured, with the actor of this life. When the state does not know it, its
-    /// status and first sight count as well.
+    /// The node's configured entry, with this incarnation's actor. Its status and first-seen time
+    /// are used only if `state` has no entry for it.
     pub me: MemberEntry,
-    /// What it remembers.
+    /// The saved state.
     pub state: State,
-    /// Addresses of seeds. The first [`MAX_SEEDS`] count, and the node's own does not.
+    /// The seed addresses. The first [`MAX_SEEDS`] are used, excluding the node's own.
     pub seeds: Vec<String>,
 }
 
-/// A node's part in the gossip.
+/// One node's gossip state machine.
 #[derive(Clone, Debug)]
 pub struct Gossip {
     pub(super) state: State,
-    /// What the node wants to say of itself.
+    /// The entry that this node announces for itself.
     me: MemberEntry,
     seeds: Vec<String>,
     retired: bool,
     rounds: u64,
     next_round: MonoMs,
-    /// What is to be passed on.
+    /// The changed keys that are waiting to be pushed.
     news: BTreeSet<Key>,
     push_from: MonoMs,
-    /// Losers of disputes that have been reported.
+    /// The losing layouts that have already been reported.
     reported: BTreeSet<(u64, [u8; 16])>,
 }
 
 impl Gossip {
-    /// A node that starts: it says what it is now under a new incarnation.
+    /// Starts gossip, and announces the node's current description under a new incarnation.
     pub fn start(now: MonoMs, bits: u64, start: Start, effects: &mut Vec<Effect>) -> Self {
         let Start {
             me,
@@ -204,7 +210,7 @@ impl Gossip {
             push_from: now,
             reported: BTreeSet::new(),
         };
-        // The first round comes somewhere in the first second, so that nodes started together spread.
+        // Randomize the first round, so that nodes that start together do not gossip in step.
         gossip.next_round.0 += bits % ROUND_MS;
         let mut chance = Chance(bits);
         match gossip.state.members().get(me.id).map(|entry| entry.status) {
@@ -224,12 +230,12 @@ impl Gossip {
         gossip
     }
 
-    /// What the node knows.
+    /// The current state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The node's own entry as it wants it known.
+    /// The entry that this node announces for itself.
     pub fn me(&self) -> &MemberEntry {
         &self.me
     }
@@ -245,7 +251,7 @@ impl Gossip {
         }
     }
 
-    /// Takes one input. `bits` are random, new for each step.
+    /// Handles one input. `bits` must be fresh random bits.
     pub fn step(&mut self, now: MonoMs, bits: u64, input: Input, effects: &mut Vec<Effect>) {
         if self.retired {
             return;
@@ -263,7 +269,7 @@ impl Gossip {
     fn tick(&mut self, now: MonoMs, chance: &mut Chance, effects: &mut Vec<Effect>) {
         if now >= self.next_round {
             self.round(chance, effects);
-            // After a pause one round is held, not all that were missed.
+            // After a pause, skip the missed rounds.
             self.next_round.0 += ROUND_MS;
             if self.next_round <= now {
                 self.next_round = MonoMs(now.0 + ROUND_MS);
@@ -292,7 +298,7 @@ impl Gossip {
         self.rounds += 1;
     }
 
-    /// Whom to talk to: all that are not removed, also those that seem to be down.
+    /// The other members that are not removed, including those that seem down.
     fn peers(&self) -> Vec<NodeId> {
         let members = self.state.members().present();
         members
@@ -311,8 +317,8 @@ impl Gossip {
     ) {
         let sender = self.state.members().get(from);
         if let Some(sender) = sender.filter(|sender| sender.status.is_removed()) {
-            // It must learn that it was removed; what it says counts no more. Only a round is
-            // answered, so that two nodes of different opinion do not answer each other for ever.
+            // Ignore a removed node's message, but inform it of its removal. Reply only to
+            // summaries, so that two nodes that disagree cannot reply to each other forever.
             if matches!(message, Message::Summary(_)) {
                 let message = Message::Items(vec![Item::Member(sender.clone())]);
                 effects.push(Effect::Send { to: from, message });
@@ -348,7 +354,7 @@ impl Gossip {
                 }
             }
             Message::Items(items) => self.learn(now, chance, items, effects),
-            // Between nodes of which one is no member: the business of `lifecycle`.
+            // `lifecycle` handles join messages.
             Message::Ask(_) | Message::Answer(_) => {}
         }
     }
@@ -358,7 +364,7 @@ impl Gossip {
         effects.push(Effect::Send { to, message });
     }
 
-    /// Sends what is wanted, but for items that the peer turns out to have.
+    /// Sends the wanted items, except those that the peer's delta shows that it already has.
     fn send_wanted(
         &self,
         to: NodeId,

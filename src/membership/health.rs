@@ -28,7 +28,8 @@ const BAD_PERIODS: usize = 3;
 /// A peer is much faster if this node's delays are this many times those of the peer's worst period.
 const SLOWER_TIMES: u64 = 4;
 
-/// A peer's report counts if it has marked this node down this often. It forgives once a minute.
+/// A peer's report counts once it has marked this node down this often. Its count falls by one per
+/// minute of uptime.
 const OUTAGES: u8 = 2;
 
 /// A peer's report counts for this long: more than the time between its probes.
@@ -38,7 +39,7 @@ const REPORT_MS: u64 = 5_000;
 const RECOVERY_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 4;
 
-/// After this long in good health, an impairment is no relapse.
+/// After this long in good health, a new impairment does not count as a relapse.
 const FORGIVE_MS: u64 = 300_000;
 
 /// Why a node is impaired.
@@ -83,7 +84,8 @@ struct Delays {
 }
 
 impl Delays {
-    /// Ends a period. If it was bad, and one of too many, returns the share that delays took of each of those.
+    /// Ends a period. If it and enough other recent periods were bad, returns the share of delays
+    /// that [`BAD_PERIODS`] of them reached.
     fn end_period(&mut self, length_ms: u64) -> Option<u64> {
         let percent = (std::mem::take(&mut self.sum_ms) * 100 / length_ms).min(100);
         self.percents.rotate_right(1);
@@ -95,7 +97,7 @@ impl Delays {
     }
 }
 
-/// What a peer says in a probe.
+/// The health data in a peer's probe.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report {
     /// How often it has lately marked this node down. Zero while it considers this node up.
@@ -120,12 +122,12 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Slow group commits took this long.
+    /// Records time spent in slow group commits.
     pub(crate) fn waited_for_disk(&mut self, ms: u64) {
         self.disk.sum_ms += ms;
     }
 
-    /// A timer fired this late.
+    /// Records how late a timer fired.
     pub(crate) fn waited_for_cpu(&mut self, ms: u64) {
         self.cpu.sum_ms += ms;
     }

@@ -1,5 +1,5 @@
-//! How a node gets into a cluster: it founds one, waits for one, joins one, serves. And how members take
-//! others in: who admits, who commits.
+//! The lifecycle state machine: creates or joins a cluster, admits other nodes and commits their
+//! joins.
 //!
 //! ```text
 //!   empty directory, no seeds ──▶ found ──▶ Alone ──────────────┐ others join
@@ -8,17 +8,21 @@
 //!                                              a layout yet
 //! ```
 //!
-//! A cluster is founded once. A node that was given seeds never founds by itself: two nodes that seed each
-//! other with empty directories wait, and say so, since otherwise a slow start makes two clusters of one.
-//! `--found` is the operator's word that this is the first node; with seeds it yields to a cluster there.
+//! A node with seeds never *founds* (creates) a cluster by itself, because a slow start could then
+//! create two. Two empty nodes that seed each other both wait, and log why. With `--found`, the
+//! operator declares that this is the first node. It still joins a cluster that it finds at its
+//! seeds.
 //!
-//! Members are admitted one at a time by whoever is asked, and enter the layout together: one second
-//! after the last arrival the member with the smallest id, of those it believes up, claims a layout for
-//! all. Not while a member is silent: a layout waits for all members, and a dead one would hold it up. Who was
-//! declared lost goes out of the layout in the same way. So does a member whose machine has come back with an empty disk:
-//! the node that asks under its name, and listens where it did, is its heir. Two sides of a partition may both claim; the smaller
-//! hash wins (`facts`), and the next layout places whom the other had placed. What the cluster holds moves
-//! meanwhile (`protocol::rebalance`).
+//! Any serving member can admit a node. Admitted nodes enter the layout together: one second after
+//! the last arrival, the reachable member with the smallest ID commits a layout for all. It does
+//! not commit while a member is unreachable, because the change would wait for that member. Data
+//! then moves as `protocol::rebalance` describes.
+//!
+//! A member that is declared lost leaves the layout in the same way. So does a member whose machine
+//! returns with an empty disk: a new node with its name and address replaces it.
+//!
+//! Both sides of a network partition may commit a layout. The smaller hash wins (`facts`), and the
+//! next layout places the nodes that the loser had added.
 
 mod admit;
 mod waiting;
@@ -36,19 +40,19 @@ use crate::types::{ClusterId, Hlc, MonoMs, NodeId};
 /// Time between two rounds of asking the seeds.
 const ASK_MS: u64 = 1000;
 
-/// Time between two rounds after a refusal: what is refused is mended by people.
+/// The time between rounds after a refusal, which needs an operator to fix.
 const ASK_REFUSED_MS: u64 = 10_000;
 
-/// Time between two times that a waiting node says so.
+/// The time between log messages of a waiting node.
 const SAY_MS: u64 = 10_000;
 
-/// `auto_join` commits so long after the last arrival.
+/// The delay between the last arrival and the commit by `auto_join`.
 const CLAIM_MS: u64 = 1000;
 
-/// `--found` with seeds: how long they have to name a cluster.
+/// How long a node with `--found` looks for a cluster at its seeds.
 const FOUND_MS: u64 = 3000;
 
-/// Where the node stands.
+/// The node's stage in its lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The only member of its cluster.
@@ -59,87 +63,87 @@ pub enum Phase {
     Joining,
     /// A member among others.
     Serving,
-    /// Not to go on: removed, or started in a way that contradicts itself.
+    /// The node must exit: it was removed, or it has `--found` and an existing cluster refused it.
     Stopped,
 }
 
-/// What the node remembers of its cluster.
+/// The node's saved membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The cluster.
     pub cluster: ClusterId,
-    /// How far the node had come in it.
+    /// The node's last status.
     pub status: Status,
 }
 
 /// How a node starts.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The node as it is configured, with the actor of this life.
+    /// The node's configured entry, with this incarnation's actor.
     pub me: MemberEntry,
     /// Addresses of its seeds.
     pub seeds: Vec<String>,
     /// Whether `--found` was given.
     pub found: bool,
-    /// Whether joins are committed without being asked for.
+    /// Whether joins are committed without an operator.
     pub auto_join: bool,
-    /// What it remembers.
+    /// Its saved membership, if any.
     pub saved: Option<Saved>,
 }
 
-/// The world as it is at a step.
+/// The cluster state that a step reads.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// What gossip knows; before there is a cluster, nothing.
+    /// The gossiped members. Empty until the node has a cluster.
     pub members: &'a Members,
-    /// Whom the detector believes up.
+    /// The nodes that the failure detector considers up.
     pub reachable: &'a BTreeSet<NodeId>,
-    /// Who is in the newest layout.
+    /// The members of the newest layout.
     pub placed: &'a BTreeSet<NodeId>,
-    /// Members that are drained, that read their data, or get it back from others: they may lack some.
+    /// The members that may lack data because they are drained, warming up or rebuilding.
     pub resting: &'a BTreeSet<NodeId>,
-    /// Whether layouts change: no other is committed meanwhile.
+    /// Whether a layout change is in progress, which blocks further commits.
     pub is_changing: bool,
-    /// Whether others have all that was acknowledged by a member whose disk is gone.
+    /// Whether every acknowledged write survives the loss of one member's disk.
     pub has_copies: bool,
     /// The time of this node's hybrid clock.
     pub hlc: Hlc,
 }
 
-/// What happened.
+/// An event for the lifecycle machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The deadline passed.
     Ticked,
-    /// A seed answered what it was asked.
+    /// A seed answered a join request.
     SeedAnswered {
-        /// Who answered: this node itself, when a seed is its own address.
+        /// The sender. It is this node if the seed is its own address.
         from: NodeId,
-        /// What.
+        /// The answer.
         answer: JoinAnswer,
     },
-    /// A seed has shown that it belongs to a cluster, and may say nothing for long.
+    /// A seed belongs to a cluster, although its answer may take a long time.
     SeedMet,
     /// A node asks to be admitted.
     JoinAsked {
-        /// It, as it describes itself.
+        /// The node's description of itself.
         entry: Box<MemberEntry>,
     },
-    /// Members, or whom the detector believes up, have changed.
+    /// The members or their reachability have changed.
     MembersChanged,
     /// `cluster.auto_join` was changed.
     AutoJoinSet(bool),
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Draw a cluster id, make it durable with this entry, and start gossip.
+    /// Generate a cluster ID, persist it with this entry, and start gossip.
     Found {
         /// The node's entry.
         entry: Box<MemberEntry>,
     },
-    /// Ask whoever is at this address to be admitted.
+    /// Send a join request to this address.
     AskSeed {
         /// The address, as it was configured.
         address: String,
@@ -153,12 +157,12 @@ pub enum Effect {
         /// The node's entry as it was admitted.
         entry: Box<MemberEntry>,
     },
-    /// Have gossip admit this node, durably, then answer it.
+    /// Add the node to the gossip state, persist that, and then answer it.
     Admit {
         /// Its entry.
         entry: Box<MemberEntry>,
     },
-    /// The disk of this member is gone for ever.
+    /// Declare a member lost, because its disk is gone.
     GiveUp {
         /// The member.
         node: NodeId,
@@ -168,30 +172,30 @@ pub enum Effect {
         /// The node.
         to: NodeId,
     },
-    /// Answer a node that asked.
+    /// Answer a join request.
     Answer {
         /// The node.
         to: NodeId,
-        /// What.
+        /// The answer.
         answer: JoinAnswer,
     },
-    /// Claim a layout for these and commit it; all of them become members.
+    /// Compute and commit a layout with these nodes, which all become members.
     ClaimLayout {
-        /// Members and those that join, by id.
+        /// The current and joining members, sorted by ID.
         members: Vec<NodeId>,
     },
     /// Serve clients.
     Serve,
-    /// Say this in the log and in RING STATUS.
+    /// Show this message in the server log and in RING STATUS.
     Say(String),
     /// End the process with this reason.
     Stop {
-        /// In words.
+        /// The message for the operator.
         reason: String,
     },
 }
 
-/// A node's way into the cluster, and its part in taking others in.
+/// Brings this node into a cluster, and admits other nodes.
 #[derive(Clone, Debug)]
 pub struct Lifecycle {
     me: MemberEntry,
@@ -201,20 +205,21 @@ pub struct Lifecycle {
     cluster: Option<ClusterId>,
     /// When seeds are asked next.
     ask_at: MonoMs,
-    /// When the node says next what it waits for.
+    /// When the node next logs what it is waiting for.
     say_at: MonoMs,
-    /// When it founds, unless a cluster answers: only with `--found`.
+    /// With `--found`, when to create a cluster if no seed has one.
     found_at: Option<MonoMs>,
     heard: Heard,
-    /// Who is to enter the layout or to go out of it, as of the last look; a change is an arrival.
+    /// The nodes waiting to enter or leave the layout at the last check. A change restarts the
+    /// commit delay.
     arrivals: BTreeSet<NodeId>,
     claim_at: Option<MonoMs>,
-    /// Silent members for which the claim waits, as was last said.
+    /// The unreachable members last reported as blocking the commit.
     held_by: BTreeSet<NodeId>,
 }
 
 impl Lifecycle {
-    /// A node that starts.
+    /// Creates the machine of a starting node, and appends its first effects.
     pub fn start(now: MonoMs, setup: Setup, view: View<'_>, effects: &mut Vec<Effect>) -> Self {
         let mut seeds = setup.seeds;
         seeds.truncate(super::gossip::MAX_SEEDS);
@@ -246,7 +251,7 @@ impl Lifecycle {
         machine
     }
 
-    /// Where the node stands.
+    /// The current phase.
     pub fn phase(&self) -> Phase {
         self.phase
     }
@@ -264,7 +269,7 @@ impl Lifecycle {
         }
     }
 
-    /// Takes one input.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, view: View<'_>, input: Input, effects: &mut Vec<Effect>) {
         if self.phase == Phase::Stopped {
             return;
@@ -342,7 +347,7 @@ impl Lifecycle {
         self.ask_at = MonoMs(now.0 + wait);
     }
 
-    /// A seed's answer; only one that waits listens.
+    /// Handles a seed's answer, if the node is still waiting.
     fn answered(
         &mut self,
         now: MonoMs,
@@ -371,7 +376,8 @@ impl Lifecycle {
             JoinAnswer::Refused(refusal) => {
                 let reason = format!("a seed refused this node: {}", refusal.text());
                 if refusal == Refusal::Removed || self.found_at.is_some() {
-                    // An id never returns; and with a cluster that answers there is nothing to found.
+                    // A removed ID can never rejoin, and `--found` must not create a second
+                    // cluster.
                     self.stop(reason, effects);
                     return;
                 }

@@ -1,13 +1,14 @@
 //! Members: an entry per node that ever belonged to the cluster, as a join-semilattice.
 //!
-//! An entry has three parts, each with a join of its own, so the whole has one:
+//! An entry has three parts, which merge independently:
 //!
-//! - what the node says of itself (name, zone, capacity, addresses, actor): the greater incarnation
-//!   wins. Only the node raises its incarnation; should two texts carry one number (a copied data
-//!   directory), the greater text wins everywhere and the node then answers with a greater number.
-//! - status: the later of joining → member → leaving → left → lost. There is no way back, so an id
-//!   that was removed never returns; its entry stays for ever.
-//! - when it was first seen: the smaller. It decides who keeps a name that two nodes claim.
+//! - The node's description (name, zone, capacity, addresses, actor): the greater incarnation wins.
+//!   Only the node raises its incarnation. If two descriptions have the same one, as with a copied
+//!   data directory, the greater description wins, and the node then overrides it with a new
+//!   incarnation.
+//! - The status: the later of joining → member → leaving → left → lost. A removed ID thus never
+//!   returns, and its entry stays forever.
+//! - The first-seen time: the earlier one wins. It decides which of two nodes keeps a name.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +17,17 @@ use bytes::Bytes;
 use super::state::Outcome;
 use crate::types::{Actor, Hlc, NodeId};
 
-/// Members that a cluster ever had: removed ones stay. The paper's full-membership gossip serves "a
-/// couple of hundreds of nodes"; this leaves room for their successors.
+/// The lifetime limit on members, including removed ones. The Dynamo paper's gossip targets a few
+/// hundred nodes, and this leaves room for their replacements.
 pub const MAX_MEMBERS: usize = 4096;
 
 /// Bytes of a name, a zone or an address: a DNS name has at most 253, a port six more.
 pub const MAX_TEXT_BYTES: usize = 262;
 
-/// Bytes of fields of a later version that are carried along unread.
+/// The maximum size of an entry's extension bytes.
 pub const MAX_LATER_BYTES: usize = 1024;
 
-/// How far a node has come in the cluster. Later states win; there is no way back.
+/// A node's membership status. It only advances: the later status wins a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
     /// Admitted; owns nothing yet.
@@ -37,12 +38,12 @@ pub enum Status {
     Leaving,
     /// Gone, having given everything away.
     Left,
-    /// Declared gone by an operator, with what only it held.
+    /// Removed without handing over its data. Any data that only it held is gone.
     Lost,
 }
 
 impl Status {
-    /// Whether a node of this status is out of the cluster for ever.
+    /// Whether the node is permanently out of the cluster.
     pub fn is_removed(self) -> bool {
         self >= Self::Left
     }
@@ -51,34 +52,34 @@ impl Status {
 /// What the cluster knows of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEntry {
-    /// The node, for ever.
+    /// The node's permanent ID.
     pub id: NodeId,
-    /// The time at which it was admitted, by the clock of who admitted it. The smaller wins.
+    /// When it was admitted, by the admitting node's clock. The earlier time wins a merge.
     pub first_seen: Hlc,
-    /// Counts what the node has said of itself: one more at every start and every change.
+    /// The version of the node's description. It rises at every start and every change.
     pub incarnation: u64,
-    /// How far it has come.
+    /// Its membership status.
     pub status: Status,
-    /// What people call it. Unique among nodes that are not removed.
+    /// Its name for operators, unique among the nodes that are not removed.
     pub name: String,
-    /// Where it stands: owners of a partition are spread over zones.
+    /// Its failure domain. The owners of a partition are spread over zones.
     pub zone: String,
-    /// Its share of the load, 1,000 being the usual one.
+    /// Its share of the load. The default is 1,000.
     pub capacity_thousandths: u32,
     /// Where other nodes reach it.
     pub peer_address: String,
     /// Where Redis clients reach it.
     pub client_address: String,
-    /// Where metrics and health are; empty when closed.
+    /// The address for metrics and health checks, or empty if disabled.
     pub http_address: String,
-    /// Who mints its dots in the present life of its process.
+    /// The actor in the dots of its current incarnation.
     pub actor: Actor,
     /// Extension bytes, which every release stores and relays unchanged. They begin with the node's capabilities.
     pub later_fields: Bytes,
 }
 
 impl MemberEntry {
-    /// What the node says of itself, in the order that decides.
+    /// The node's description, as a sort key for merging.
     fn described(&self) -> impl Ord {
         (
             self.incarnation,
@@ -92,12 +93,12 @@ impl MemberEntry {
         )
     }
 
-    /// Whether both say the same of the node, incarnation included.
+    /// Whether both entries have the same description and incarnation.
     pub fn same_description(&self, other: &Self) -> bool {
         self.described() == other.described()
     }
 
-    /// Takes over what `other` says of the node, incarnation included.
+    /// Copies the description and incarnation of `other`.
     pub fn describe_as(&mut self, other: &Self) {
         let (id, first_seen, status) = (self.id, self.first_seen, self.status);
         *self = Self {
@@ -108,7 +109,7 @@ impl MemberEntry {
         };
     }
 
-    /// The join with another entry of the same node; whether it changed anything.
+    /// Merges another entry of the same node, and returns whether anything changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         debug_assert_eq!(self.id, other.id, "entries of two nodes do not join");
         let newer = other.described() > self.described();
@@ -153,7 +154,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Joins one entry in.
+    /// Merges one entry.
     pub fn merge_entry(&mut self, entry: MemberEntry) -> Outcome {
         if let Some(known) = self.entries.get_mut(&entry.id) {
             return if known.merge(&entry) {
@@ -169,7 +170,7 @@ impl Members {
         Outcome::Changed
     }
 
-    /// Joins all of `other` in; whether it changed anything.
+    /// Merges all of `other`, and returns whether anything changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         let mut changed = false;
         for entry in other.entries.values() {
@@ -183,7 +184,7 @@ impl Members {
         self.entries.get(&id)
     }
 
-    /// Has this node been removed? Not one without an entry.
+    /// Whether a node has been removed. False for an unknown node.
     pub fn is_removed(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|entry| entry.status.is_removed())
     }
@@ -208,8 +209,8 @@ impl Members {
         self.entries.is_empty()
     }
 
-    /// Whose name this is: of the nodes that are not removed and claim it, the one with the smallest
-    /// (first seen, id), the same wherever the same entries are known.
+    /// The node that holds `name`: of the present nodes that use it, the one with the smallest
+    /// (first seen, ID). Nodes with the same entries agree on it.
     pub fn keeper_of(&self, name: &str) -> Option<NodeId> {
         self.present()
             .filter(|entry| entry.name == name)

@@ -1,4 +1,5 @@
-//! What travels between members and towards them, version 1. Frozen: `tests/fixtures/gossip_v1_*.hex`.
+//! The gossip and join messages, version 1. The format is frozen by
+//! `tests/fixtures/gossip_v1_*.hex`.
 //!
 //! ```text
 //!   message   format | kind | body
@@ -10,9 +11,9 @@
 //!     6 answer     1 cluster 16, member item | 2 waiting | 3 reason, text
 //! ```
 //!
-//! Decoding is total, bounded before it allocates, and accepts one spelling. A later version may add
-//! fields at a message's end, kinds of items and keys, and fields at a member's end: a reader of this
-//! version passes over them (and carries the last ones along). It must not change what is here.
+//! The decoder never panics, checks limits before it allocates, and accepts only the canonical
+//! encoding. A later version must keep the existing fields. It may add kinds of items and keys and
+//! trailing message fields, which this version skips, and trailing member fields, which it relays.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ use crate::version::wire::{Reader, put_varint};
 /// The format that this program writes: the first byte of every message.
 pub const FORMAT: u8 = 1;
 
-/// Bytes of a message at most: one layout of the greatest size and as much again.
+/// The maximum message size, twice that of the largest layout.
 pub const MAX_MESSAGE_BYTES: usize = 512 * 1024;
 
 /// A message of the membership protocols.
@@ -36,38 +37,38 @@ pub const MAX_MESSAGE_BYTES: usize = 512 * 1024;
 pub enum Message {
     /// Begins a round: the fingerprint of the sender's whole state.
     Summary(u64),
-    /// What the sender has of a range of keys; answered by a delta.
+    /// The sender's fingerprints for a range of keys. The reply is a delta.
     Digest(Digest),
-    /// What the receiver of a digest has and wants.
+    /// The reply to a digest.
     Delta(Delta),
-    /// News, or what a delta wanted; not answered.
+    /// Pushed changes, or the items that a delta requested. There is no reply.
     Items(Vec<Item>),
     /// A node without a cluster asks a seed to be admitted.
     Ask(MemberEntry),
-    /// What a seed says to that.
+    /// The seed's reply to a join request.
     Answer(JoinAnswer),
 }
 
-/// What a seed answers a node that wants to join.
+/// A seed's reply to a join request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinAnswer {
-    /// It is in: the cluster, and its entry as the cluster knows it.
+    /// The node is admitted.
     Admitted {
         /// The cluster.
         cluster: ClusterId,
-        /// The entry of the node that asked.
+        /// The node's entry, as the cluster has it.
         entry: Box<MemberEntry>,
     },
     /// The seed belongs to no cluster either.
     Waiting,
-    /// It may not join.
+    /// The node may not join.
     Refused(Refusal),
 }
 
 /// Why a node may not join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// A member holds records, and is of a version that could not move them to a new owner.
+    /// The cluster has data, and runs a release that cannot move it to a new owner.
     HoldsRecords,
     /// A node that is not removed has this name.
     NameTaken {
@@ -76,21 +77,21 @@ pub enum Refusal {
     },
     /// This node was removed from the cluster; an id never returns.
     Removed,
-    /// As many members as a cluster can ever have.
+    /// The cluster has reached its lifetime limit of members.
     Full,
     /// A text of the entry is too long, or the name is empty.
     Malformed,
-    /// A reason that a later version gives, in its words.
+    /// A reason from a later release.
     Other {
-        /// Its number.
+        /// Its wire code.
         code: u8,
-        /// Its words.
+        /// Its message.
         text: String,
     },
 }
 
 impl Refusal {
-    /// The reason in words, for operators.
+    /// The message for operators.
     pub fn text(&self) -> String {
         match self {
             Self::HoldsRecords => "the cluster holds data, and its nodes run a version that cannot move it; \
@@ -131,7 +132,7 @@ impl Refusal {
         }
     }
 
-    /// The words that travel: what the code does not say.
+    /// The text that is sent with the code.
     fn detail(&self) -> &str {
         match self {
             Self::NameTaken { name } => name,
@@ -142,7 +143,7 @@ impl Refusal {
 }
 
 impl Message {
-    /// The message as bytes.
+    /// Encodes the message.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![FORMAT];
         match self {
@@ -185,7 +186,7 @@ impl Message {
         out
     }
 
-    /// A message from bytes that may be anything.
+    /// Decodes a message from untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         if bytes.len() > MAX_MESSAGE_BYTES {
             return Err(CodecError::TooLarge);
@@ -209,7 +210,7 @@ impl Message {
             6 => Self::Answer(read_answer(&mut reader)?),
             _ => return Err(CodecError::Unknown),
         };
-        // What a later version added stands at the end; of our own version nothing may.
+        // Only a later version may have trailing fields.
         if !reader.is_empty() && !later {
             return Err(CodecError::NotCanonical);
         }
@@ -230,7 +231,7 @@ fn put_optional_key(out: &mut Vec<u8>, key: Option<&Key>) {
 fn read_optional_key(reader: &mut Reader<'_>, later: bool) -> Result<Option<Key>, CodecError> {
     match reader.byte()? {
         0 => Ok(None),
-        // A bound of a kind not known here lies behind all keys known: as good as none.
+        // A key of an unknown kind sorts after all known keys, so treat it as no bound.
         1 => match read_key(reader)? {
             None if !later => Err(CodecError::Unknown),
             key => Ok(key),

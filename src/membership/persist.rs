@@ -1,15 +1,16 @@
-//! What a node must remember of its cluster, as bytes for its log. Version 1, frozen:
-//! `tests/fixtures/membership_v1.hex` must open for ever.
+//! The on-disk format of a node's cluster state, version 1. It is frozen:
+//! `tests/fixtures/membership_v1.hex` must always decode.
 //!
 //! ```text
 //!   format 1 | cluster 16 | node 16 | count, items in the order of their keys
 //! ```
 //!
-//! Gossip asks for it to be made durable (`Effect::Persist`) before anything that rests on it leaves
-//! the node: a node that forgot what it had said would say something else under the same number.
+//! Gossip persists the state (`Effect::Persist`) before it sends anything that depends on it.
+//! Otherwise a restarted node could announce different content under the same number.
 //!
-//! As in messages, a later version may add kinds of items, and fields at the end: whoever goes back to this version passes
-//! over them. In our own version they are damage: a layout that was passed over would be lost in silence.
+//! As in messages, a later version may add kinds of items and trailing fields, which this version
+//! skips after a downgrade. In a version 1 file they are errors, because skipping a damaged layout
+//! would lose it silently.
 
 use super::codec::{CodecError, put_id, put_item, read_id, read_item};
 use super::facts::{LAYOUTS_KEPT, MAX_FACTS};
@@ -20,7 +21,7 @@ use crate::version::wire::{Reader, put_varint};
 
 const FORMAT: u8 = 1;
 
-/// A node's memory of its cluster.
+/// A node's saved cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persisted {
     /// The cluster it belongs to.
@@ -32,7 +33,7 @@ pub struct Persisted {
 }
 
 impl Persisted {
-    /// All of it as bytes.
+    /// Encodes the state.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![FORMAT];
         put_id(&mut out, self.cluster.0);
@@ -44,7 +45,7 @@ impl Persisted {
         out
     }
 
-    /// A memory from bytes that may be anything.
+    /// Decodes the state from untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let format = reader.byte()?;
@@ -72,7 +73,7 @@ impl Persisted {
                 return Err(CodecError::TooLarge);
             }
         }
-        // A layout more than are kept would have pushed another out.
+        // The count differs if the file has too many layouts, since merging drops the oldest.
         let is_whole = reader.is_empty() && state.fingerprints().len() as u64 == count;
         if !is_whole && !later {
             return Err(CodecError::NotCanonical);

@@ -112,7 +112,7 @@ impl RoundTrips {
         let timing = &mut self.timing;
         if differs(round_trip_ms, timing.round_trip_ms) {
             timing.round_trip_ms = round_trip_ms;
-            // What looked like jitter was a longer link.
+            // The apparent jitter was a change in the round trip, so let it fall at once.
             self.jitter_held_until = now;
         }
         let has_moved = differs(jitter_ms, timing.jitter_ms);

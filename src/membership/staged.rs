@@ -1,5 +1,5 @@
-//! Changes of members that an operator has staged, and members that are drained: facts, so that every node
-//! plans the same and knows the same.
+//! The facts for staged membership changes, and for drained and read-only members. Gossip spreads
+//! them, so every node computes the same plan.
 //!
 //! ```text
 //!   staged/<node>/place     join | leave | replace <node>
@@ -17,19 +17,19 @@ use super::facts::Facts;
 use crate::types::NodeId;
 
 const STAGED: &[u8] = b"staged/";
-/// What names of the facts of drained members begin with.
+/// The name prefix of the facts that mark drained members.
 pub const DRAINED_PREFIX: &[u8] = b"drained/";
-/// Those of members that take no writes.
+/// The name prefix of the facts that mark read-only members.
 pub const REFUSES_PREFIX: &[u8] = b"refuses/";
 
 /// One staged change of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Staged {
-    /// It is to own partitions.
+    /// The member enters the layout.
     Join,
-    /// It is to give its partitions away.
+    /// The member gives its partitions away and leaves.
     Leave,
-    /// It is to take the place of another one, which leaves.
+    /// The member replaces this one, which leaves.
     Replace(NodeId),
     /// Its share of the load, in thousandths.
     Weight(u32),
@@ -71,7 +71,7 @@ impl Staged {
     }
 }
 
-/// All that is staged, with the names of the facts.
+/// All staged changes, each with its fact's name and its member.
 pub fn staged(facts: &Facts) -> Vec<(Bytes, NodeId, Staged)> {
     let all = facts.with_prefix(STAGED);
     let all = all.filter_map(|(name, value)| {
@@ -81,17 +81,17 @@ pub fn staged(facts: &Facts) -> Vec<(Bytes, NodeId, Staged)> {
     all.collect()
 }
 
-/// Does a member coordinate only what nobody else can? The later ones come after the earlier ones, where there are
-/// only such.
+/// Whether and why a member is drained, so that it coordinates only if no other owner can. If all
+/// owners are drained, earlier variants are preferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Drained {
-    /// No.
+    /// Not drained.
     No,
-    /// It has started, and is reading its data or getting it back from others: those who have it are faster.
+    /// Warming up: it is loading or rebuilding its data, so other owners are faster.
     Warms,
-    /// An operator wants it.
+    /// Drained by an operator.
     Yes,
-    /// It stops: until it starts again.
+    /// Shutting down. This lasts until its next start.
     Stops,
 }
 
@@ -118,7 +118,7 @@ pub(super) fn about<'a>(
     })
 }
 
-/// Members that are, and why.
+/// The drained members, with the reasons.
 pub fn drained(facts: &Facts) -> BTreeMap<NodeId, Drained> {
     let why = |value: &[u8]| match value {
         b"warms" => Drained::Warms,
@@ -129,14 +129,14 @@ pub fn drained(facts: &Facts) -> BTreeMap<NodeId, Drained> {
     all.map(|(of, value)| (of, why(value))).collect()
 }
 
-/// The fact that a member takes no writes, or does again.
+/// The fact that marks a member as read-only, or clears the mark.
 pub fn refuses_fact(of: NodeId, refuses: bool) -> (Bytes, Bytes) {
     let name = format!("refuses/{of}");
     let value: &[u8] = if refuses { b"1" } else { b"" };
     (Bytes::from(name), Bytes::from_static(value))
 }
 
-/// Members that take no writes.
+/// The read-only members.
 pub fn refuses(facts: &Facts) -> BTreeSet<NodeId> {
     about(facts, REFUSES_PREFIX).map(|(of, _)| of).collect()
 }
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(refuses(&facts), BTreeSet::from([NodeId(8)]));
         set(&mut facts, refuses_fact(NodeId(8), false));
         assert_eq!(refuses(&facts), BTreeSet::new());
-        // Staged once more: the later change of a kind counts.
+        // A later change of the same kind replaces the earlier one.
         set(&mut facts, Staged::Leave.fact(NodeId(1)));
         assert!(
             staged(&facts)

@@ -1,6 +1,8 @@
-//! Everything that gossip spreads, as one map from key to item with a join for each item, so that the
-//! whole is a join-semilattice. Beside it a fingerprint per item and their XOR: two nodes that have
-//! the same state know so from eight bytes.
+//! The gossiped state: a map from keys to items. Each item has its own merge, so the map is a
+//! join-semilattice.
+//!
+//! The state also keeps each item's fingerprint and the XOR of all, so two nodes can check for
+//! equality with eight bytes.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -13,7 +15,7 @@ use super::facts::{Fact, Facts, Layout, Layouts};
 use super::member::{MemberEntry, Members};
 use crate::types::NodeId;
 
-/// The name of an item. Their order is the order of digests.
+/// Identifies an item. Digests list keys in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     /// The entry of a node.
@@ -24,7 +26,7 @@ pub enum Key {
     Fact(Bytes),
 }
 
-/// What gossip spreads, one piece of it.
+/// One unit of gossiped state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// The entry of a node.
@@ -36,7 +38,7 @@ pub enum Item {
 }
 
 impl Item {
-    /// Its name.
+    /// The item's key.
     pub fn key(&self) -> Key {
         match self {
             Self::Member(entry) => Key::Member(entry.id),
@@ -45,9 +47,8 @@ impl Item {
         }
     }
 
-    /// A hash of its key and content, the same on every node. Peers have proved themselves before
-    /// they are heard, so the hash need not be keyed; that two differing items share one by chance
-    /// has odds of 2^-64.
+    /// A hash of the key and content that is the same on every node. Peers are authenticated, so it
+    /// need not be keyed. The odds of an accidental collision are 2^-64.
     pub fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::new();
         codec::put_item(&mut bytes, self);
@@ -57,20 +58,20 @@ impl Item {
     }
 }
 
-/// What a join did.
+/// The result of merging an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing: it was known, or something greater is.
+    /// The state already has this item or a greater one.
     Unchanged,
-    /// The state is greater now.
+    /// The state has changed.
     Changed,
-    /// Nothing: the bound on that kind of item is reached.
+    /// The item was dropped, because the limit on its kind is reached.
     Full,
     /// Two layouts have one number.
     Disputed {
         /// The one that every node keeps.
         kept: Layout,
-        /// The other.
+        /// The discarded layout.
         lost: Layout,
         /// Whether the kept one is new here.
         changed: bool,
@@ -130,7 +131,7 @@ impl State {
         self.fingerprints.keys().filter_map(|key| self.item(key))
     }
 
-    /// Joins one item in. This is the only way by which the state changes.
+    /// Merges one item. This is the only way to change the state.
     pub fn merge_item(&mut self, item: Item) -> Outcome {
         let key = item.key();
         let outcome = match item {
@@ -152,7 +153,7 @@ impl State {
         outcome
     }
 
-    /// Joins all of `other` in; whether it changed anything.
+    /// Merges all of `other`, and returns whether anything changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = self.summary;
         for item in other.items() {

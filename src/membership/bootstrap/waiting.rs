@@ -12,9 +12,9 @@ pub(crate) enum Waiting {
     },
     /// Two nodes advertise this address.
     SameAddress(String),
-    /// The node at this address was in the roster of the last vote, and is no seed now.
+    /// The node at this address was in the roster of the last vote, but is no longer a seed.
     EarlierRoster(String),
-    /// The node of this name is to propose.
+    /// The named node must propose the roster.
     Founder(String),
     /// The node of this name did not vote for this node's proposal.
     Vote(String),

@@ -1,5 +1,5 @@
-//! How the state grows: own changes and learned items are joined, this node's own entry is defended,
-//! and what follows is told in order: persist first.
+//! Merges local changes and received items into the gossip state, corrects this node's own entry,
+//! and emits the resulting effects, with `Persist` ahead of those that depend on it.
 
 use std::collections::BTreeSet;
 
@@ -12,19 +12,20 @@ use super::super::state::{Item, Key, Outcome};
 use super::{Chance, Change, Effect, Gossip, PUSH_GAP_MS, PUSH_TO, Reason};
 use crate::types::{Actor, MonoMs};
 
-/// Losers of disputes that are remembered as reported. Each is a commit by a person or an `auto_join`.
+/// How many reported losing layouts are remembered. They are rare, since each takes a commit by an
+/// operator or by `auto_join`.
 const REPORTED_MAX: usize = 64;
 
-/// What a batch of joins did.
+/// The result of merging a batch of items.
 #[derive(Default)]
 struct Learned {
     changed: BTreeSet<Key>,
-    /// To be told after what is persisted.
+    /// The effects to emit after `Persist`.
     told: Vec<Effect>,
 }
 
 impl Gossip {
-    /// Makes an own change.
+    /// Applies a local change.
     pub(super) fn change(
         &mut self,
         now: MonoMs,
@@ -49,7 +50,7 @@ impl Gossip {
         }
     }
 
-    /// An own change as the item to be joined.
+    /// Converts a local change to an item.
     fn item_of(&self, change: Change) -> Result<Item, (Key, Reason)> {
         let members = self.state.members();
         match change {
@@ -70,7 +71,8 @@ impl Gossip {
                 Ok(Item::Member(entry))
             }
             Change::FactSet { name, value, hlc } => {
-                // The clock is above all that was heard; should it not be, the change must win still.
+                // The clock should be above every stamp received, but the change must win even if
+                // it is not.
                 let known = self.state.facts().register(&name);
                 let above = known.map_or(hlc, |known| hlc.max(known.stamp.0.next()));
                 let stamp = (above, self.me.id);
@@ -87,7 +89,7 @@ impl Gossip {
         }
     }
 
-    /// Joins items in and says all that follows.
+    /// Merges items and emits the resulting effects.
     pub(super) fn learn(
         &mut self,
         now: MonoMs,
@@ -99,7 +101,8 @@ impl Gossip {
         for item in items {
             self.join(item, &mut learned);
         }
-        // What is persisted below names the present life: the other one is told before.
+        // Report the unknown incarnation first, because persisting replaces it with the current
+        // one.
         let since = self.defend(&mut learned);
         effects.extend(since.map(Effect::LivedSince));
         let Learned { changed, mut told } = learned;
@@ -137,7 +140,8 @@ impl Gossip {
                 if changed {
                     learned.changed.insert(key);
                 }
-                // Copies of a loser come from many sides; of layouts no longer kept nobody speaks.
+                // Report each loser once, however many peers send it. Layouts no longer kept need
+                // no entry.
                 let layouts = self.state.layouts();
                 self.reported
                     .retain(|(number, _)| layouts.get(*number).is_some());
@@ -151,8 +155,8 @@ impl Gossip {
         }
     }
 
-    /// Keeps what is known of this node what it says of itself, and its name its own. Tells the actor by
-    /// which others know it, if it is another.
+    /// Overrides a differing description of this node, and resolves a name conflict. Returns the
+    /// actor that the merged entry had, if it is not the current one.
     fn defend(&mut self, learned: &mut Learned) -> Option<Actor> {
         let known = self.state.members().get(self.me.id)?;
         let contested = !known.same_description(&self.me);
@@ -164,7 +168,7 @@ impl Gossip {
             return None;
         }
         let keeper = self.state.members().keeper_of(&self.me.name);
-        // Somebody older may go by our default name even; nobody but us has reason to go by our id.
+        // An older node may have even our default name, so the last resort is the full ID.
         let last_resort = format!("node-{}", self.me.id);
         let lost_to = keeper.filter(|keeper| *keeper != self.me.id && self.me.name != last_resort);
         if let Some(keeper) = lost_to {
@@ -181,7 +185,7 @@ impl Gossip {
         since
     }
 
-    /// Persist, then who is to look at what.
+    /// Emits `Persist`, followed by the change notifications.
     fn tell(&self, changed: &BTreeSet<Key>, effects: &mut Vec<Effect>) {
         let items = changed.iter().filter_map(|key| self.state.item(key));
         effects.push(Effect::Persist(items.collect()));
@@ -202,8 +206,8 @@ impl Gossip {
         effects.extend(layouts.into_iter().map(Effect::LayoutChanged));
     }
 
-    /// Passes news on, unless some has just gone out; what does not fit waits for the next time. For a node that
-    /// was removed there is none.
+    /// Pushes one message of pending changes, unless the last push was too recent. A removed node
+    /// pushes regardless, because it gets no later chance.
     pub(super) fn push(&mut self, now: MonoMs, chance: &mut Chance, effects: &mut Vec<Effect>) {
         let waits = now < self.push_from && !self.retired;
         if self.news.is_empty() || waits {

@@ -1,6 +1,6 @@
-//! Chance for one step of gossip: a few draws from the 64 random bits that the step is given.
+//! Derives several random numbers from the 64 random bits of one gossip step.
 
-/// A little chance from the bits of one step (splitmix64).
+/// A splitmix64 generator.
 pub(in crate::membership) struct Chance(pub(super) u64);
 
 impl Chance {
@@ -15,7 +15,7 @@ impl Chance {
     /// A number below `count`; `None` if that is 0.
     pub(super) fn pick(&mut self, count: usize) -> Option<usize> {
         let bits = self.next();
-        // Counts are members: far too few for the remainder to favour anybody.
+        // Member counts are so small that the modulo bias is negligible.
         (count > 0).then(|| (bits % count as u64) as usize)
     }
 }

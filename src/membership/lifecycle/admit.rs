@@ -1,4 +1,4 @@
-//! A member's part: whom it admits, and when it claims a layout for those that have arrived.
+//! The member's side of joining: admits nodes, and commits a layout for them.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,11 @@ use crate::ring::ZONE_BYTES_MAX;
 use crate::types::{MonoMs, NodeId};
 
 impl Lifecycle {
-    /// A node asks to be admitted.
+    /// Handles a join request.
     pub(super) fn asked(&self, view: View<'_>, entry: MemberEntry, effects: &mut Vec<Effect>) {
         let to = entry.id;
         if to == self.me.id {
-            // A seed that is this node itself: the link says so.
+            // This node is its own seed. The link reports that.
             return;
         }
         match self.phase {
@@ -23,12 +23,13 @@ impl Lifecycle {
                 effects.push(Effect::Answer { to, answer });
                 return;
             }
-            // It may not know all members yet. The node asks again, and others.
+            // A joining node may not know all members yet. The requester retries, with other seeds
+            // too.
             Phase::Joining | Phase::Stopped => return,
         }
         let known = view.members.get(to).map(|known| known.status);
         if known.is_some_and(|status| !status.is_removed()) {
-            // Its answer was lost, or it lost its memory of the cluster but not its id.
+            // Our answer was lost, or the node has lost its cluster state but kept its ID.
             effects.push(Effect::AnswerAdmitted { to });
             return;
         }
@@ -67,8 +68,9 @@ impl Lifecycle {
         });
     }
 
-    /// Whose place does a node take that has a member's name and listens at its address? That member cannot run any
-    /// more. Where its disk had the only copy of anything, or others do not answer, people decide.
+    /// Decides whether a node with a member's name and address replaces that member, which can no
+    /// longer be running. An operator must decide if the lost disk may have held the only copy of
+    /// any data.
     fn heritage(&self, view: View<'_>, entry: &MemberEntry) -> Heritage {
         let keeper = view.members.keeper_of(&entry.name);
         let former = keeper.and_then(|id| view.members.get(id));
@@ -82,8 +84,8 @@ impl Lifecycle {
         if view.is_changing || view.reachable.contains(&former.id) || !others_answer {
             return Heritage::Later;
         }
-        // What was on this disk, and on another one whose data is not back yet, may be nowhere else. Waiting may not help:
-        // the other node may wait for just this disk.
+        // A write may have been only on this disk and on another member that lacks data. Waiting
+        // may not help, because that member's rebuild may be waiting for this disk.
         let lacks = |id: &NodeId| view.resting.contains(id) || view.members.is_removed(*id);
         if view.placed.iter().any(|id| *id != former.id && lacks(id)) {
             return Heritage::Open;
@@ -91,7 +93,7 @@ impl Lifecycle {
         Heritage::Of(former.id)
     }
 
-    /// Members or beliefs have changed: where the node stands, and who has arrived.
+    /// Updates the phase and the commit timer after a change of members or reachability.
     pub(super) fn look(&mut self, now: MonoMs, view: View<'_>, effects: &mut Vec<Effect>) {
         let Some(me) = view.members.get(self.me.id) else {
             return;
@@ -122,16 +124,16 @@ impl Lifecycle {
         self.arrivals = arrivals;
     }
 
-    /// One second has passed since the last arrival.
+    /// Commits a layout for the pending nodes, if this node is responsible and nothing blocks it.
     pub(super) fn claim(&mut self, now: MonoMs, view: View<'_>, effects: &mut Vec<Effect>) {
-        // Should it come to nothing, here or at another node, it is looked at again.
+        // Check again later, in case neither this node nor another one commits.
         self.claim_at = Some(MonoMs(now.0 + CLAIM_MS));
         let due = self.due(view);
         if due.is_empty() {
             self.claim_at = None;
             return;
         }
-        // Who has no place waits for a layout, and would wait for itself.
+        // A member outside the layout cannot commit, so choosing it would block the change.
         let has_place = |id: &NodeId| view.placed.is_empty() || view.placed.contains(id);
         let mut voters = view.members.present().filter(|member| {
             matches!(member.status, Status::Member | Status::Leaving)
@@ -147,8 +149,8 @@ impl Lifecycle {
         }
         let silent = silent(view, self.me.id);
         if !silent.is_empty() {
-            // Every member has to acknowledge a layout: this one would wait, and stand in the way of what an
-            // operator does about the silent one.
+            // Every member must acknowledge a layout. This one would stall, and block the operator
+            // from replacing the unreachable member.
             if self.held_by != silent {
                 effects.push(Effect::Say(held(view, &silent)));
                 self.held_by = silent;
@@ -156,7 +158,8 @@ impl Lifecycle {
             return;
         }
         self.held_by.clear();
-        // Who has a place keeps it, also one that was to leave by a layout that came to nothing.
+        // Keep all members of the current layout, even one that a discarded layout had marked as
+        // leaving.
         let members = view.members.present();
         let owners = members.filter(|member| is_placed(view, member) || due.contains(&member.id));
         effects.push(Effect::ClaimLayout {
@@ -164,8 +167,8 @@ impl Lifecycle {
         });
     }
 
-    /// Who is to enter the layout, or to go out of it: the latter by an operator's word, whatever
-    /// `auto_join` says.
+    /// The nodes that must enter or leave the layout. An operator has already confirmed removals,
+    /// so they do not depend on `auto_join`.
     fn due(&self, view: View<'_>) -> BTreeSet<NodeId> {
         let gone = view.placed.iter().copied();
         let gone = gone.filter(|id| view.members.is_removed(*id));
@@ -174,13 +177,14 @@ impl Lifecycle {
     }
 }
 
-/// What the name and the address of a node that asks say.
+/// Whether a joining node replaces the member that has its name.
 enum Heritage {
-    /// Nothing.
+    /// Not automatically. It is refused, because the name is taken.
     Open,
-    /// It may take a member's place, once all others answer and no layout changes.
+    /// Possibly, once that member is down, all others are reachable and no layout change is in
+    /// progress.
     Later,
-    /// It takes the place of this one.
+    /// It replaces this member.
     Of(NodeId),
 }
 
@@ -194,16 +198,17 @@ fn is_only_copy(view: View<'_>, me: NodeId) -> bool {
     others.peek().is_some() && others.all(|it| !it.has_started())
 }
 
-/// In the newest layout.
+/// Whether `member` is in the newest layout.
 fn is_placed(view: View<'_>, member: &MemberEntry) -> bool {
     if view.placed.is_empty() {
-        // It is not known here: members are in one.
+        // No layout is known here, so go by the status.
         return member.status == Status::Member;
     }
     view.placed.contains(&member.id)
 }
 
-/// Members that own partitions and do not answer, those that are to leave among them: they take part in a change.
+/// The unreachable members of the newest layout. Leaving members count, because they take part in a
+/// change.
 fn silent(view: View<'_>, me: NodeId) -> BTreeSet<NodeId> {
     let members = view.members.present();
     let members = members.filter(|member| is_placed(view, member));
@@ -223,18 +228,19 @@ fn held(view: View<'_>, silent: &BTreeSet<NodeId>) -> String {
     )
 }
 
-/// Who waits for a layout, and the silent members that it waits for; `None`: nobody waits, or for nobody.
+/// The nodes that are waiting for a layout, and the unreachable members that block it. Returns
+/// `None` if either list is empty, or a change is in progress.
 pub fn held_up(view: View<'_>, me: NodeId) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
     let waiting: Vec<NodeId> = joining(view, me).collect();
     let silent = silent(view, me);
-    // Who is in no layout yet cannot tell.
+    // A node outside the layout cannot know whether a change is in progress.
     let is_changing = view.is_changing && !waiting.contains(&me);
     let is_held = !waiting.is_empty() && !silent.is_empty() && !is_changing;
     is_held.then(|| (waiting, silent.into_iter().collect()))
 }
 
-/// Who has arrived, or lost its place to another layout of the same number, and can be reached: a node that
-/// died while joining holds up nobody.
+/// The nodes that are joining, or whose layout lost to another with the same number. Unreachable
+/// ones are left out, so a node that died while joining blocks nothing.
 fn joining(view: View<'_>, me: NodeId) -> impl Iterator<Item = NodeId> {
     let unplaced = move |id: &NodeId| !view.placed.is_empty() && !view.placed.contains(id);
     view.members
@@ -248,7 +254,8 @@ fn joining(view: View<'_>, me: NodeId) -> impl Iterator<Item = NodeId> {
         .filter(move |id| *id == me || view.reachable.contains(id))
 }
 
-/// Why a node that is not in the cluster may not get in. That its name is taken comes last: it may be its own.
+/// Why a new node may not join, if at all. The name is checked last, because the node may be
+/// replacing its holder.
 fn refusal(view: View<'_>, entry: &MemberEntry) -> Option<Refusal> {
     if view.members.get(entry.id).is_some() {
         return Some(Refusal::Removed);

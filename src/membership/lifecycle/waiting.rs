@@ -1,4 +1,4 @@
-//! What a node that is in no cluster yet waits for, in words.
+//! The log messages of a node that is waiting to join a cluster.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::super::message::Refusal;
 use super::Lifecycle;
 use crate::types::{MonoMs, NodeId};
 
-/// What seeds have answered since the node last said what it waits for.
+/// The seeds' answers since the last log message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Heard {
     pub(super) itself: bool,
@@ -17,10 +17,11 @@ pub(super) struct Heard {
 }
 
 impl Lifecycle {
-    /// There is a cluster: none is to be founded, however long it takes to let this node in.
+    /// Records that a cluster exists. This node then never creates one, however long its admission
+    /// takes.
     pub(super) fn met(&mut self) {
         self.heard.cluster = true;
-        // Never, and still known: a refusal stops whoever was to found one.
+        // Postpone forever but keep it `Some`, so that a refusal still stops a node with `--found`.
         self.found_at = self.found_at.map(|_| MonoMs(u64::MAX));
     }
 

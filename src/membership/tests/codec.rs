@@ -1,5 +1,5 @@
-//! Formats: frozen by fixtures, total, canonical, bounded; and a version 2 that exists only here, to
-//! show that it can talk to version 1 in both directions.
+//! Tests that the formats are frozen, canonical and bounded, and that no input causes a panic. A
+//! mock version 2 checks compatibility in both directions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -183,8 +183,7 @@ fn what_is_out_of_bounds_is_refused() {
     assert_eq!(Message::decode(&[1, 99]), Err(CodecError::Unknown));
 }
 
-/// Version 2, as it may come to be: members have a field more, messages end in one more, and there is a
-/// kind of item more.
+/// A mock future version. It adds a member field, a trailing message field and a kind of item.
 mod version_2 {
     use super::{Bytes, Item, MemberEntry, Message, Persisted};
 
@@ -208,7 +207,7 @@ mod version_2 {
         bytes
     }
 
-    /// Items as version 2 writes them, one of a kind that version 1 does not have among them.
+    /// Encodes items as version 2, followed by one of the new kind.
     pub(super) fn encode_with_new_kind(items: &[Item]) -> Vec<u8> {
         let mut bytes = Message::Items(items.to_vec()).encode();
         bytes[0] = 2;
@@ -217,11 +216,11 @@ mod version_2 {
         bytes
     }
 
-    /// What a node of version 2 remembers: an item of that kind more, and a new field at the end.
+    /// Encodes saved state as version 2, with an item of the new kind and a trailing field.
     pub(super) fn encode_saved(saved: &Persisted) -> Vec<u8> {
         let mut bytes = saved.encode();
         bytes[0] = 2;
-        // Behind the format and two ids.
+        // The item count follows the format byte and two IDs.
         bytes[33] += 1;
         bytes.extend_from_slice(&[4, 9, b'n', b'e', b'w', 5]);
         bytes
@@ -247,7 +246,7 @@ fn version_1_reads_version_2_and_the_other_way() {
         assert_eq!(Message::decode(&newer), Ok(message.clone()));
         assert_eq!(version_2::decode(&newer), (message.clone(), 5));
         assert_eq!(version_2::decode(&message.encode()), (message.clone(), 0));
-        // In version 1 itself the same byte is left over.
+        // In a version 1 message, the same trailing byte is an error.
         let mut left_over = message.encode();
         left_over.push(5);
         assert_eq!(Message::decode(&left_over), Err(CodecError::NotCanonical));
@@ -257,7 +256,7 @@ fn version_1_reads_version_2_and_the_other_way() {
     assert_eq!(Message::decode(&newer), Ok(Message::Items(items)));
 }
 
-/// Whoever went back a version was told that the file is damaged, and did not start.
+/// A downgraded node must start, rather than report its file as damaged.
 #[test]
 fn what_version_2_has_saved_opens_in_version_1() {
     let saved = sample_state(&sample_items());
@@ -276,7 +275,7 @@ fn version_1_carries_the_fields_of_version_2_along() {
     )) else {
         panic!("a message of items")
     };
-    // The node of version 1 joins it with what it had from before the upgrade, and passes it on.
+    // A version 1 node merges it with the entry from before the upgrade, and relays it.
     let mut state = State::default();
     state.merge_item(Item::Member(entry(1)));
     for item in items {

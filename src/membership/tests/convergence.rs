@@ -1,6 +1,6 @@
-//! Whole clusters: how many rounds until all know all, at 5, 50 and 200 nodes; partitions whose sides
-//! both change things; clusters that are split from the start; nodes that die. And a negative
-//! control: with a merge that takes the last writer the same check fails.
+//! Tests of gossip convergence with 5, 50 and 200 nodes, changes on both sides of a network
+//! partition, clusters that start split, and restarts. An injected last-writer-wins merge must fail
+//! the check.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ fn commit(number: u64, hash: u8) -> Input {
     Input::Changed(Change::LayoutCommitted(layout(number, hash)))
 }
 
-/// What one scenario took, at worst over some seeds.
+/// The worst cost of one scenario over several seeds.
 #[derive(Default)]
 struct Measured {
     rounds: f64,
@@ -82,7 +82,7 @@ fn rounds_to_converge_are_few_at_5_50_and_200_nodes() {
         loss_percent: 20,
         ..Options::default()
     };
-    // Each bound: rounds at worst over the seeds.
+    // Each bound is the maximum number of rounds over all seeds.
     let table: [(&str, Options, bool, [f64; 3]); 5] = [
         ("a change", Options::default(), true, [1.0, 3.0, 4.0]),
         (
@@ -143,7 +143,8 @@ fn a_quiet_cluster_says_ten_bytes_a_round() {
     assert_eq!(network.sent_bytes - bytes, 10 * (network.sent - messages));
 }
 
-/// Both sides of a partition change things, heal, and must end equal, with the greater of all.
+/// Makes changes on both sides of a network partition, heals it, and checks that all nodes reach
+/// the merged state.
 fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), String> {
     let mut network = Network::settled(nodes, seed, options);
     network.partition(|place| u8::from(place >= nodes / 2));
@@ -172,7 +173,7 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
         .ok_or("the sides stay apart")?;
     for (place, node) in network.nodes.iter().enumerate() {
         if place == 1 {
-            // It was declared lost by the other side: it has learned that, and no more.
+            // The other side declared this node lost. It must have learned that and retired.
             if node.deadline().is_some() {
                 return Err("a node that was declared lost goes on".to_owned());
             }
@@ -194,7 +195,7 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
         if status(0) != Some(Status::Leaving) || status(1) != Some(Status::Lost) {
             return Err(format!("node {place} has lost a status"));
         }
-        // Whoever held the loser is told, once.
+        // Each node that held the losing layout reports it once.
         let told = &network.disputes[place];
         if place < nodes / 2 && told.len() != 1 {
             return Err(format!("node {place} was told {} disputes", told.len()));
@@ -275,7 +276,7 @@ fn a_node_with_an_old_copy_of_its_disk_speaks_above_what_it_forgot() {
     assert_eq!(known.as_ref(), Some(network.nodes[2].me()));
 }
 
-/// Its tail is equal on both: what changes before it must be found all the same, each time.
+/// The last digest is equal on both nodes. Each change in an earlier range must still be found.
 #[test]
 fn a_change_is_found_in_a_state_that_no_digest_holds() {
     let rounds_only = Options {

@@ -1,4 +1,4 @@
-//! The failure detector by its whole effect lists, over time.
+//! Tests of the failure detector's effects and their timing.
 
 use super::values::id;
 use crate::membership::{
@@ -44,7 +44,7 @@ impl World {
             .extend(effects.into_iter().map(|effect| (self.now, effect)));
     }
 
-    /// Lets time pass; `answers` says of each probe whether it is answered (5 ms later).
+    /// Advances time. `answers` decides by a probe's time whether it is answered, 5 ms later.
     fn run(&mut self, until: u64, answers: impl Fn(u64) -> bool) {
         loop {
             let pending = self.pending;
@@ -89,7 +89,7 @@ impl World {
         self.detector.belief(id(2))
     }
 
-    /// When the node comes up again after it fell at the present time and answers at once.
+    /// The time until a peer that is down now is marked up, if it answers every probe.
     fn recover(&mut self) -> u64 {
         let fell = self.now;
         self.take();
@@ -157,7 +157,7 @@ fn an_idle_node_that_dies_is_down_within_a_second_and_a_half() {
 
 #[test]
 fn slow_is_not_down() {
-    // A request is never answered, but probes are: it is slow, for ever.
+    // Requests get no reply but probes do, so the peer is only slow.
     let mut world = World::settled();
     for _ in 0..100 {
         world.input(Input::Asked(id(2)));
@@ -180,7 +180,7 @@ fn a_lost_connection_is_probed_at_once_and_a_refused_one_counts_at_once() {
     world.now = 12;
     world.input(Input::ConnectRefused(id(2)));
     assert_eq!(world.take(), [(10, PROBE), (12, DOWN)]);
-    // A connection that was only dropped is a matter of one answer.
+    // After a dropped connection, one reply clears the suspicion.
     let mut world = World::settled();
     world.input(Input::ConnectionLost(id(2)));
     world.pending = Some(5);
@@ -222,7 +222,7 @@ fn a_row_of_answers_that_breaks_begins_anew() {
         [
             (0, DOWN),
             (250, PROBE),
-            // Not answered: given up at 755, and the next one 250 ms later.
+            // This probe times out at 755, and the next follows 250 ms later.
             (355, PROBE),
             (1005, PROBE),
             (1110, PROBE),
@@ -236,7 +236,7 @@ fn a_flapping_node_is_believed_ever_more_slowly() {
     let mut world = World::settled();
     let mut waits = Vec::new();
     for _ in 0..12 {
-        // It falls the moment it is up.
+        // It fails again as soon as it is up.
         world.fall();
         let fell = world.now;
         while world.belief() == Belief::Down {
@@ -252,7 +252,8 @@ fn a_flapping_node_is_believed_ever_more_slowly() {
     assert!(waits[11] > 25_000 && waits[11] < 40_000, "{waits:?}");
 }
 
-/// Whoever doubted it for longer than a seat is held back took its seats from it, and two nodes answered one number.
+/// If it stayed down for longer than the seat hold, this node would take its seats, and both could
+/// return the same INCR result.
 #[test]
 fn a_node_that_has_started_anew_is_believed_at_once() {
     let mut world = World::settled();
@@ -282,7 +283,7 @@ fn relapses_are_forgiven_with_time() {
 
 #[test]
 fn a_link_cut_in_one_direction_is_down() {
-    // It asks things of us all the time, but nothing that we ask is answered.
+    // Its requests keep arriving, but ours get no reply.
     let mut world = World::settled();
     for _ in 0..500 {
         world.input(Input::Asked(id(2)));
@@ -311,14 +312,14 @@ fn a_node_that_is_down_and_sends_something_is_probed_soon() {
 fn an_own_pause_makes_nobody_down() {
     let mut world = World::settled();
     world.input(Input::Asked(id(2)));
-    // The process stands still for ten seconds; its timer is handled before its sockets.
+    // The process stalls for ten seconds, and then handles its timer before its sockets.
     world.now = 10_000;
     world.input(Input::ProbeDue);
     assert_eq!(world.take(), []);
     world.now = 10_001;
     world.input(Input::Heard(id(2)));
     assert_eq!(world.belief(), Belief::Up);
-    // And a node that died meanwhile is found out as always.
+    // A real failure is still detected afterwards.
     world.input(Input::Asked(id(2)));
     world.run(10_500, |_| false);
     assert_eq!(world.take().last(), Some(&(10_401, DOWN)));

@@ -1,4 +1,4 @@
-//! Gossip by its whole effect lists.
+//! Tests of the gossip machine's effects.
 
 use bytes::Bytes;
 
@@ -216,7 +216,7 @@ fn summary_digest_delta_items() {
         step(&mut node, 0, received(2, Message::Digest(digest.clone()))),
         []
     );
-    // One that lacks an item of ours, has another of its own and differs in a third is.
+    // This digest lacks one of our items, has one that we lack, and differs in a third.
     let mut other = digest;
     other.versions.remove(&Key::Member(id(2)));
     other.versions.insert(Key::Member(id(1)), 1);
@@ -229,7 +229,7 @@ fn summary_digest_delta_items() {
     let answer = step(&mut node, 0, received(2, Message::Digest(other)));
     assert_eq!(answer, [send(2, Message::Delta(delta))]);
 
-    // A delta is joined first, durably; then come what it wants and lacks, and the next digest.
+    // A delta is merged and persisted first. The wanted items and the next digest follow.
     let delta = Delta {
         items: vec![Item::Member(entry(3))],
         wanted: vec![Key::Member(id(2)), Key::Member(id(3))],
@@ -280,7 +280,8 @@ fn what_another_says_of_this_node_is_answered_with_a_greater_incarnation() {
     );
 }
 
-/// Its disk was put back from an old copy: others know it by an actor that it has never heard of.
+/// The node runs on an old copy of its disk, so peers know it under an actor that it has no record
+/// of.
 #[test]
 fn a_life_that_the_node_does_not_remember_is_told_before_it_is_answered() {
     let mut node = node(&[2]);
@@ -293,7 +294,7 @@ fn a_life_that_the_node_does_not_remember_is_told_before_it_is_answered() {
     let effects = step(&mut node, 5, received(2, items.clone()));
     assert_eq!(effects.first(), Some(&Effect::LivedSince(Actor(99))));
     assert!(matches!(effects.get(1), Some(Effect::Persist(_))));
-    // It has spoken for itself since.
+    // The node has overridden that entry, so a repeat has no effect.
     assert_eq!(step(&mut node, 6, received(2, items)), []);
 }
 
@@ -326,7 +327,7 @@ fn the_younger_claimant_of_a_name_goes_by_its_default_name() {
         ]
     );
     assert_eq!(effects[3..].len(), 2);
-    // The older one keeps it without a word.
+    // The older node keeps its name without an announcement.
     let younger = MemberEntry {
         name: default_name(id(1)),
         first_seen: Hlc(1 << 40),
@@ -371,7 +372,8 @@ fn a_removed_node_retires_for_good() {
     assert_eq!(effects, [Effect::Retire(Status::Lost)]);
 }
 
-/// Two leave at once: the second has just passed on that the first is gone, and never speaks again.
+/// Two nodes leave at once. The second has just pushed the first one's departure, and gets no later
+/// push.
 #[test]
 fn a_node_that_leaves_says_so_whatever_has_just_gone_out() {
     let mut node = node(&[2, 3]);
@@ -439,7 +441,8 @@ fn a_dispute_is_reported_once_with_the_layout_that_stays() {
     assert_eq!(step(&mut node, 0, loser), []);
 }
 
-/// A cluster with very many policies took no member in any more: others refused to hear how far it was.
+/// If policies could fill the fact table, peers would drop a new member's progress and it could
+/// never join.
 #[test]
 fn policies_keep_nobody_out() {
     let mut facts = Facts::default();

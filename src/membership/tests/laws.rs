@@ -1,5 +1,5 @@
-//! The join-semilattice laws, for entries, facts, layouts and the whole state; and a merge that breaks
-//! them, which the same check must catch.
+//! Tests of the join-semilattice laws for entries, facts, layouts and the full state. The check
+//! must also catch injected bugs.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -22,7 +22,7 @@ fn joined(left: &State, right: &State) -> State {
     joined
 }
 
-/// Commutative, associative, idempotent: what any `join` of three values must be.
+/// Checks that `join` is commutative, associative and idempotent on three values.
 fn check_laws<T: Clone + PartialEq + std::fmt::Debug>(
     join: impl Fn(&T, &T) -> T,
     a: &T,
@@ -124,7 +124,7 @@ proptest! {
     }
 }
 
-/// A planted fault is looked for without keeping what was found.
+/// The configuration for finding an injected bug. It saves no failing cases.
 fn planted() -> Config {
     Config {
         cases: 256,
@@ -150,7 +150,7 @@ fn the_law_check_catches_a_merge_that_takes_the_last_writer() {
 
 #[test]
 fn the_law_check_catches_a_status_that_goes_back() {
-    // As an incarnation might be taken to allow: a restarted node is a member again.
+    // Injected bug: the greater incarnation wins outright, so a restart revives a removed node.
     let revive = |left: &MemberEntry, right: &MemberEntry| {
         let newer = if left.incarnation >= right.incarnation {
             left

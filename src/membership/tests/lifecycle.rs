@@ -1,4 +1,5 @@
-//! Founding, waiting, joining, admitting, claiming: by whole effect lists.
+//! Tests of the lifecycle machine's effects: creating and joining a cluster, admitting nodes and
+//! committing layouts.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::membership::{
 use crate::ring::ZONE_BYTES_MAX;
 use crate::types::{ClusterId, Hlc, MonoMs, NodeId};
 
-/// A machine with the world it looks at.
+/// A lifecycle machine and its view of the cluster.
 struct World {
     machine: Option<Lifecycle>,
     members: Members,
@@ -289,7 +290,7 @@ fn found_with_seeds_asks_them_first() {
             (3000, Effect::Serve),
         ]
     );
-    // A cluster that answers, even with a refusal, is not founded again.
+    // If a cluster answers, even with a refusal, the node creates none.
     let (mut world, _) = World::start(
         Setup {
             found: true,
@@ -303,8 +304,8 @@ fn found_with_seeds_asks_them_first() {
     assert_eq!((world.phase(), world.deadline()), (Phase::Stopped, None));
 }
 
-/// A machine with a new disk: its cluster was busy with a change of layout, and said nothing. It founded a second one, at
-/// the address of its former self.
+/// A node returns with an empty disk, and its cluster delays the answer during a layout change. The
+/// node must not create a second cluster at its old address.
 #[test]
 fn who_has_met_a_cluster_founds_none() {
     let setup = Setup {
@@ -320,7 +321,7 @@ fn who_has_met_a_cluster_founds_none() {
     let said = said(&trace);
     assert_eq!(said.len(), 1);
     assert!(said[0].1.contains("RING LOST n1"), "{said:?}");
-    // Later it is heard, and refused.
+    // The answer finally arrives, and is a refusal.
     let refusal = Refusal::NameTaken {
         name: "n1".to_owned(),
     };
@@ -405,7 +406,7 @@ fn a_member_admits_who_asks() {
         world.asked(entry(2)),
         [Effect::AnswerAdmitted { to: id(2) }]
     );
-    // A seed that is the node itself is the link's business.
+    // The link handles a request from the node itself.
     assert_eq!(world.asked(entry(1)), []);
 }
 
@@ -435,7 +436,7 @@ fn joins_are_refused_with_their_reason() {
         ..entry(2)
     };
     assert_eq!(world.asked(nameless), [refused(2, Refusal::Malformed)]);
-    // It is within the bound of a text, and no layout takes it.
+    // This zone fits in a member entry, but not in a layout.
     let far = MemberEntry {
         zone: "z".repeat(ZONE_BYTES_MAX + 1),
         ..entry(2)
@@ -469,7 +470,8 @@ fn the_smallest_reachable_member_commits() {
     let mut world = World::member(2, &[entry(1), entry(2)]);
     world.arrive(3);
     assert_eq!(world.run(5000), [], "node 1 does it");
-    // Node 1 dies, as this node believes, before it has. It is in the layout: a change would wait for it.
+    // Node 1 becomes unreachable before it commits. It is in the layout, so a change would wait for
+    // it.
     world.reachable.remove(&id(1));
     world.step(Input::MembersChanged);
     let trace = world.run(9000);
@@ -478,7 +480,7 @@ fn the_smallest_reachable_member_commits() {
     assert!(said[0].1.contains("unreachable: n1; "), "{said:?}");
     let held = held_up(world.view(), id(2));
     assert_eq!(held, Some((vec![id(3)], vec![id(1)])));
-    // An operator gives it up.
+    // An operator declares it lost.
     world.members.merge_entry(MemberEntry {
         status: Status::Lost,
         ..entry(1)
@@ -488,8 +490,7 @@ fn the_smallest_reachable_member_commits() {
     assert_eq!(held_up(world.view(), id(2)), None);
 }
 
-/// Declared lost while a change was under way: the next layout is without it, also where operators commit
-/// all others.
+/// A member is declared lost during a change. The next layout omits it, even without `auto_join`.
 #[test]
 fn who_was_declared_lost_goes_out_of_the_layout() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
@@ -538,7 +539,8 @@ fn one_change_of_layout_follows_the_other() {
     assert_eq!(world.run(26_000), [(26_000, claim(&[1, 2]))]);
 }
 
-/// Both sides of a cut have committed a layout of one number: the loser's newcomer is in none.
+/// Both sides of a network partition committed a layout with the same number. The node that the
+/// loser added is in no layout.
 #[test]
 fn who_lost_its_place_is_placed_by_the_next() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
@@ -550,7 +552,7 @@ fn who_lost_its_place_is_placed_by_the_next() {
     assert_eq!(world.deadline(), None);
 }
 
-/// It waits for a layout with itself: if it were to commit that one, everybody would wait.
+/// A member outside the layout cannot commit. If it were chosen to, all nodes would wait.
 #[test]
 fn who_lost_its_place_commits_nothing() {
     let members = [entry(1), entry(2), entry(3)];
@@ -616,7 +618,7 @@ fn heir_of(number: u8) -> MemberEntry {
     }
 }
 
-/// A machine with an empty disk could not come back under its name before somebody had declared it lost.
+/// A machine with an empty disk rejoins under its name without an operator.
 #[test]
 fn who_comes_back_without_its_data_takes_its_own_place() {
     let heir = heir_of(3);
@@ -634,7 +636,7 @@ fn who_comes_back_without_its_data_takes_its_own_place() {
     };
     assert_eq!(*given_up, Effect::GiveUp { node: entry(3).id });
     assert_eq!((admitted.id, admitted.status), (heir.id, Status::Joining));
-    // Another one is silent, and may have what this one had.
+    // Another member is unreachable, and may hold the only other copies.
     world.reachable.clear();
     assert_eq!(world.asked(heir.clone()), []);
     world.reachable = [entry(2).id].into();
@@ -642,7 +644,7 @@ fn who_comes_back_without_its_data_takes_its_own_place() {
     assert_eq!(world.asked(heir), []);
 }
 
-/// Of what W = 2 of three had acknowledged, the third may have nothing. People are told, and decide.
+/// With N = 3 and W = 2, a write may have been only on the two lost disks. An operator must decide.
 #[test]
 fn of_two_disks_that_are_lost_the_second_is_not_given_up_by_itself() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
@@ -665,13 +667,13 @@ fn of_two_disks_that_are_lost_the_second_is_not_given_up_by_itself() {
         [refused(8, Refusal::NameTaken { name })]
     };
     assert_eq!(world.asked(heir_of(2)), taken());
-    // Or the first has kept its name, and gets its data back.
+    // Or the first node has kept its ID, and is still rebuilding.
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.placed = [1, 2, 3].map(id).into();
     world.reachable = [id(3)].into();
     world.resting = [id(3)].into();
     assert_eq!(world.asked(heir_of(2)), taken());
-    // That the second itself was getting its data back is no reason.
+    // The replaced node's own rebuild does not block its replacement.
     world.resting = [id(2)].into();
     assert!(
         world
@@ -680,7 +682,7 @@ fn of_two_disks_that_are_lost_the_second_is_not_given_up_by_itself() {
     );
 }
 
-/// Nobody is given up for a node that cannot get in.
+/// No member is declared lost for a node that cannot join.
 #[test]
 fn a_removed_node_is_no_heir() {
     let left = MemberEntry {
@@ -692,8 +694,8 @@ fn a_removed_node_is_no_heir() {
     assert_eq!(world.asked(heir_of(3)), [refused(9, Refusal::Removed)]);
 }
 
-/// Two commits at once: the layout that is kept has a member that was to leave by the other one. A change waits for
-/// it as for any, and does not take it out: nobody has asked for that since.
+/// After two concurrent commits, the winning layout has a member that the loser marked as leaving.
+/// The next change waits for it like any other, and keeps it until its leave is staged again.
 #[test]
 fn who_was_to_leave_by_a_layout_that_came_to_nothing_is_a_member_as_others_are() {
     let leaving = MemberEntry {

@@ -1,4 +1,5 @@
-//! Tests of membership: laws, formats, machines by their effects, and whole clusters in a small network.
+//! Tests of membership: merge laws, formats, the machines' effects, and clusters on a simulated
+//! network.
 
 mod bootstrap;
 mod codec;

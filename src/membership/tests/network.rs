@@ -1,8 +1,8 @@
-//! A small network for gossip machines: one clock, one source of chance, messages as bytes that take
-//! time, get lost and meet partitions. A seed replays a run.
+//! A simulated network for gossip machines. Encoded messages are subject to delay, loss and network
+//! partitions. The seed determines the run.
 //!
-//! It carries effects out as a driver would, and checks their order: nothing may leave a node that is
-//! not on its disk.
+//! It executes effects as a driver would, and checks that a node persists every item before sending
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,11 @@ use super::values::entry;
 /// How a network treats messages.
 #[derive(Clone, Copy)]
 pub(super) struct Options {
-    /// So many of a hundred are lost.
+    /// The percentage of messages lost.
     pub(super) loss_percent: u64,
-    /// Whether news is passed on at once; if not, only rounds carry it.
+    /// Whether changes are pushed. If not, only rounds spread them.
     pub(super) push: bool,
-    /// The planted fault: what comes replaces what is there, instead of being joined.
+    /// Injected bug: a received item replaces the local one instead of merging.
     pub(super) last_writer: bool,
 }
 
@@ -51,15 +51,15 @@ pub(super) struct Network {
     pub(super) largest: usize,
     now: MonoMs,
     options: Options,
-    /// Nodes hear each other when their numbers here are equal.
+    /// Each node's side of the network partition. Only nodes on the same side communicate.
     sides: Vec<u8>,
     queue: BTreeMap<(u64, u64), Packet>,
     chance: u64,
 }
 
-/// The id of a node by its place; places up to 65,535.
+/// The ID of the node with this index, up to 65,535.
 pub(super) fn node_id(place: usize) -> NodeId {
-    // Spread, so that the order of ids is not the order of places.
+    // Hash the index, so that ID order differs from index order.
     NodeId(u128::from(mix(place as u64 + 1)) << 64 | place as u128)
 }
 
@@ -81,7 +81,7 @@ fn mix(mut z: u64) -> u64 {
 }
 
 impl Network {
-    /// Nodes that know what `knows` says of each, with the addresses of their seeds.
+    /// Starts `count` nodes. `knows` supplies each node's initial state and seed addresses.
     pub(super) fn new(
         count: usize,
         seed: u64,
@@ -118,7 +118,7 @@ impl Network {
         network
     }
 
-    /// A cluster in which all know all, after it has become quiet.
+    /// A converged cluster in which every node knows all members.
     pub(super) fn settled(count: usize, seed: u64, options: Options) -> Self {
         let mut all = State::default();
         for place in 0..count {
@@ -136,7 +136,7 @@ impl Network {
         mix(self.chance)
     }
 
-    /// One number per node: those with equal numbers hear each other.
+    /// Splits the network by assigning each node to a side.
     pub(super) fn partition(&mut self, side_of: impl Fn(usize) -> u8) {
         for (place, side) in self.sides.iter_mut().enumerate() {
             *side = side_of(place);
@@ -175,7 +175,8 @@ impl Network {
         self.carry_out(place, answered, effects);
     }
 
-    /// `answered`: whose delta was taken in, so that items to it are an answer and no news.
+    /// Executes effects. `answered` is the sender of a delta just handled: items for it are a
+    /// reply, not a push.
     fn carry_out(&mut self, place: usize, answered: Option<NodeId>, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
@@ -291,7 +292,7 @@ impl Network {
         self.input(packet.to, Input::Received { from, message });
     }
 
-    /// The planted merge: what comes last stays.
+    /// The injected last-writer-wins merge.
     fn overwrite(&mut self, place: usize, message: &Message) {
         let items = match message {
             Message::Items(items) => items,
@@ -313,7 +314,7 @@ impl Network {
     pub(super) fn converged(&self) -> bool {
         let mut active = self.nodes.iter().filter(|node| node.deadline().is_some());
         let first = active.next().expect("some node takes part").state();
-        // The summary is a hash: when it says equal, the states are compared themselves.
+        // Equal summaries are only equal hashes, so compare the states too.
         let alike = |node: &Gossip| node.state().summary() == first.summary();
         active.clone().all(alike) && active.all(|node| node.state() == first)
     }

@@ -12,7 +12,7 @@ pub(super) fn id(number: u8) -> NodeId {
     NodeId(u128::from(number) << 120 | u128::from(number))
 }
 
-/// A member's entry, as the tests' nodes have them.
+/// The standard entry of a test node.
 pub(super) fn entry(number: u8) -> MemberEntry {
     MemberEntry {
         id: id(number),
@@ -30,7 +30,7 @@ pub(super) fn entry(number: u8) -> MemberEntry {
     }
 }
 
-/// A fact said at a time by a node.
+/// A fact that node `by` wrote at `hlc`.
 pub(super) fn fact(hlc: u64, by: u8, value: &'static [u8]) -> Fact {
     Fact {
         stamp: (Hlc(hlc), id(by)),
@@ -38,7 +38,7 @@ pub(super) fn fact(hlc: u64, by: u8, value: &'static [u8]) -> Fact {
     }
 }
 
-/// A layout whose hash starts with a byte.
+/// A layout whose hash repeats one byte.
 pub(super) fn layout(number: u64, hash: u8) -> Layout {
     Layout {
         number,
@@ -88,7 +88,7 @@ pub(super) fn any_item() -> impl Strategy<Value = Item> {
     ]
 }
 
-/// Some of them.
+/// A short list of colliding items.
 pub(super) fn any_items() -> impl Strategy<Value = Vec<Item>> {
     vec(any_item(), 0..12)
 }
