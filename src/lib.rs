@@ -1,5 +1,5 @@
 //! A Redis-protocol server that is a Dynamo inside. Modules in reading order, lowest layer first;
-//! each imports only what stands above it in this list (`tests/tidy.rs` holds the walls).
+//! each imports only what stands above it in this list (`tests/tidy/main.rs` holds the walls).
 
 // `eprintln!` blocks on a full pipe and panics on a closed one. Use `tracing`.
 #![warn(clippy::print_stderr)]

@@ -28,7 +28,7 @@ const GROUPS: [Group; 15] = [
 const INTRODUCTION: &str = "\
 # Commands
 
-<!-- Generated from src/commands/ by `BLESS=1 cargo test --test generated`. -->
+<!-- Generated from src/commands/ by `BLESS=1 cargo test --test tidy`. -->
 
 [dynamo's own commands](#dynamo) come first, with syntax, reply and an example, and then the rules of [ACL](#acl),
 [Cluster and Sentinel clients](#kinds-of-client), [keyspace notifications](#keyspace-notifications),

@@ -23,7 +23,7 @@ const POLICY: &str = "\
 const INTRODUCTION: &str = "\
 # Configuration
 
-<!-- Generated from src/config/table/ by `BLESS=1 cargo test --test generated`. -->
+<!-- Generated from src/config/table/ by `BLESS=1 cargo test --test tidy`. -->
 
 A setting has the same name everywhere. Later rows override earlier ones:
 

@@ -134,7 +134,7 @@ impl Page {
 pub fn markdown() -> String {
     let mut out = String::from(
         "# Metrics\n\n\
-         <!-- Generated from src/metrics/catalog.rs by `BLESS=1 cargo test --test generated`. -->\n\n\
+         <!-- Generated from src/metrics/catalog.rs by `BLESS=1 cargo test --test tidy`. -->\n\n\
          Each node serves these at `/metrics` on its HTTP port, in Prometheus's text format. Metrics of the commit\n\
          log, the disk and the LSM tree exist only with the disk engine.\n\
          [Symptoms](#symptoms) says what to look for, and\n\

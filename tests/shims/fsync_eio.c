@@ -1,6 +1,6 @@
 /* fsync and fdatasync that fail with EIO while the file named by FSYNC_EIO_WHEN exists.
  *
- * Preloaded into the server by tests/crash.rs: a disk that stops taking writes, at a time the test
+ * Preloaded into the server by tests/system/crash/mod.rs: a disk that stops taking writes, at a time the test
  * chooses, without root. */
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -1,6 +1,6 @@
 /* Stalls fjall's merges while the file named by STALL_MERGES_WHEN exists: large writes of its worker thread wait.
  *
- * Preloaded into the server by tests/crash.rs. */
+ * Preloaded into the server by tests/system/crash/mod.rs. */
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <string.h>

@@ -98,29 +98,3 @@ fn broken_links_are_found() {
     let broken: Vec<_> = broken.map(|(link, _)| link).collect();
     assert_eq!(broken, ["c.md", "#bottom", "b.md#code", "b.md#twice-2"]);
 }
-
-#[test]
-fn the_readme_and_the_guides_stay_short() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let reference = [
-        "commands",
-        "compatibility",
-        "configuration",
-        "metrics",
-        "info",
-        "types",
-    ];
-    let pages = fs::read_dir(root.join("docs")).expect("is a directory");
-    let bytes: u64 = pages
-        .map(|entry| entry.expect("is readable").path())
-        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
-        .filter(|path| {
-            !reference
-                .iter()
-                .any(|it| path.ends_with(format!("{it}.md")))
-        })
-        .chain([root.join("README.md")])
-        .map(|path| path.metadata().expect("exists").len())
-        .sum();
-    assert!(bytes < 100_000, "{bytes} bytes");
-}

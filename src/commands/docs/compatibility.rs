@@ -22,7 +22,7 @@ const ABSENT: &[(&str, &str)] = &[
 const INTRODUCTION: &str = "\
 # Compatibility with Redis 7.2
 
-<!-- Generated from src/commands/ by `BLESS=1 cargo test --test generated`. -->
+<!-- Generated from src/commands/ by `BLESS=1 cargo test --test tidy`. -->
 
 Every command of Redis 7.2 is listed here as supported, different or absent. [Consistency](consistency.md) describes what
 differs for all commands during a failure.

@@ -1,5 +1,5 @@
 //! Reports that are hard to get from real nodes: a large cluster, and replicas that differ. The guards and the form are
-//! tested in `tests/cluster/console.rs`, and the browser in `compat/console.mjs`.
+//! tested in `tests/system/cluster/console.rs`, and the browser in `compat/console.mjs`.
 
 use bytes::Bytes;
 

@@ -1,0 +1,470 @@
+//! The console over HTTP: its guards, its form, and a cluster with TLS and users. `compat/console.mjs` uses a browser.
+
+use std::fmt::Write as _;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustix::process::Signal;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::certificates::Authority;
+use super::nodes::versions;
+use crate::common::server::{Launch, Server, page};
+use crate::common::wire::{Reply, Wire};
+use crate::common::writers::until;
+
+const SCREENS: [&str; 5] = ["overview", "ring", "repair", "key?key=k", "conflicts"];
+
+#[derive(Clone)]
+struct Visitor {
+    port: u16,
+    tls: Option<Arc<ClientConfig>>,
+    host: &'static str,
+    origin: Option<&'static str>,
+    /// `user:password`.
+    login: Option<String>,
+}
+
+#[derive(Debug)]
+struct Response {
+    status: u16,
+    head: String,
+    body: String,
+    /// The visitor's own address.
+    from: String,
+}
+
+fn exchange(mut stream: impl Read + Write, request: &str) -> String {
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+impl Visitor {
+    fn of(server: &Server) -> Self {
+        Self {
+            port: server.port + 2_000,
+            tls: None,
+            host: "localhost",
+            origin: Some("http://localhost"),
+            login: None,
+        }
+    }
+
+    fn as_user(&self, login: &str) -> Self {
+        let login = Some(login.to_owned());
+        Self {
+            login,
+            ..self.clone()
+        }
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str) -> Response {
+        let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\n", self.host);
+        if let Some(origin) = self.origin {
+            write!(request, "Origin: {origin}\r\n").unwrap();
+        }
+        if let Some(login) = &self.login {
+            write!(
+                request,
+                "Authorization: Basic {}\r\n",
+                STANDARD.encode(login)
+            )
+            .unwrap();
+        }
+        write!(request, "Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let socket = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
+        socket
+            .set_read_timeout(Some(Duration::from_mins(1)))
+            .unwrap();
+        let from = socket.local_addr().unwrap().to_string();
+        let response = match &self.tls {
+            Some(tls) => {
+                let tls = ClientConnection::new(Arc::clone(tls), "127.0.0.1".try_into().unwrap());
+                exchange(StreamOwned::new(tls.unwrap(), socket), &request)
+            }
+            None => exchange(socket, &request),
+        };
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        Response {
+            status: head.split(' ').nth(1).unwrap().parse().unwrap(),
+            head: head.to_owned(),
+            body: body.to_owned(),
+            from,
+        }
+    }
+
+    fn get(&self, path: &str) -> Response {
+        self.send("GET", path, "")
+    }
+
+    /// The JSON of a screen, or of its error.
+    fn data(&self, screen: &str) -> Value {
+        serde_json::from_str(&self.get(&format!("/api/v1/{screen}")).body).unwrap()
+    }
+
+    /// Posts the form of a key's page, which showed `shown`.
+    fn resolve(&self, key: &str, shown: &Value, fields: &str) -> u16 {
+        let form = format!("context={}&{fields}", shown["context"].as_str().unwrap());
+        self.send("POST", &format!("/key?key={key}"), &form).status
+    }
+}
+
+fn single_node() -> (TempDir, Server, Wire, Visitor) {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path())
+        .set("http.enabled=true")
+        .start();
+    let (wire, visitor) = (server.connect(), Visitor::of(&server));
+    (directory, server, wire, visitor)
+}
+
+fn run(wire: &mut Wire, command: &str) {
+    let reply = wire.ask(command).unwrap();
+    assert!(!reply.is_error(), "{command}: {reply:?}");
+}
+
+/// Adds a sibling for each value.
+fn add(wire: &mut Wire, key: &[u8], values: &[&[u8]]) {
+    for value in values {
+        assert!(!wire.call(&[b"PUTCTX", key, b"", value]).unwrap().is_error());
+    }
+}
+
+fn values(wire: &mut Wire, key: &str) -> Vec<String> {
+    let mut all = versions(wire.ask(&format!("GETVERSIONS {key}")).unwrap())
+        .unwrap()
+        .1;
+    all.sort();
+    all
+}
+
+/// One field of each element of a list.
+fn column(list: &Value, field: &str) -> Value {
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| row[field].clone())
+        .collect()
+}
+
+fn keep(shown: &Value, version: usize) -> String {
+    format!(
+        "keep={}",
+        shown["versions"][version]["dot"].as_str().unwrap()
+    )
+}
+
+#[test]
+fn a_foreign_host_or_origin_is_refused_and_nothing_is_cached() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    add(&mut wire, b"k", &[b"a", b"b"]);
+    let rebound = Visitor {
+        host: "rebound.example",
+        origin: Some("http://rebound.example"),
+        ..visitor.clone()
+    };
+    for screen in SCREENS {
+        for path in [
+            format!("/api/v1/{screen}"),
+            format!("/{}", screen.replace("overview", "")),
+        ] {
+            let response = visitor.get(&path);
+            assert_eq!(
+                (response.status, rebound.get(&path).status),
+                (200, 403),
+                "{path}"
+            );
+            for header in [
+                "cache-control: no-store",
+                "content-security-policy: default-src 'none'",
+                "nosniff",
+            ] {
+                assert!(response.head.contains(header), "{response:?}");
+            }
+            assert!(!response.head.contains("unsafe-"), "{response:?}");
+        }
+    }
+    let shown = visitor.data("key?key=k");
+    assert_eq!(rebound.resolve("k", &shown, "value=c"), 403);
+    for origin in [
+        None,
+        Some("null"),
+        Some("http://localhost:81"),
+        Some("http://other.example"),
+    ] {
+        assert_eq!(
+            Visitor {
+                origin,
+                ..visitor.clone()
+            }
+            .resolve("k", &shown, "value=c"),
+            403
+        );
+    }
+    assert_eq!(values(&mut wire, "k"), ["a", "b"]);
+    run(&mut wire, "CONFIG SET http.hosts rebound.example");
+    assert_eq!(rebound.resolve("k", &shown, "value=c"), 303);
+    assert_eq!(values(&mut wire, "k"), ["c"]);
+    run(&mut wire, "CONFIG SET http.console no");
+    assert_eq!(visitor.get("/api/v1/key?key=k").status, 404);
+    assert_eq!(page(visitor.port, "/metrics").0, 200);
+}
+
+#[test]
+fn a_visitor_has_the_rights_of_its_user() {
+    let (_directory, _server, mut wire, anonymous) = single_node();
+    add(&mut wire, b"own:1", &[b"a", b"b"]);
+    add(&mut wire, b"secret:1", &[b"a", b"b"]);
+    run(
+        &mut wire,
+        "ACL SETUSER tenant on >p:w ~own:* +@read +@write",
+    );
+    run(&mut wire, "ACL SETUSER viewer on >pw %R~own:* +@all");
+    run(&mut wire, "CONFIG SET requirepass secret");
+    for screen in SCREENS {
+        let path = format!("/api/v1/{screen}");
+        let refused = anonymous.get(&path);
+        assert!(
+            refused.status == 401 && refused.head.contains("www-authenticate: Basic"),
+            "{refused:?}"
+        );
+        assert_eq!(anonymous.as_user("default:wrong").get(&path).status, 401);
+        assert_eq!(anonymous.as_user(":secret").get(&path).status, 200);
+    }
+    for path in ["/metrics", "/healthz", "/readyz"] {
+        until(path, || page(anonymous.port, path).0 == 200);
+    }
+
+    let (tenant, viewer) = (
+        anonymous.as_user("tenant:p:w"),
+        anonymous.as_user("viewer:pw"),
+    );
+    for path in ["/", "/ring", "/repair"] {
+        assert_eq!(
+            (tenant.get(path).status, viewer.get(path).status),
+            (403, 200),
+            "{path}"
+        );
+    }
+    let secret = anonymous.as_user(":secret").data("key?key=secret:1");
+    for visitor in [&tenant, &viewer] {
+        let conflicts = visitor.data("conflicts");
+        assert_eq!(column(&conflicts["keys"], "text"), json!(["own:1"]));
+        assert!(!conflicts.to_string().contains("secret"), "{conflicts}");
+        assert_eq!(visitor.resolve("secret:1", &secret, "value=c"), 403);
+        // Protected mode and the limit on guesses go by this address too.
+        let denied = visitor.get("/key?key=secret:1");
+        let Reply::Array(mut log) = wire.ask("ACL LOG 1").unwrap() else {
+            panic!("ACL LOG is a list")
+        };
+        let Some(Reply::Array(fields)) = log.pop() else {
+            panic!("no denial is logged")
+        };
+        let has_address = |field: &Reply| match field {
+            Reply::Bulk(Some(text)) => String::from_utf8_lossy(text).contains(&denied.from),
+            _ => false,
+        };
+        assert!(
+            denied.status == 403 && fields.iter().any(has_address),
+            "{denied:?}"
+        );
+    }
+    let shown = tenant.data("key?key=own:1");
+    assert!(
+        shown["replicas"]["error"]
+            .as_str()
+            .unwrap()
+            .starts_with("NOPERM"),
+        "{shown}"
+    );
+    assert_eq!(viewer.resolve("own:1", &shown, &keep(&shown, 0)), 403);
+    assert_eq!(values(&mut wire, "own:1"), ["a", "b"]);
+    assert_eq!(tenant.resolve("own:1", &shown, "value=c"), 303);
+    assert_eq!(values(&mut wire, "own:1"), ["c"]);
+}
+
+#[test]
+fn the_form_replaces_only_what_the_page_showed_and_alters_no_byte() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    add(&mut wire, b"k", &[b"a", b"b"]);
+    let shown = visitor.data("key?key=k");
+    add(&mut wire, b"k", &[b"later"]);
+    assert_eq!(visitor.resolve("k", &shown, r"value=\q&escapes=on"), 400);
+    assert_eq!(
+        visitor.resolve("k", &json!({"context": "forged"}), "value=c"),
+        400
+    );
+    assert_eq!(visitor.resolve("k", &shown, "value=a%0D%0A%5Cb+%2B"), 303);
+    assert_eq!(values(&mut wire, "k"), ["a\n\\b +", "later"]);
+    assert_eq!(visitor.resolve("k", &shown, &keep(&shown, 0)), 409);
+
+    // A binary key in another database, with a large binary value that expires.
+    run(&mut wire, "SELECT 2");
+    let (key, in_url) = (b"\xff\r\n&", "%FF%0D%0A%26&db=2");
+    let large = b"\r\n\0\xff\n<b>".repeat(200_000);
+    add(&mut wire, key, &[b"small"]);
+    wire.call(&[b"PUTCTX", key, b"", &large, b"EX", b"100000"])
+        .unwrap();
+    let listed = visitor.data("conflicts?db=2");
+    assert_eq!(listed["keys"][0]["url"], format!("/key?key={in_url}"));
+    let html = visitor.get(&format!("/key?key={in_url}")).body;
+    assert!(
+        html.len() < 400_000 && !html.contains("<b>"),
+        "{}",
+        html.len()
+    );
+    let shown = visitor.data(&format!("key?key={in_url}"));
+    assert_eq!(visitor.resolve(in_url, &shown, &keep(&shown, 0)), 303);
+    assert!(wire.call(&[b"GET", key]).unwrap().bytes().unwrap() == large);
+    assert!(matches!(
+        wire.call(&[b"TTL", key]).unwrap(),
+        Reply::Integer(1..)
+    ));
+    assert_eq!(visitor.data("conflicts?db=2")["counted"], 0);
+
+    // Keeping a concurrent delete deletes the key.
+    add(&mut wire, b"gone", &[b"a"]);
+    wire.call(&[b"DELCTX", b"gone", b""]).unwrap();
+    let shown = visitor.data("key?key=gone&db=2");
+    assert_eq!(
+        column(&shown["versions"], "tombstone"),
+        json!([false, true])
+    );
+    assert_eq!(visitor.resolve("gone&db=2", &shown, &keep(&shown, 1)), 303);
+    assert!(values(&mut wire, "gone").is_empty());
+
+    run(&mut wire, "HSET hash field value");
+    let html = visitor.get("/key?key=hash&db=2").body;
+    assert!(
+        html.contains("<h2>A hash</h2>") && !html.contains("Merge them"),
+        "{html}"
+    );
+
+    add(&mut wire, b"huge", &[&vec![b'x'; 17 << 20]]);
+    let shown = visitor.data("key?key=huge&db=2");
+    assert_eq!(
+        (&shown["versions"][0]["bytes"], &shown["context"]),
+        (&json!(17 << 20), &json!(""))
+    );
+}
+
+#[test]
+fn probes_are_answered_while_a_console_request_waits() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    add(&mut wire, b"k", &[b"a", b"b"]);
+    let shown = visitor.data("key?key=k");
+    run(&mut wire, "CLIENT PAUSE 600000 WRITE");
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| visitor.resolve("k", &shown, "value=c"));
+        until("/metrics shows the waiting request", || {
+            page(visitor.port, "/metrics")
+                .1
+                .contains("\ndynamo_blocked_clients 1\n")
+        });
+        assert_eq!(page(visitor.port, "/healthz").0, 200);
+        until("/readyz answers", || page(visitor.port, "/readyz").0 == 200);
+        assert!(!waiting.is_finished());
+        run(&mut wire, "CLIENT UNPAUSE");
+        assert_eq!(waiting.join().unwrap(), 303);
+    });
+}
+
+#[test]
+fn any_node_shows_a_cluster_with_tls_and_users_and_names_a_silent_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let ca = Authority::new(directory.path(), "ca");
+    let start = |name: &str, flag: String| {
+        let settings = "http.enabled=true http.tls=true peer.tls=yes client.password=secret \
+                        cluster.partitions=64 cluster.request_timeout_ms=10000 repair.interval_ms=1000";
+        let launch = ca
+            .issue(name, 365)
+            .launch()
+            .set(&format!("node.name={name}"));
+        settings
+            .split(' ')
+            .fold(launch, Launch::set)
+            .flag(flag)
+            .start()
+    };
+    let first = start("a", "--found".to_owned());
+    let [second, third] =
+        ["b", "c"].map(|name| start(name, format!("--seed=127.0.0.1:{}", first.port + 10_000)));
+    let mut wire = second.connect();
+    run(&mut wire, "AUTH secret");
+    run(
+        &mut wire,
+        "ACL SETUSER operator on >pw ~own:* +@all -ring|status",
+    );
+    let tls = Some(ca.client(None));
+    let admin = Visitor {
+        tls,
+        ..Visitor::of(&second)
+    }
+    .as_user("default:secret");
+    let operator = admin.as_user("operator:pw");
+    let all = json!(["a", "b", "c"]);
+    until("the cluster is healthy", || {
+        let overview = admin.data("overview");
+        overview["doctor"]["asked"] == all
+            && overview["verdict"] == "healthy"
+            && overview["status"]["n"] == 3
+    });
+    until(
+        "every replica holds the key, and its writes show in the traffic",
+        || {
+            wire.ask("SET own:1 v").unwrap();
+            let replicas = &operator.data("key?key=own:1")["replicas"];
+            let samples = column(&admin.data("overview")["traffic"]["samples"], "p999_us");
+            column(&column(replicas, "record"), "versions") == json!([1, 1, 1])
+                && column(replicas, "node") == all
+                && samples.as_array().unwrap().iter().any(Value::is_number)
+        },
+    );
+    until(
+        "every partition has been compared, and every link is up",
+        || {
+            let repair = admin.data("repair");
+            let ages = repair["compared_age_ms"].as_array();
+            ages.is_some_and(|ages| ages.len() == 64 && ages.iter().all(Value::is_number))
+                && column(&repair["links"]["c"], "reachable") == json!([true, true])
+        },
+    );
+
+    // The other nodes check nothing, so this one must.
+    run(&mut wire, "AUTH operator pw");
+    for (call, refusal) in [
+        ("RING STATUS", "NOPERM"),
+        ("RING EXPLAIN other", "NOPERM"),
+        ("FLUSHALL", "ERR"),
+    ] {
+        let reply = wire.ask(&format!("RING OTHERS {call}")).unwrap();
+        assert!(
+            matches!(&reply, Reply::Error(text) if text.starts_with(refusal)),
+            "{call}: {reply:?}"
+        );
+    }
+
+    assert_eq!(admin.data("ring")["plan"], Value::Null);
+    until("the plan is shown", || {
+        wire.ask("RING STAGE WEIGHT a 2").unwrap();
+        admin.data("ring")["plan"]["staged"] == json!(["a has weight 2"])
+    });
+    third.signal(Signal::STOP);
+    for screen in SCREENS {
+        until(screen, || {
+            column(&admin.data(screen)["unanswered"], "name") == json!(["c"])
+        });
+    }
+    until("every partition is degraded", || {
+        column(&admin.data("ring")["partitions"], "health") == Value::from(vec!["degraded"; 64])
+    });
+    assert_ne!(admin.data("overview")["verdict"], "healthy");
+}

@@ -1,0 +1,284 @@
+//! Runs `compat/`: redis-cli, redis-benchmark, redis-py, ioredis, node-redis, valkey-glide and
+//! applications on them, all unmodified, against the binary that cargo just built; and random commands
+//! against a real redis-server. The first run installs them into `target/compat`.
+
+mod carts;
+mod console;
+mod manual;
+mod tls;
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::common::report::skip;
+use crate::common::server::{Launch, free_port};
+
+/// Enough for every command of the generator many times over, and over in a minute.
+const COMMANDS: &str = "30000";
+
+/// The same sequences every time, so that a change is judged by what it changes.
+const SEED: &str = "148921384";
+
+/// So many more from the seed that `DIFFERENTIAL_SEED` names, another one each day in CI.
+const FRESH_COMMANDS: &str = "10000";
+
+/// The number of commands in each of the two draws for three nodes.
+const CLUSTER_COMMANDS: &str = "8000";
+
+#[test]
+fn real_clients_and_applications_pass() {
+    set_up();
+    run_suites("run.py", "");
+}
+
+/// The same random commands to Debian's redis-server and to both engines: every byte of every reply
+/// is compared. A difference is printed with the commands that show it.
+#[test]
+fn random_commands_are_answered_as_redis_answers_them() {
+    set_up();
+    let fresh = std::env::var("DIFFERENTIAL_SEED");
+    let mut draws = vec![vec!["--commands", COMMANDS, "--seed", SEED]];
+    if let Ok(seed) = &fresh {
+        let mut draw = vec!["--commands", FRESH_COMMANDS, "--seed", seed.as_str()];
+        draw.push("--no-replies");
+        draws.push(draw);
+    }
+    for engine in ["memory", "fjall"] {
+        for draw in &draws {
+            run(Command::new("python3")
+                .arg(compat().join("differential").join("run.py"))
+                .arg("--oracle")
+                .arg(root().join("target/compat/bin/redis-server"))
+                .arg("--binary")
+                .arg(crate::common::server::binary())
+                .args(["--engine", engine])
+                .args(draw));
+        }
+    }
+}
+
+/// The same comparison on three nodes, with each connection at another node. Half of the commands are
+/// multi-key commands, transactions and scripts on keys without hash tags.
+#[test]
+fn three_nodes_answer_random_commands_as_redis_does() {
+    set_up();
+    // WAIT counts replicas, and the Redis of the comparison has none.
+    for draw in ["--without=WAIT", "--transactions"] {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join("run.py"))
+            .arg("--oracle")
+            .arg(root().join("target/compat/bin/redis-server"))
+            .arg("--binary")
+            .arg(crate::common::server::binary())
+            .args(["--nodes", "3", "--engine", "fjall", "--no-replies"])
+            .args(["--commands", CLUSTER_COMMANDS, "--seed", SEED, draw]));
+    }
+}
+
+/// Job queues and concurrent transactions on three nodes, and the checked histories and faults on five too.
+/// `compat/run_cluster.py` runs every suite on one, three and five nodes, which takes too long for CI.
+#[test]
+fn applications_and_transactions_are_correct_on_clusters() {
+    set_up();
+    run_suites("run_cluster.py", "--nodes 3");
+    run_suites(
+        "run_cluster.py",
+        "--nodes 5 --suite serializability --suite transaction_faults",
+    );
+}
+
+/// The programs of `examples/` print what their page says.
+#[test]
+fn examples_print_what_their_page_says() {
+    set_up();
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path()).start();
+    let port = server.port.to_string();
+    let binary = crate::common::server::binary();
+    let own = consecutive_ports(5).to_string();
+    let page = std::fs::read_to_string(root().join("examples/README.md")).unwrap();
+    for (program, arguments) in [
+        ("leaderboard", vec![port.as_str()]),
+        ("rate_limiter", vec![port.as_str()]),
+        (
+            "shopping_cart",
+            vec![binary.to_str().unwrap(), own.as_str()],
+        ),
+    ] {
+        let line = format!("$ python3 examples/{program}.py");
+        let told = page.split("```\n").find(|block| block.starts_with(&line));
+        let (_, told) = told.unwrap().split_once('\n').unwrap();
+        let printed = run(Command::new(root().join("target/compat/venv/bin/python"))
+            .arg(root().join("examples").join(program).with_extension("py"))
+            .args(arguments));
+        assert_eq!(printed, told, "{program}");
+    }
+}
+
+/// Several connections that wait for one another's elements, and read what Redis would let them read.
+#[test]
+fn those_who_wait_are_served_as_redis_serves_them() {
+    set_up();
+    for engine in ["memory", "fjall"] {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join("waiting.py"))
+            .arg("--oracle")
+            .arg(root().join("target/compat/bin/redis-server"))
+            .arg("--binary")
+            .arg(crate::common::server::binary())
+            .args(["--engine", engine]));
+    }
+}
+
+/// Random ACL rules allow and deny the same calls as in Redis, on one node and on three.
+#[test]
+fn users_may_do_what_redis_lets_them_do() {
+    compare_on_one_and_three_nodes("acl.py", [&["--users", "60"], &["--users", "15"]]);
+}
+
+/// A subscriber on any node hears the keyspace notifications that it would hear from Redis.
+#[test]
+fn keyspace_notifications_are_those_of_redis() {
+    compare_on_one_and_three_nodes("notifications.py", [&[], &[]]);
+}
+
+/// Tracking clients get the replies and invalidations that they would get from Redis.
+#[test]
+fn client_side_caching_is_that_of_redis() {
+    compare_on_one_and_three_nodes("tracking.py", [&[], &[]]);
+}
+
+/// redis-py with its local cache, and all of `valkey-benchmark`, on one node. The test of applications runs them on
+/// three.
+#[test]
+fn caching_clients_and_valkey_benchmark_work_on_one_node() {
+    set_up();
+    let suites = "--nodes 1 --suite redis_py_caching --suite valkey_benchmark";
+    run_suites("run_cluster.py", suites);
+}
+
+/// Lua's libraries and FUNCTION answer as in Redis.
+#[test]
+fn scripts_and_functions_are_those_of_redis() {
+    compare_on_one_and_three_nodes("scripting.py", [&[], &[]]);
+}
+
+/// Random stream commands, blocking reads and DUMP payloads agree with Redis, on one node and on three.
+#[test]
+fn streams_behave_as_in_redis() {
+    compare_on_one_and_three_nodes(
+        "streams.py",
+        [&["--sequences", "60"], &["--sequences", "15"]],
+    );
+}
+
+/// The TTLs of hash fields agree with Redis 8, on one node and on three.
+#[test]
+fn hash_fields_expire_as_in_redis() {
+    let flags: [&[&str]; 2] = [&["--steps", "1500"], &["--steps", "500"]];
+    compare_with("redis-server-8", "hash_fields.py", flags);
+}
+
+/// SET IFEQ, DELIFEQ and MSETEX agree with Valkey, on one node and on three.
+#[test]
+fn conditional_writes_are_those_of_valkey() {
+    compare_with("valkey-server", "conditional_writes.py", [&[], &[]]);
+}
+
+/// MIGRATE and SWAPDB agree with Redis, and MIGRATE keeps a key that changes meanwhile.
+#[test]
+fn keys_move_between_servers_and_databases_as_in_redis() {
+    compare_on_one_and_three_nodes("moves.py", [&[], &[]]);
+}
+
+/// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`.
+#[test]
+fn deployment_files_work() {
+    set_up();
+    run_suites("deploy/run.py", "");
+}
+
+/// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
+#[test]
+fn data_moves_in_and_out_unchanged() {
+    set_up();
+    let printed = run(Command::new("python3")
+        .arg(compat().join("differential/migration.py"))
+        .arg("--programs")
+        .arg(root().join("target/compat/bin"))
+        .arg("--binary")
+        .arg(crate::common::server::binary()));
+    let is_skipped = |line: &&str| line.starts_with("skipped ");
+    printed.lines().filter(is_skipped).for_each(skip);
+}
+
+fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
+    compare_with("redis-server", program, flags);
+}
+
+/// `flags` has the further arguments of the runs on one node and on three.
+fn compare_with(server: &str, program: &str, flags: [&[&str]; 2]) {
+    set_up();
+    let oracle = root().join("target/compat/bin").join(server);
+    if !oracle.exists() {
+        return skip(&format!("{program}: {server} is not installed"));
+    }
+    for (nodes, flags) in ["1", "3"].into_iter().zip(flags) {
+        run(Command::new("python3")
+            .arg(compat().join("differential").join(program))
+            .arg("--oracle")
+            .arg(&oracle)
+            .arg("--binary")
+            .arg(crate::common::server::binary())
+            .args(["--nodes", nodes])
+            .args(flags));
+    }
+}
+
+/// The first of `count` free ports in a row, for `dynamo demo`.
+fn consecutive_ports(count: u16) -> u16 {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let fits = |first: &u16| (1..count).all(|n| is_free(first + n) && is_free(first + n + 10_000));
+    std::iter::repeat_with(free_port).find(fits).unwrap()
+}
+
+fn run_suites(runner: &str, options: &str) {
+    let printed = run(Command::new("python3")
+        .arg(compat().join(runner))
+        .args(options.split_whitespace())
+        .arg("--binary")
+        .arg(crate::common::server::binary()));
+    // A suite is skipped when its client cannot be installed.
+    let is_skipped = |line: &&str| line.starts_with("skipped ");
+    printed.lines().filter(is_skipped).for_each(skip);
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn compat() -> PathBuf {
+    root().join("compat")
+}
+
+/// What is installed already is left alone; who comes second waits for the first.
+fn set_up() {
+    run(Command::new("python3").arg(compat().join("setup.py")));
+}
+
+/// Runs a command to its end; what it printed is the reason when it fails.
+fn run(command: &mut Command) -> String {
+    let done = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let output = String::from_utf8_lossy(&done.stdout);
+    let errors = String::from_utf8_lossy(&done.stderr);
+    assert!(
+        done.status.success(),
+        "{command:?}: {}\n{output}\n{errors}",
+        done.status
+    );
+    println!("{output}");
+    output.into_owned()
+}

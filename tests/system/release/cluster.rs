@@ -1,0 +1,102 @@
+//! Three nodes on loopback, each of which can run a different binary.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::admin;
+use crate::common::server::{Launch, Server, page};
+
+pub(crate) const NODES: usize = 3;
+
+pub(crate) struct Cluster {
+    launches: Vec<Launch>,
+    servers: Vec<Option<Server>>,
+    pub(crate) directory: TempDir,
+}
+
+impl Cluster {
+    /// Starts the nodes `n1` to `n3` and waits until all are members.
+    pub(crate) fn start(program: &Path, settings: &[&str]) -> Self {
+        let mut cluster = Self {
+            launches: Vec::new(),
+            servers: Vec::new(),
+            directory: tempfile::tempdir().unwrap(),
+        };
+        for n in 1..=NODES {
+            let data = cluster.directory.path().join(format!("n{n}"));
+            let launch = Launch::fjall(&data, "everysec")
+                .set(&format!("node.name=n{n}"))
+                .set("node.workers=2")
+                .set("http.enabled=true")
+                // The release is built without optimisation and shares the machine with other tests.
+                .set("cluster.request_timeout_ms=5000");
+            let launch = settings.iter().fold(launch, |launch, one| launch.set(one));
+            let mut launch = match cluster.launches.first() {
+                None => launch.flag("--found"),
+                Some(first) => launch.set(&format!("peer.seeds=127.0.0.1:{}", first.port + 10_000)),
+            };
+            program.clone_into(&mut launch.program);
+            cluster.servers.push(Some(launch.start()));
+            cluster.launches.push(launch);
+        }
+        cluster.wait_until_healthy();
+        cluster
+    }
+
+    pub(crate) fn port(&self, n: usize) -> u16 {
+        self.launches[n].port
+    }
+
+    /// Stops a node with SIGTERM.
+    pub(crate) fn stop(&mut self, n: usize) {
+        let (status, output) = self.servers[n].take().unwrap().terminate();
+        assert!(status.success(), "{status}\n{output}");
+    }
+
+    pub(crate) fn restart(&mut self, n: usize, program: &Path) {
+        program.clone_into(&mut self.launches[n].program);
+        self.servers[n] = Some(self.launches[n].start());
+    }
+
+    /// Waits until every node is ready, reaches all members, and has no layout change in progress.
+    pub(crate) fn wait_until_healthy(&self) {
+        for launch in &self.launches {
+            wait_until(|| {
+                let done = admin(&launch.program, launch.port)
+                    .arg("status")
+                    .output()
+                    .unwrap();
+                let status: Value = serde_json::from_slice(&done.stdout).unwrap();
+                let is_healthy = done.status.success()
+                    && status["members"] == NODES
+                    && status["change"] == "none"
+                    && page(launch.port + 2_000, "/readyz").0 == 200;
+                is_healthy.then_some(()).ok_or_else(|| status.to_string())
+            });
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for (n, server) in self.servers.iter().enumerate() {
+                let output = server.as_ref().map(Server::output).unwrap_or_default();
+                eprintln!("n{}:\n{output}", n + 1);
+            }
+        }
+    }
+}
+
+/// Repeats a check until it passes. After a minute, its last error fails the test.
+pub(crate) fn wait_until(mut check: impl FnMut() -> Result<(), String>) {
+    let deadline = Instant::now() + Duration::from_mins(1);
+    while let Err(state) = check() {
+        assert!(Instant::now() < deadline, "timed out: {state}");
+        sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,84 @@
+//! The release gate: stored data, the public interface and running clusters of a release keep working with this build.
+//!
+//! `tests/fixtures/releases/COMMIT` holds what the release wrote. To record a new release, change `RELEASE` and run
+//! `cargo test --test system release:: -- --ignored`. Never change the files of an earlier release.
+//! `RELEASE_BINARY` names a ready binary of the release; without it, `.ci/build-release` builds one from git history.
+
+mod cluster;
+mod data;
+mod field_expiry;
+mod interface;
+mod streams;
+mod upgrade;
+mod users;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::common::wire::Reply;
+
+/// The commit of the latest release.
+const RELEASE: &str = "308fefee";
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[test]
+#[ignore = "records the fixtures of a new release"]
+fn record_the_release() {
+    let directory = Path::new(ROOT)
+        .join("tests/fixtures/releases")
+        .join(RELEASE);
+    fs::create_dir(&directory).expect("a release is recorded only once");
+    let program = release_binary();
+    data::record(&program, &directory);
+    interface::record(&program, &directory);
+}
+
+/// The fixture directory of every release.
+fn releases() -> Vec<PathBuf> {
+    let entries = fs::read_dir(Path::new(ROOT).join("tests/fixtures/releases")).unwrap();
+    let all: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    assert!(all.iter().any(|path| path.ends_with(RELEASE)));
+    all
+}
+
+fn release_binary() -> PathBuf {
+    if let Some(path) = std::env::var_os("RELEASE_BINARY") {
+        return path.into();
+    }
+    let mut build = Command::new(Path::new(ROOT).join(".ci/build-release"));
+    run(build.arg(RELEASE)).trim().into()
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+fn run(command: &mut Command) -> String {
+    let done = command.stdin(Stdio::null()).output().unwrap();
+    let printed = String::from_utf8(done.stdout).unwrap();
+    let errors = String::from_utf8_lossy(&done.stderr);
+    assert!(
+        done.status.success(),
+        "{command:?}: {}\n{printed}{errors}",
+        done.status
+    );
+    printed
+}
+
+/// `dynamo admin --json` for the node on this port. The caller adds the verb.
+fn admin(program: &Path, port: u16) -> Command {
+    let mut command = Command::new(program);
+    command.args(["admin", "--json", "--addr", &format!("127.0.0.1:{port}")]);
+    command
+}
+
+/// The elements of a reply as text, with nested arrays flattened. An error reply fails the test.
+fn words(reply: Reply) -> Vec<String> {
+    match reply {
+        Reply::Array(items) => items.into_iter().flat_map(words).collect(),
+        Reply::Simple(text) => vec![text],
+        Reply::Integer(number) => vec![number.to_string()],
+        Reply::Bulk(None) => vec!["nil".to_owned()],
+        Reply::Bulk(Some(bytes)) => vec![bytes.escape_ascii().to_string()],
+        Reply::Error(text) => panic!("error reply: {text}"),
+    }
+}

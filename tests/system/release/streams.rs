@@ -1,0 +1,23 @@
+//! Streams in a cluster with a node of the release, which cannot store them.
+
+use super::cluster::{Cluster, NODES};
+use super::release_binary;
+use super::users::until;
+use crate::common::server::binary;
+
+#[test]
+fn no_stream_is_written_until_every_node_is_upgraded() {
+    let mut cluster = Cluster::start(&release_binary(), &[]);
+    for node in 0..NODES {
+        // Some of these keys have their seat at an old node.
+        for key in (0..10).filter(|_| node > 0) {
+            until(cluster.port(0), &format!("XADD s{key} * f v"), "upgrade n");
+            until(cluster.port(0), &format!("EXISTS s{key}"), "(0)");
+        }
+        cluster.stop(node);
+        cluster.restart(node, &binary());
+        cluster.wait_until_healthy();
+    }
+    until(cluster.port(0), "XGROUP CREATE s g $ MKSTREAM", "OK");
+    until(cluster.port(2), "TYPE s", "stream");
+}

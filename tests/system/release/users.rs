@@ -1,0 +1,70 @@
+//! Users in a cluster with a node of the release, which cannot enforce rules.
+
+use super::cluster::{Cluster, NODES, wait_until};
+use super::release_binary;
+use crate::common::server::binary;
+use crate::common::wire::Wire;
+
+/// Waits until a command's reply contains a text.
+pub(crate) fn until(port: u16, command: &str, text: &str) {
+    wait_until(|| {
+        let reply = format!("{:?}", Wire::connect(port).unwrap().ask(command).unwrap());
+        reply.contains(text).then_some(()).ok_or(reply)
+    });
+}
+
+#[test]
+fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
+    let mut cluster = Cluster::start(&binary(), &[]);
+    until(cluster.port(0), "ACL SETUSER u on >pw ~*own +@all", "OK");
+    until(cluster.port(2), "AUTH u pw", "OK");
+    cluster.stop(2);
+    cluster.restart(2, &release_binary());
+    cluster.wait_until_healthy();
+    let mut probes = 0..;
+    wait_until(|| {
+        let command = format!("ACL SETUSER new{}", probes.next().unwrap());
+        let reply = format!(
+            "{:?}",
+            Wire::connect(cluster.port(0)).unwrap().ask(&command)
+        );
+        reply.contains("upgrade n3").then_some(()).ok_or(reply)
+    });
+    until(cluster.port(2), "AUTH u pw", "WRONGPASS");
+    let mut wire = Wire::connect(cluster.port(0)).unwrap();
+    assert!(!wire.ask("AUTH u pw").unwrap().is_error());
+    // Some of these keys have their seat at the old node.
+    for tag in 0..10 * NODES {
+        let eval = format!("EVAL return(redis.call('set',ARGV[1],1)) 1 {{{tag}}}own {{{tag}}}");
+        wait_until(|| {
+            let reply = format!("{:?}", wire.ask(&format!("{eval}other")).unwrap());
+            assert!(reply.starts_with("Error"), "{reply}");
+            reply.contains("ACL failure").then_some(()).ok_or(reply)
+        });
+        wait_until(|| {
+            let reply = wire.ask(&format!("{eval}own")).unwrap();
+            (!reply.is_error())
+                .then_some(())
+                .ok_or(format!("{reply:?}"))
+        });
+    }
+    // An upgraded seat runs the script itself, so it finds undeclared keys with the same hash tag.
+    wait_until(|| {
+        let tags = 0..20 * NODES;
+        let served = tags.clone().filter(|tag| {
+            let eval = format!(
+                "EVAL return(redis.call('set',ARGV[1],1)) 1 {{{tag}}}own {{{tag}}}more-own"
+            );
+            !wire.ask(&eval).unwrap().is_error()
+        });
+        let served = served.count();
+        (2 * served > tags.len())
+            .then_some(())
+            .ok_or(format!("{served} ran"))
+    });
+    // A revocation needs no capability, and the old node keeps it for its upgrade.
+    until(cluster.port(0), "ACL SETUSER u -eval", "OK");
+    cluster.stop(2);
+    cluster.restart(2, &binary());
+    until(cluster.port(2), "ACL DRYRUN u EVAL x 0", "Bulk");
+}
