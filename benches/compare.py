@@ -2,6 +2,7 @@
 """Compares dynamo with Valkey and Kvrocks in one run, prints a table, and draws the README's chart.
 
     benches/compare.py --binary target/release/dynamo --chart benches/chart.svg
+    benches/compare.py --binary NEW --baseline OLD --rows bullmq,transfer
 
 Both peers are in conda-forge, as valkey-server and kvrocks. Within 10 % of a target counts as met. The exit code is 1
 if a row misses its target.
@@ -17,8 +18,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+import applications
 import chart
-from peers import RANDOM, Lab, System, is_complete, key, sets, wait_until, wipe
+from peers import RANDOM, Lab, Sample, System, is_complete, key, sets, wait_until, wipe
 from servers import tool
 
 KEY = f"key:{RANDOM}"
@@ -32,7 +34,12 @@ COLLECTIONS = {
     "list": ["RPUSH", *MEMBERS],
 }
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 60) end return n"
-AOF = ("--appendonly", "yes", "--appendfsync", "everysec")
+TRANSFER = """
+if tonumber(redis.call('GET', KEYS[1])) < 1 then return 0 end
+redis.call('DECR', KEYS[1])
+return redis.call('INCR', KEYS[2])
+"""
+DURABLE_PEER = "Valkey, AOF, 2 replicas"
 DEFAULT_ENGINE = "fjall-everysec"
 RATE, MEMORY, CPU = "ops/s", "B/key", "CPU s"
 
@@ -45,6 +52,7 @@ class Result:
     pairs: list[tuple[float, float]]
     target: float | None = None
     tolerance: float = 0.1
+    cpu_us: Sequence[float] = ()
 
     @property
     def ratio(self) -> float:
@@ -64,25 +72,44 @@ class Result:
         bound = "at least" if self.unit == RATE else "at most"
         target = "" if self.target is None else f"{bound} {self.target}" + ("" if self.is_met else ": MISSED")
         figures = f"{ours:,.{digits}f} | {theirs:,.{digits}f} | {self.unit} | {self.ratio:.2f}"
-        return f"| {self.work} | {self.peer} | {figures} | {target} |"
+        cpu = " / ".join(f"{one:,.1f}" for one in self.cpu_us)
+        return f"| {self.work} | {self.peer} | {figures} | {target} | {cpu} |"
 
 
-def take_turns(lab: Lab, systems: Sequence[System], command: Sequence[str], keys: int, depth: int) -> list[list[float]]:
-    """The rates of each system, one for each round. The order of the systems alternates."""
-    requests, rates = {}, {system: list[float]() for system in systems}
-    for system in systems:
-        rate = lab.rate(system, command, keys, depth, 5000 * depth)
-        requests[system] = max(1000, int(rate * lab.options.seconds))
-        system.drain()
+def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int], Sample]) -> list[list[Sample]]:
+    """The samples of each system, one for each round. The order of the systems alternates."""
+    samples = {system: list[Sample]() for system in systems}
     for number in range(lab.options.rounds):
         for system in systems[::-1] if number % 2 else systems:
-            rates[system].append(lab.rate(system, command, keys, depth, requests[system]))
-            system.drain()
-    return list(rates.values())
+            samples[system].append(run(system, number))
+    return list(samples.values())
 
 
-def versus(lab: Lab, systems: Sequence[System], command: Sequence[str], depth: int = 16) -> list[tuple[float, float]]:
-    return list(zip(*take_turns(lab, systems, command, lab.options.keys, depth), strict=True))
+def benchmark(
+    lab: Lab, systems: Sequence[System], command: Sequence[str], depth: int = 16, keys: int | None = None
+) -> list[list[Sample]]:
+    """Runs redis-benchmark in turns. Two warm-up runs find the number of requests that fills a turn."""
+    key_count, requests = keys or lab.options.keys, dict.fromkeys(systems, 200 * depth)
+    for system in systems:
+        for seconds in (lab.options.seconds / 3, lab.options.seconds):
+            rate = lab.rate(system, command, key_count, depth, requests[system])
+            requests[system] = max(200 * depth, int(rate * seconds))
+        system.drain()
+
+    def run(system: System, _: int) -> Sample:
+        before = system.cpu_seconds()
+        return system.sample(lab.rate(system, command, key_count, depth, requests[system]), requests[system], before)
+
+    return take_turns(lab, systems, run)
+
+
+def rates(work: str, peer: str, samples: list[list[Sample]], target: float | None = None) -> Iterator[Result]:
+    """Compares the first system with the peer, and with the baseline if there is a third system."""
+    ours, *others = samples
+    for theirs, (name, bound, tolerance) in zip(others, [(peer, target, 0.1), ("baseline", 0.95, 0)], strict=False):
+        pairs = [(a.per_second, b.per_second) for a, b in zip(ours, theirs, strict=True)]
+        cpu_us = [statistics.median(one.cpu_us for one in side) for side in (ours, theirs)]
+        yield Result(work, name, RATE, pairs, bound, tolerance, cpu_us)
 
 
 def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -> list[float]:
@@ -97,30 +124,26 @@ def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -
 
 
 def strings(lab: Lab) -> Iterator[Result]:
-    systems = [lab.dynamo("memory"), lab.valkey()]
-    if lab.options.baseline:
-        systems.append(lab.dynamo("memory", binary=lab.options.baseline))
+    systems = lab.contenders("memory")
     ours, valkey, *baseline = bytes_per_key(lab, systems, ["SET", VALUE])
     yield Result("String of 64 bytes", "Valkey", MEMORY, [(ours, valkey)])
     for size in baseline:
         yield Result("String of 64 bytes", "baseline", MEMORY, [(ours, size)], 1.05, tolerance=0)
     for command in (["GET", KEY], ["SET", KEY, VALUE]):
         for depth, how in ((1, ", no pipeline"), (16, "")):
-            rates, *others = take_turns(lab, systems, command, lab.options.keys, depth)
-            for theirs, peer, target in zip(others, ("Valkey", "baseline"), (None, 0.95), strict=False):
-                yield Result(command[0] + how, peer, RATE, list(zip(rates, theirs, strict=True)), target, tolerance=0)
+            yield from rates(command[0] + how, "Valkey", benchmark(lab, systems, command, depth))
 
 
 def logged(lab: Lab) -> Iterator[Result]:
-    systems = [lab.dynamo(DEFAULT_ENGINE), lab.valkey(*AOF)]
-    yield Result("SET, default engine", "Valkey, AOF", RATE, versus(lab, systems, ["SET", KEY, VALUE]))
+    systems = lab.contenders(DEFAULT_ENGINE)
+    yield from rates("SET, default engine", "Valkey, AOF", benchmark(lab, systems, ["SET", KEY, VALUE]), 1.9)
 
 
 def tls(lab: Lab) -> Iterator[Result]:
     systems = lab.over_tls()
     bytes_per_key(lab, systems, ["SET", VALUE])
     for command in (["GET", KEY], ["SET", KEY, VALUE]):
-        yield Result(f"{command[0]} over TLS", "Valkey, TLS", RATE, versus(lab, systems, command), 1.0)
+        yield from rates(f"{command[0]} over TLS", "Valkey, TLS", benchmark(lab, systems, command), 1.0)
 
 
 def collections(lab: Lab) -> Iterator[Result]:
@@ -130,8 +153,12 @@ def collections(lab: Lab) -> Iterator[Result]:
             ours, theirs = bytes_per_key(fresh, systems, command)
             target = 1.4 if name == "hash" else 1.7
             yield Result(f"{name.capitalize()} of 5", "Valkey", MEMORY, [(ours, theirs)], target)
-            if name == "hash":
-                yield Result("HSET of 5 fields", "Valkey", RATE, versus(fresh, systems, ["HSET", KEY, *FIELDS]), 1.1)
+
+
+def hset(lab: Lab) -> Iterator[Result]:
+    systems = lab.contenders("memory")
+    bytes_per_key(lab, systems, COLLECTIONS["hash"])
+    yield from rates("HSET of 5 fields", "Valkey", benchmark(lab, systems, ["HSET", KEY, *FIELDS]), 1.1)
 
 
 def consume(lab: Lab, system: System, entries: int) -> float:
@@ -156,24 +183,60 @@ def streams(lab: Lab) -> Iterator[Result]:
     yield Result("Stream entry of 5 fields", "Valkey", MEMORY, [(grown[0], grown[1])], 2.0)
     pairs = [(consume(lab, systems[0], entries), consume(lab, systems[1], entries)) for _ in range(lab.options.rounds)]
     yield Result("XREADGROUP with XACK", "Valkey", RATE, pairs, 0.8)
-    yield Result("XADD of 5 fields", "Valkey", RATE, versus(lab, systems, ["XADD", "events", "*", *FIELDS]), 0.8)
+    yield from rates("XADD of 5 fields", "Valkey", benchmark(lab, systems, ["XADD", "events", "*", *FIELDS]), 0.8)
 
 
 def replicated(lab: Lab) -> Iterator[Result]:
-    systems, peer = [lab.three_nodes("memory"), lab.valkey(replicas=2)], "Valkey, 2 replicas"
+    systems, peer = lab.contenders("memory", nodes=3), "Valkey, 2 replicas"
     bytes_per_key(lab, systems, COLLECTIONS["hash"])
-    yield Result("HSET of 5 fields, 3 nodes", peer, RATE, versus(lab, systems, ["HSET", KEY, *FIELDS]), 0.8)
+    yield from rates("HSET of 5 fields, 3 nodes", peer, benchmark(lab, systems, ["HSET", KEY, *FIELDS]), 0.9)
     bytes_per_key(lab, systems, ["SET", VALUE])
-    for command in (["GET", KEY], ["SET", KEY, VALUE]):
-        yield Result(f"{command[0]}, 3 nodes", peer, RATE, versus(lab, systems, command))
+    for command in (["GET", KEY], ["SET", KEY, VALUE], ["EVAL", LIMITER, "1", f"limit:{RANDOM}"]):
+        yield from rates(f"{command[0]}, 3 nodes", peer, benchmark(lab, systems, command), 0.9)
 
 
 def scripts(lab: Lab) -> Iterator[Result]:
-    setups = (("memory", (), "", "Valkey"), (DEFAULT_ENGINE, AOF, ", default engine", "Valkey, AOF"))
-    for engine, flags, how, peer in setups:
+    setups = (("memory", "", "Valkey", 1.0), (DEFAULT_ENGINE, ", default engine", "Valkey, AOF", 0.9))
+    for engine, how, peer, target in setups:
         with Lab(lab.options) as fresh:
-            pairs = versus(fresh, [fresh.dynamo(engine), fresh.valkey(*flags)], ["EVAL", LIMITER, "1", KEY])
-            yield Result(f"EVAL of a rate limiter{how}", peer, RATE, pairs, 0.9)
+            samples = benchmark(fresh, fresh.contenders(engine), ["EVAL", LIMITER, "1", KEY])
+            yield from rates(f"EVAL of a rate limiter{how}", peer, samples, target)
+
+
+def transfer(lab: Lab) -> Iterator[Result]:
+    systems = lab.contenders(DEFAULT_ENGINE, nodes=3)
+    bytes_per_key(lab, systems, ["SET", "1000000"])
+    for depth, how, target in ((1, ", no pipeline", 0.35), (16, "", 0.25)):
+        samples = benchmark(lab, systems, ["EVAL", TRANSFER, "2", KEY, KEY], depth)
+        yield from rates(f"EVAL on two keys{how}, 3 nodes", DURABLE_PEER, samples, target)
+
+
+def bullmq(lab: Lab, how: str, target: float, queue: str = "jobs%d", workers: int = 1) -> Iterator[Result]:
+    """Each round has a new queue, so the rounds are alike and the queue's seats vary."""
+
+    def run(system: System, number: int) -> Sample:
+        return applications.bullmq(system, queue % number, lab.options.jobs, system.write_ports[:workers])
+
+    samples = take_turns(lab, lab.contenders(DEFAULT_ENGINE, nodes=3), run)
+    yield from rates(f"BullMQ, {how}, 3 nodes", DURABLE_PEER, samples, target)
+
+
+def bullmq_backlog(lab: Lab) -> Iterator[Result]:
+    systems, waiting = lab.contenders(DEFAULT_ENGINE, nodes=3), lab.options.keys // 2
+    for system in systems:
+        applications.fill_bullmq(lab, system, "jobs", waiting)
+    samples = take_turns(lab, systems, lambda one, _: applications.bullmq(one, "jobs", lab.options.jobs, [one.port]))
+    yield from rates(f"BullMQ, {waiting:,} waiting, 3 nodes", DURABLE_PEER, samples, 0.3)
+
+
+def python_jobs(lab: Lab, library: str) -> Iterator[Result]:
+    """The client limits the rate, so the figure to watch is the servers' CPU."""
+
+    def run(system: System, number: int) -> Sample:
+        return applications.python_library(system, library.lower(), f"jobs{number}", max(1, lab.options.jobs // 4))
+
+    samples = take_turns(lab, lab.contenders(DEFAULT_ENGINE, nodes=3), run)
+    yield from rates(f"{library}, 3 nodes", DURABLE_PEER, samples)
 
 
 def larger_than_memory(lab: Lab) -> Iterator[Result]:
@@ -184,8 +247,7 @@ def larger_than_memory(lab: Lab) -> Iterator[Result]:
             seconds.append(send(system))
             system.drain()
     yield Result("Load beyond the cache", "Kvrocks", RATE, [(keys / seconds[0], keys / seconds[1])], 1.5)
-    pairs = list(zip(*take_turns(lab, systems, ["GET", KEY], keys, 16), strict=True))
-    yield Result("GET beyond the cache", "Kvrocks", RATE, pairs, 1.0)
+    yield from rates("GET beyond the cache", "Kvrocks", benchmark(lab, systems, ["GET", KEY], keys=keys), 1.0)
 
 
 def replicated_load(lab: Lab) -> Iterator[Result]:
@@ -223,9 +285,17 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "logged": logged,
     "tls": tls,
     "collections": collections,
+    "hset": hset,
     "streams": streams,
     "replicated": replicated,
     "scripts": scripts,
+    "transfer": transfer,
+    "bullmq": partial(bullmq, how="default names", target=0.4),
+    "bullmq-spread": partial(bullmq, how="a worker per node", target=0.3, workers=3),
+    "bullmq-backlog": bullmq_backlog,
+    "bullmq-tagged": partial(bullmq, how="hash tag", target=0.9, queue="{jobs%d}"),
+    "rq": partial(python_jobs, library="RQ"),
+    "celery": partial(python_jobs, library="Celery"),
     "cold": larger_than_memory,
     "cold-cluster": replicated_load,
     "rebuild": rebuild,
@@ -248,10 +318,11 @@ def draw(results: Sequence[Result]) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/release/dynamo")
-    parser.add_argument("--baseline", help="an earlier build: strings must stay within 5 %% of it")
+    parser.add_argument("--baseline", help="another build that takes turns too: rates must stay within 5 %% of it")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
     parser.add_argument("--chart", type=pathlib.Path, help="where to write the chart")
     parser.add_argument("--keys", type=int, default=200_000, help="the rows on disk use multiples of this")
+    parser.add_argument("--jobs", type=int, default=2000, help="in one run of BullMQ; RQ and Celery run a quarter")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.5, help="length of one run")
     parser.add_argument("--directory", help="where the servers keep their data")
@@ -262,9 +333,11 @@ def main() -> int:
     rows = options.rows.split(",")
     if unknown := [row for row in rows if row not in ROWS]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
+    if "cold" not in rows:
+        del programs["kvrocks"]
     if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
         parser.error(f"not found: {', '.join(absent)}")
-    print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target |\n|---|---|---|---|---|---|---|")
+    print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target | Server CPU, µs/op |\n" + "|---" * 8 + "|")
     results, has_failed, began = [], False, time.monotonic()
     for row in rows:
         try:

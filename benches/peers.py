@@ -11,11 +11,13 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from cluster import Cluster, fields
 from load import coprime_step
 from servers import Client, Fleet, Server, field, free_port
 
+AOF = ("--appendonly", "yes", "--appendfsync", "everysec")
 CONNECTIONS = 48
 RANDOM = "__rand_int__"  # redis-benchmark replaces each occurrence with twelve random digits.
 
@@ -24,12 +26,19 @@ def key(number: int) -> str:
     return f"key:{number:012}"
 
 
+class Sample(NamedTuple):
+    per_second: float
+    cpu_us: float  # Of all servers, per operation.
+
+
 class System:
     """One server or several. Clients use the first."""
 
     def __init__(self, servers: list[Server]) -> None:
         self.servers = servers
         self.port: int = servers[0].port
+        # Where clients that spread over the servers write. Valkey's replicas are read-only.
+        self.write_ports: list[int] = [self.port if one.name == "replica" else one.port for one in servers]
         self.benchmark_flags = ["-p", str(self.port)]
 
     def call(self, *words: object) -> object:
@@ -47,6 +56,11 @@ class System:
         while (now := self.cpu_seconds()) - before > 0.05:
             before = now
             time.sleep(0.25)
+
+    def sample(self, per_second: float, operations: int, cpu_seconds_before: float) -> Sample:
+        """Ends a run. Its CPU time includes the work that it deferred."""
+        self.drain()
+        return Sample(per_second, (self.cpu_seconds() - cpu_seconds_before) / operations * 1e6)
 
 
 def wait_until(condition: Callable[[], object], what: str) -> None:
@@ -89,8 +103,9 @@ class Lab(contextlib.ExitStack):
         server = Fleet(self.options).ours(engine, binary or self.options.binary, settings, self.options.directory)
         return System([self.start(server)])
 
-    def three_nodes(self, engine: str, cache: str | None = None) -> System:
-        settings = argparse.Namespace(binary=self.options.binary, workers=None, directory=self.options.directory)
+    def three_nodes(self, engine: str, cache: str | None = None, binary: str | None = None) -> System:
+        binary = binary or self.options.binary
+        settings = argparse.Namespace(binary=binary, workers=None, directory=self.options.directory)
         cluster = Cluster(settings, 3, engine)
         self.callback(cluster.close)
         for node in cluster.nodes:
@@ -114,6 +129,13 @@ class Lab(contextlib.ExitStack):
 
         wait_until(are_linked, "Valkey's replicas connect")
         return System([primary, *others])
+
+    def contenders(self, engine: str, nodes: int = 1) -> list[System]:
+        """dynamo, Valkey with as many copies and the same durability, and the baseline if there is one."""
+        start = self.dynamo if nodes == 1 else self.three_nodes
+        flags = () if engine == "memory" else AOF
+        baseline = [start(engine, binary=self.options.baseline)] if self.options.baseline else []
+        return [start(engine), self.valkey(*flags, replicas=nodes - 1), *baseline]
 
     def over_tls(self) -> list[System]:
         """dynamo's memory engine and Valkey with one new certificate. `rate` uses their TLS ports."""

@@ -1,0 +1,57 @@
+"""Runs the real job libraries for compare.py. compat/setup.py installs them.
+
+A driver prints `started` and `finished`. Only the work between the two is timed, so its own start does not count.
+"""
+
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from peers import Lab, Sample, System
+
+HERE = Path(__file__).resolve().parent
+COMPAT = HERE.parent / "target" / "compat"
+TIMEOUT_S = 600
+
+
+def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
+    if not all((COMPAT / "stamps" / part).exists() for part in ("python", "node")):
+        raise RuntimeError("the job libraries are missing: run compat/setup.py")
+    seconds, cpu_seconds = {}, {}
+    with tempfile.TemporaryFile("w+") as errors:
+        with subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE, stderr=errors, text=True) as driver:
+            watchdog = threading.Timer(TIMEOUT_S, driver.kill)
+            watchdog.daemon = True
+            watchdog.start()
+            for line in driver.stdout or ():
+                seconds[line.strip()], cpu_seconds[line.strip()] = time.monotonic(), system.cpu_seconds()
+            watchdog.cancel()
+        if driver.returncode != 0 or "finished" not in seconds:
+            errors.seek(0)
+            raise RuntimeError(f"{command[1]} exited with {driver.returncode}: {errors.read()[-1500:]}")
+    return system.sample(jobs / (seconds["finished"] - seconds["started"]), jobs, cpu_seconds["started"])
+
+
+def bullmq(system: System, queue: str, jobs: int, worker_ports: Sequence[int]) -> Sample:
+    return drive(system, ["node", HERE / "jobs_bullmq.mjs", queue, jobs, system.port, *worker_ports], jobs)
+
+
+def fill_bullmq(lab: Lab, system: System, queue: str, jobs: int) -> None:
+    """Lets BullMQ add one job, and copies it. Adding every job through the library would take minutes."""
+    bullmq(system, queue, 1, [])
+    prefix, ids = f"bull:{queue}", range(2, jobs + 1)
+    fields = system.call("HGETALL", f"{prefix}:1")
+    if not isinstance(fields, list) or system.call("LRANGE", f"{prefix}:wait", 0, -1) != [b"1"]:
+        raise RuntimeError("this BullMQ stores waiting jobs in an unknown way")
+    lab.load(system, (["HSET", f"{prefix}:{number}", *fields] for number in ids))
+    lab.load(system, (["LPUSH", f"{prefix}:wait", *ids[at : at + 100]] for at in range(0, len(ids), 100)))
+    system.call("INCRBY", f"{prefix}:id", len(ids))
+    system.drain()
+
+
+def python_library(system: System, library: str, queue: str, jobs: int) -> Sample:
+    python = COMPAT / "venv" / "bin" / "python"
+    return drive(system, [python, HERE / "jobs_python.py", library, queue, jobs, system.port], jobs)
