@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_cost_a_product_not_a_power() {
+    fn many_stars_do_not_take_exponential_time() {
         // A recursive matcher would need 2^n steps for these.
         let text = vec![b'a'; 20_000];
         let stars = b"a*".repeat(1000);

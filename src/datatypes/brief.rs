@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_bytes_that_it_was_made_of() {
+    fn bytes_of_any_length_round_trip() {
         let long: Vec<u8> = (0..100).collect();
         for len in 0..long.len() {
             let bytes = &long[..len];
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_no_wider_than_three_words() {
+    fn a_brief_takes_three_words() {
         assert_eq!(size_of::<Brief>(), 24);
     }
 }

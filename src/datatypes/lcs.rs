@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_common_with_nothing() {
+    fn an_empty_string_has_an_empty_lcs() {
         assert_eq!(length(b"", b"abc"), Ok(0));
         assert_eq!(subsequence(b"abc", b"").unwrap(), b"");
         assert_eq!(matches(b"", b"", 0).unwrap(), []);
@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_found_is_common_and_longest(
+        fn matches_form_a_longest_common_subsequence(
             first in "[abc]{0,9}",
             second in "[abc]{0,12}",
         ) {

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_way_gives_the_same_positions() {
+    fn the_fast_path_gives_the_same_positions() {
         let first = |position: &[u8]| u64::from_be_bytes(*position.first_chunk().unwrap());
         for up in [false, true] {
             let (mut end, mut short) = (after(None, (1, 7)), 0);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_string_has_an_end() {
+    fn writes_past_the_maximum_length_are_rejected() {
         assert_eq!(end(2, 2, 4), Ok(4));
         assert_eq!(end(3, 2, 4), Err(StringError::TooLong));
         assert_eq!(end(usize::MAX, 2, 4), Err(StringError::TooLong));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_client_is_always_served() {
+    fn any_limit_allows_at_least_one_client() {
         assert_eq!(clients_within(11_000), 10_000);
         assert_eq!(clients_within(1_024), 512);
         assert_eq!(clients_within(0), 1);

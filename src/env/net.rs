@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_stream_shows_behind_what_is_not_read() {
+    fn a_close_is_detected_despite_unread_bytes() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_socket_becomes_readable_again_for_more_and_for_the_end() {
+    fn a_drained_socket_becomes_readable_on_new_data_and_on_close() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()
@@ -204,7 +204,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_system_knows_how_long_a_connection_may_stay_unheard() {
+    fn the_tcp_user_timeout_is_set() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound above");
         let stream = std::net::TcpStream::connect(address).expect("listened above");

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_never_leaves_half_to_all() {
+    fn jitter_stays_between_half_and_all_of_the_wait() {
         for chance in [0, 1, 24, 25, 26, 1 << 40, u64::MAX] {
             let wait = Backoff::default().lost(MonoMs(0), chance);
             assert!((25..=50).contains(&wait), "{wait}");
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_second_begins_anew_and_a_bad_one_does_not() {
+    fn only_a_connection_that_lasts_a_second_resets_the_backoff() {
         let mut backoff = Backoff::default();
         for _ in 0..5 {
             backoff.lost(MonoMs(0), 0);

@@ -174,7 +174,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_patch_makes_the_record_that_it_is_of(
+        fn applying_a_patch_reproduces_its_record(
             old in prop::collection::vec(any::<u8>(), 0..40),
             bytes in prop::collection::vec(any::<u8>(), 0..40),
             at in 0..60usize,
@@ -196,7 +196,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_are_too_much_for_it(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             let mut bytes = bytes;
             bytes.insert(0, FORMAT);
             let _ = Patch::decode(&bytes);

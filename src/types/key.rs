@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn eight_at_a_step_is_one_at_a_step() {
+    fn the_sliced_crc_matches_the_bytewise_one() {
         let bytes: Vec<u8> = (0..100u8).map(|i| i.wrapping_mul(37)).collect();
         for end in 0..bytes.len() {
             let slow = bytes[..end].iter().fold(0u16, |crc, &b| {

@@ -200,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_comes_back(value in any::<u64>(), shift in 0..64_u32) {
+        fn varints_round_trip(value in any::<u64>(), shift in 0..64_u32) {
             let (value, mut bytes) = (value >> shift, vec![0xff]);
             put_varint(&mut bytes, value);
             let groups = bytes[1..].iter().rev().map(|byte| u64::from(byte & 0x7f));
@@ -210,7 +210,7 @@ mod tests {
         }
 
         #[test]
-        fn a_number_has_one_spelling(
+        fn a_varint_has_one_encoding(
             bytes in prop::collection::vec(prop::sample::select(&[0, 1, 2, 0x80, 0x81, 0xfe, 0xff][..]), 0..12),
         ) {
             let mut reader = Reader::new(&bytes);

@@ -90,7 +90,7 @@ fn one_wrong_subcommand_refuses_all() {
 }
 
 #[test]
-fn only_reads_are_taken_read_only() {
+fn bitfield_ro_accepts_only_reads() {
     let read: [&[u8]; 3] = [b"GET", b"u8", b"8"];
     let operations = parse(read, true, MAX_LENGTH).unwrap();
     assert_eq!(run_reads(b"ab", &operations), [Some(98)]);
@@ -99,7 +99,7 @@ fn only_reads_are_taken_read_only() {
 }
 
 #[test]
-fn a_failed_write_grows_the_string_all_the_same() {
+fn a_write_that_fails_on_overflow_still_grows_the_string() {
     let mut value = Vec::new();
     assert_eq!(
         bitfield(&mut value, "OVERFLOW FAIL SET u1 8 2"),

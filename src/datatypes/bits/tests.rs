@@ -32,7 +32,7 @@ fn a_bit_is_set_and_cleared_in_its_byte() {
 }
 
 #[test]
-fn offsets_end_with_the_longest_string() {
+fn offsets_are_limited_by_the_maximum_string_length() {
     assert_eq!(parse_offset(b"4294967295", MAX_LENGTH), Ok(4_294_967_295));
     for wrong in ["4294967296", "-1", "", "x", "1.0", "9223372036854775808"] {
         assert_eq!(
@@ -44,7 +44,7 @@ fn offsets_end_with_the_longest_string() {
 }
 
 #[test]
-fn a_bit_that_is_none_is_refused_in_the_words_of_its_command() {
+fn an_invalid_bit_gets_the_error_of_its_command() {
     assert_eq!(parse_bit(b"1"), Ok(true));
     assert_eq!(parse_wanted(b"0"), Ok(false));
     let text = |refused: Result<bool, BitError>| refused.unwrap_err().to_string();
@@ -103,7 +103,7 @@ fn positions_are_those_of_redis() {
 }
 
 #[test]
-fn sources_of_unequal_length_end_in_zeroes() {
+fn shorter_sources_are_padded_with_zeros() {
     let (long, short): (&[u8], &[u8]) = (b"\xff\x0f\xaa", b"\xf0");
     assert_eq!(combine(Operator::And, &[long, short]).unwrap(), b"\xf0\0\0");
     assert_eq!(
@@ -124,7 +124,7 @@ fn sources_of_unequal_length_end_in_zeroes() {
 
 proptest! {
     #[test]
-    fn count_and_position_agree_with_a_walk(
+    fn count_and_position_match_a_bitwise_scan(
         value in proptest::collection::vec(prop_oneof![Just(0), Just(0xff), any::<u8>()], 0..40),
         start in 0_usize..340,
         end in 0_usize..340,

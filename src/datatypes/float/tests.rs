@@ -49,7 +49,7 @@ fn sums_are_those_of_redis() {
 }
 
 #[test]
-fn what_strtold_does_not_take_whole_is_no_number() {
+fn text_that_strtold_does_not_fully_parse_is_rejected() {
     let longest = "1".repeat(LONGEST_TEXT + 1);
     for wrong in [
         "",
@@ -102,7 +102,7 @@ fn infinite_sums_are_refused() {
 }
 
 #[test]
-fn the_greatest_numbers_are_printed_whole() {
+fn the_largest_numbers_are_printed_without_an_exponent() {
     let text = sum("1e4932", "0").unwrap();
     // A 64-bit mantissa gives about 19 correct digits. The rest is the exact expansion of the rounded value.
     assert!(text.starts_with("10000000000000000000") || text.starts_with("9999999999999999999"));
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn what_it_answers_it_also_reads(text in "[-+0-9.eExpinfa]{0,12}", by in "[-+0-9.e]{0,9}") {
+    fn every_result_parses_back_to_itself(text in "[-+0-9.eExpinfa]{0,12}", by in "[-+0-9.e]{0,9}") {
         if let Ok(answer) = sum(&text, &by) {
             prop_assert_eq!(sum(&answer, "0"), Ok(answer.clone()));
         }

@@ -28,7 +28,7 @@ fn the_examples_of_the_manual() {
 }
 
 #[test]
-fn what_is_off_the_map() {
+fn positions_outside_the_map_are_invalid() {
     for (longitude, latitude) in [(180.1, 0.0), (0.0, 85.06), (f64::INFINITY, 0.0)] {
         let place = Place {
             longitude,
@@ -39,7 +39,7 @@ fn what_is_off_the_map() {
 }
 
 #[test]
-fn a_place_on_the_edge_of_the_map_is_found_around_itself() {
+fn a_search_finds_its_own_centre_at_longitude_180() {
     let place = Place {
         longitude: LONGITUDE_MAX,
         latitude: 10.0,
@@ -57,13 +57,13 @@ fn place() -> impl Strategy<Value = Place> {
 
 proptest! {
     #[test]
-    fn bits_come_apart_as_they_went_together(column in 0u32..1 << 26, row in 0u32..1 << 26) {
+    fn bit_interleaving_round_trips(column in 0u32..1 << 26, row in 0u32..1 << 26) {
         let cell = Cell { column, row, step: 26 };
         prop_assert_eq!(Cell::from_bits(cell.bits(), 26), cell);
     }
 
     #[test]
-    fn a_score_is_the_place_to_a_metre(place in place()) {
+    fn a_score_is_accurate_to_one_metre(place in place()) {
         prop_assert!(place.distance(Place::from_score(place.score())) < 1.0);
     }
 

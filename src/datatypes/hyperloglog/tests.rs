@@ -38,7 +38,7 @@ const ADDED: &[(usize, usize, u64, u64)] = &[
 ];
 
 #[test]
-fn the_same_adds_make_the_bytes_and_the_estimate_of_redis() {
+fn bytes_and_estimates_match_redis() {
     let (mut sketch, mut added) = (HyperLogLog::default(), 0);
     for (count, length, estimated, sum) in ADDED {
         for number in added..*count {
@@ -53,7 +53,7 @@ fn the_same_adds_make_the_bytes_and_the_estimate_of_redis() {
 }
 
 #[test]
-fn a_union_is_written_as_redis_merges() {
+fn unions_match_redis() {
     let parts = [0, 50, 100].map(|from| of((from..from + 100).map(|n| format!("x{n}"))));
     let union = united(&parts.each_ref().map(HyperLogLog::as_bytes)).expect("all are");
     assert_eq!(
@@ -74,7 +74,7 @@ fn a_union_is_written_as_redis_merges() {
 }
 
 #[test]
-fn strings_that_are_none_and_damaged_ones_are_told_apart() {
+fn other_strings_and_corrupt_values_get_different_errors() {
     let read = |value: &[u8]| HyperLogLog::read(value).map(|_| ());
     let empty = HyperLogLog::default().bytes;
     for none in [
@@ -100,7 +100,7 @@ proptest! {
 
     /// Replicas need these laws to converge.
     #[test]
-    fn unions_commute_associate_and_repeat(sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800))) {
+    fn union_is_commutative_associative_and_idempotent(sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800))) {
         let [a, b, c] = sets.map(|set| of(set.iter().map(u16::to_string)).bytes);
         let union = |values: &[&[u8]]| united(values).expect("all are");
         let all = union(&[&a, &b, &c]);
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(mut bytes in prop::collection::vec(any::<u8>(), 12..60), element: u64) {
+    fn arbitrary_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 12..60), element: u64) {
         let head = [MAGIC, &[SPARSE]].concat();
         bytes.splice(..0, head);
         if let Ok(mut sketch) = HyperLogLog::read(&bytes) {

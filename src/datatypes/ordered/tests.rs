@@ -86,7 +86,7 @@ fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, (add, number, value): (
 
 proptest! {
     #[test]
-    fn it_is_a_sorted_vector(steps in prop::collection::vec(
+    fn the_set_behaves_like_a_sorted_vector(steps in prop::collection::vec(
         (prop::bool::weighted(0.6), 0u32..900, any::<u32>()), 0..1500)) {
         let (mut set, mut model) = (Ordered::default(), Vec::new());
         for step in steps {
@@ -122,7 +122,7 @@ proptest! {
 }
 
 #[test]
-fn it_grows_and_shrinks_from_either_end() {
+fn the_set_grows_and_shrinks_from_either_end() {
     for forward in [true, false] {
         let (mut set, mut model) = (Ordered::default(), Vec::new());
         let numbers: Vec<u32> = if forward {
@@ -163,7 +163,7 @@ fn pushes_in_order_fill_leaves() {
 }
 
 #[test]
-fn a_glance_finds_the_items_of_its_prefixes() {
+fn prefetching_reports_the_items_with_the_given_prefixes() {
     let mut set = Ordered::default();
     let spread = |number: u32| u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     for number in (0..20_000).step_by(2) {
@@ -182,7 +182,7 @@ fn a_glance_finds_the_items_of_its_prefixes() {
 
 /// Uniformly distributed prefixes, like hashes, with two names each.
 #[test]
-fn hashes_are_found_near_where_they_should_be() {
+fn interpolation_search_finds_hashed_items() {
     let hashed = |number: u32| Word {
         prefix: u64::from(number / 2).wrapping_mul(0x9E37_79B9_7F4A_7C15),
         ..word(number, number)

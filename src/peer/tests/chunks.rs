@@ -61,7 +61,7 @@ fn rebuilt(bodies: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn a_frame_that_fits_has_no_chunks_and_a_longer_one_comes_back_whole() {
+fn only_oversized_frames_are_chunked_and_they_round_trip() {
     let most = FRAME_BYTES_MAX - HEADER_BYTES - 8; // with its one extension
     let (body, bytes) = long(most);
     let parsed = parse(&bytes, FRAME_BYTES_MAX).expect("one frame");
@@ -75,7 +75,7 @@ fn a_frame_that_fits_has_no_chunks_and_a_longer_one_comes_back_whole() {
 }
 
 #[test]
-fn the_first_chunk_says_how_much_is_to_come() {
+fn the_first_chunk_announces_the_remaining_length() {
     let (_, bytes) = long(FRAME_BYTES_MAX);
     // Version 1: 1,048,618 bytes from the kind on, 65,536 of them here; then kind, flags, cluster.
     let start = [0xaa, 0x80, 0x3c, 13, 1, 0xff, 0xee];
@@ -88,7 +88,7 @@ fn the_first_chunk_says_how_much_is_to_come() {
 }
 
 #[test]
-fn memory_of_a_long_frame_is_given_back_and_the_next_one_read() {
+fn consecutive_large_frames_do_not_grow_the_read_buffer() {
     let mut reader = FrameReader::new(CLUSTER);
     let (body, bytes) = long(3 << 20);
     for _ in 0..3 {
@@ -104,7 +104,7 @@ fn memory_of_a_long_frame_is_given_back_and_the_next_one_read() {
 }
 
 #[test]
-fn what_no_sender_cuts_is_refused() {
+fn invalid_chunk_sequences_are_rejected() {
     let (_, bytes) = long(FRAME_BYTES_MAX);
     let all: Vec<&[u8]> = chunks(&bytes).iter().map(|chunk| chunk.body).collect();
     assert!(read(&rebuilt(&all)).is_ok_and(|frame| frame.is_some()));
@@ -138,7 +138,7 @@ fn what_no_sender_cuts_is_refused() {
 
 proptest! {
     #[test]
-    fn any_bodies_of_chunks_give_an_answer(
+    fn arbitrary_chunk_bodies_never_panic(
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..60), 1..5),
     ) {
         let bodies: Vec<&[u8]> = bodies.iter().map(Vec::as_slice).collect();

@@ -70,7 +70,7 @@ fn frozen_frames_without_body_with_extensions_and_of_unknown_kind_open() {
 }
 
 #[test]
-fn a_frame_is_written_behind_what_is_there() {
+fn encoding_appends_to_the_buffer() {
     let mut out = b"before".to_vec();
     let one = encoded(&header(FrameKind::READ), &[], b"one");
     encode(
@@ -96,7 +96,7 @@ fn a_body_that_is_too_long_leaves_no_trace() {
 }
 
 #[test]
-fn a_length_is_judged_by_its_four_bytes() {
+fn the_length_is_checked_after_four_bytes() {
     for length in [u32::MAX, (FRAME_BYTES_MAX - HEADER_BYTES + 1) as u32] {
         let start = length.to_le_bytes();
         let refused = parse(&start, FRAME_BYTES_MAX);
@@ -137,7 +137,7 @@ fn forged(flags: u8, rest: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_no_sender_writes_is_malformed() {
+fn invalid_flags_and_extensions_are_malformed() {
     let malformed: [(u8, &[u8]); 8] = [
         (2, b"body"),
         (0x81, b"\x03\x01\x01a"),
@@ -163,7 +163,7 @@ fn what_no_sender_writes_is_malformed() {
 }
 
 #[test]
-fn a_reader_gives_frames_of_its_cluster_only() {
+fn a_reader_rejects_frames_of_other_clusters() {
     let mut reader = FrameReader::new(CLUSTER);
     let ours = encoded(&header(FrameKind::READ), &[], b"");
     let theirs = Header {
@@ -180,7 +180,7 @@ fn a_reader_gives_frames_of_its_cluster_only() {
 }
 
 #[test]
-fn a_reader_gives_large_memory_back() {
+fn a_reader_frees_a_large_buffer() {
     let mut reader = FrameReader::new(CLUSTER);
     let large = encoded(&header(FrameKind::APPLY), &[], &vec![7; 1_040_000]);
     for piece in large.chunks(10_000) {
@@ -215,7 +215,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read((header, tags, body) in frames(), tail in any::<[u8; 5]>()) {
+    fn frames_round_trip((header, tags, body) in frames(), tail in any::<[u8; 5]>()) {
         let fields: Vec<_> = tags.iter().map(|(tag, field)| (*tag, &**field)).collect();
         let mut bytes = encoded(&header, &fields, &body);
         let length = bytes.len();
@@ -237,7 +237,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_give_an_answer(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = parse(&bytes, FRAME_BYTES_MAX);
         // A valid checksum lets the input reach the rest of the parser.
         if let Some((flags, rest)) = bytes.split_first() {
@@ -250,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn pieces_of_any_size_make_the_same_frames(
+    fn reads_of_any_size_yield_the_same_frames(
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..6),
         piece in 1usize..100,
     ) {

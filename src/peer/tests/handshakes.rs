@@ -60,7 +60,7 @@ fn each_side_learns_who_the_other_is() {
 }
 
 #[test]
-fn another_secret_is_refused_before_anything_is_said() {
+fn a_wrong_secret_is_rejected() {
     for wrong in [&b"correct horsf"[..], b"", b"correct horse "] {
         let stranger = with_secret(dialing(), wrong, None);
         let refused = shaken(stranger, &accepting(), Class::Stream);
@@ -154,7 +154,7 @@ fn a_node_without_a_cluster_may_ask_to_join_and_no_more() {
 }
 
 #[test]
-fn a_copy_of_oneself_is_refused() {
+fn another_process_with_the_same_node_id_is_rejected() {
     let refused = shaken(accepting(), &accepting(), Class::Stream);
     assert_eq!(refused, Err(Refusal::SameNode(accepting().node)));
 }
@@ -162,7 +162,7 @@ fn a_copy_of_oneself_is_refused() {
 /// Regression test: a node that was its own seed dialled itself before joining. It read that hello afterwards, under a
 /// new actor, and warned about a copied data directory.
 #[test]
-fn what_a_node_has_sent_to_itself_is_its_own_whatever_it_was_by_then() {
+fn a_node_recognizes_its_own_hello_after_its_actor_changes() {
     let before = Local {
         actor: Actor(0),
         cluster: None,
@@ -178,7 +178,7 @@ fn what_a_node_has_sent_to_itself_is_its_own_whatever_it_was_by_then() {
 }
 
 #[test]
-fn a_recorded_handshake_is_no_use_again() {
+fn a_replayed_handshake_is_rejected() {
     let dialer = Dialer::new(dialing(), Class::Stream, 3, DIALER_NONCE);
     let hello = *dialer.hello();
     let acceptor = greeted(&hello).expect("it is good");
@@ -196,7 +196,7 @@ fn a_recorded_handshake_is_no_use_again() {
 }
 
 #[test]
-fn nothing_that_a_node_says_can_be_turned_against_it() {
+fn reflected_messages_are_rejected() {
     // A node dials an attacker, who plays its own messages back to it on a second connection.
     let victim = accepting();
     let dialing_out = Dialer::new(victim.clone(), Class::Stream, 0, nonce(1));
@@ -249,7 +249,7 @@ fn no_bit_of_any_message_can_be_changed() {
 }
 
 #[test]
-fn a_stranger_is_told_by_its_first_byte() {
+fn other_protocols_are_detected_by_their_prefix() {
     assert!(hello_may_follow(b""));
     assert!(hello_may_follow(b"dyn"));
     assert!(hello_may_follow(&named(MESSAGES, "hello")));
@@ -259,7 +259,7 @@ fn a_stranger_is_told_by_its_first_byte() {
 }
 
 #[test]
-fn a_class_of_a_later_version_is_refused_by_name() {
+fn an_unknown_class_is_rejected_with_its_number() {
     let mut hello = *Dialer::new(dialing(), Class::Stream, 3, DIALER_NONCE).hello();
     hello[10] = 77;
     seal(&mut hello);
@@ -283,7 +283,7 @@ fn secrets_are_not_shown() {
 
 proptest! {
     #[test]
-    fn any_bytes_give_an_answer(fields in any::<[u8; 32]>(), more in any::<[u8; 31]>(), rest in any::<[u8; 31]>()) {
+    fn arbitrary_bytes_never_panic(fields in any::<[u8; 32]>(), more in any::<[u8; 31]>(), rest in any::<[u8; 31]>()) {
         let mut hello = [0; HELLO_BYTES];
         let all = fields.iter().chain(&more).chain(&rest);
         hello.iter_mut().zip(all).for_each(|(to, from)| *to = *from);

@@ -51,7 +51,7 @@ async fn heard(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
 }
 
 #[test]
-fn two_nodes_prove_themselves_and_frames_follow_at_once() {
+fn frames_can_follow_the_handshake_immediately() {
     run(async {
         let (address, mut proven) = door(accepting()).await;
         let (mut out, at_dialer) = dialed(&address, dialing()).await.expect("they agree");
@@ -107,7 +107,7 @@ fn the_dialer_learns_nothing_from_a_refusal() {
 }
 
 #[test]
-fn the_dialer_refuses_an_impostor_before_it_proves_anything() {
+fn the_dialer_sends_no_proof_to_an_impostor() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = listener.local_addr().expect("it is bound").to_string();
@@ -132,7 +132,7 @@ fn the_dialer_refuses_an_impostor_before_it_proves_anything() {
 }
 
 #[test]
-fn a_stranger_is_dropped_at_its_first_byte_and_hears_nothing() {
+fn another_protocol_is_dropped_at_once_without_a_reply() {
     run(async {
         let (address, mut proven) = door(accepting()).await;
         let words: [&[u8]; 4] = [
@@ -152,7 +152,7 @@ fn a_stranger_is_dropped_at_its_first_byte_and_hears_nothing() {
 }
 
 #[test]
-fn a_hello_without_the_secret_hears_nothing_and_one_with_it_hears_a_welcome() {
+fn a_hello_with_a_wrong_secret_gets_no_reply() {
     run(async {
         let (address, _proven) = door(accepting()).await;
         let wrong = with_secret(dialing(), b"wrong", None);
@@ -175,7 +175,7 @@ fn a_hello_without_the_secret_hears_nothing_and_one_with_it_hears_a_welcome() {
 }
 
 #[test]
-fn a_slow_stranger_is_closed_in_time() {
+fn a_slow_handshake_times_out() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = listener.local_addr().expect("it is bound");
@@ -201,7 +201,7 @@ fn a_slow_stranger_is_closed_in_time() {
 }
 
 #[test]
-fn a_dial_that_nobody_answers_ends_in_time() {
+fn an_unanswered_dial_times_out() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = listener.local_addr().expect("it is bound").to_string();
@@ -232,7 +232,7 @@ fn rotation_lets_both_secrets_in() {
 }
 
 #[test]
-fn strangers_who_wait_make_room_for_a_peer() {
+fn idle_unauthenticated_connections_do_not_block_a_peer() {
     run(async {
         let (address, mut proven) = door(accepting()).await;
         let mut strangers = Vec::new();

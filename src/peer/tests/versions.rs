@@ -35,7 +35,7 @@ fn sent_by_version_2(agreed: u8, load: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn version_2_and_version_1_agree_on_1_whoever_dials() {
+fn both_sides_agree_on_the_newest_common_version() {
     let two = |local| with_versions(local, 1, 2);
     let pairs = [
         (dialing(), two(accepting()), 1),
@@ -50,7 +50,7 @@ fn version_2_and_version_1_agree_on_1_whoever_dials() {
 }
 
 #[test]
-fn a_field_of_version_2_reaches_version_2_and_is_no_trouble_to_version_1() {
+fn version_1_ignores_an_extension_of_version_2() {
     let spoken_to_1 = sent_by_version_2(1, b"0.7");
     let spoken_to_2 = sent_by_version_2(2, b"0.7");
     assert_eq!(spoken_to_2.len(), spoken_to_1.len() + 6);
@@ -65,7 +65,7 @@ fn a_field_of_version_2_reaches_version_2_and_is_no_trouble_to_version_1() {
 }
 
 #[test]
-fn versions_without_a_common_one_part() {
+fn nodes_without_a_common_version_do_not_connect() {
     let (old, new) = (Versions { min: 1, max: 1 }, Versions { min: 2, max: 3 });
     let refused = connected(dialing(), &with_versions(accepting(), 2, 3));
     let (theirs, ours) = (old, new);

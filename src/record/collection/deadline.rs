@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_deadline_rules_is_written_as_it_always_was() {
+    fn the_encoding_of_covered_dots_is_frozen() {
         let actors = ActorTable::from_entries([Actor(0xA1), Actor(0xB2)]).expect("two");
         let mut set = set(&actors);
         let seen = set.seen(ME, Floor::NONE, &actors);

@@ -365,14 +365,14 @@ impl Run {
 }
 
 #[test]
-fn three_replicas_hold_what_an_oracle_without_clocks_says() {
+fn three_replicas_match_the_oracle() {
     for seed in 1..2_000 {
         Run::go(seed, Rule::Right).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
 }
 
 #[test]
-fn wrong_rules_are_caught() {
+fn the_oracle_catches_injected_bugs() {
     for rule in [Rule::RemovalsUnsaid, Rule::OneDot, Rule::RemovalUnminted] {
         let caught = (1..500).find(|seed| Run::go(*seed, rule).is_err());
         assert!(caught.is_some(), "{rule:?} passed");
@@ -409,7 +409,7 @@ fn grown(members: u64) -> (Collection, Vec<usize>) {
 }
 
 #[test]
-fn the_last_of_many_members_costs_what_the_first_did() {
+fn the_size_of_a_delta_does_not_grow_with_the_collection() {
     let (collection, sizes) = grown(100_000);
     assert!(
         sizes.iter().all(|size| *size <= 64),
@@ -427,7 +427,7 @@ fn the_last_of_many_members_costs_what_the_first_did() {
 }
 
 #[test]
-fn a_collection_comes_back_from_its_head_and_cells() {
+fn a_collection_is_restored_from_its_header_and_cells() {
     let mut run = Run::new(Rule::Right);
     let mut chance = Chance(77);
     for _ in 0..40 {
@@ -473,7 +473,7 @@ fn a_collection_comes_back_from_its_head_and_cells() {
 }
 
 #[test]
-fn bytes_that_are_no_delta_are_refused() {
+fn malformed_deltas_and_headers_are_rejected() {
     let (collection, _) = grown(3);
     let names = [(Kind::Set, &b"member-000000000"[..])];
     let mut bytes = Vec::new();
@@ -506,7 +506,7 @@ fn fixture(text: &str) -> Vec<u8> {
 
 /// `encode_new` must produce the same bytes as `encode_changed`.
 #[test]
-fn a_new_collection_has_one_delta() {
+fn both_encoders_give_the_same_delta_for_a_new_collection() {
     let actors = actors();
     let mut collection = Collection::new(History::default(), 1, KEY);
     let mut history = History::default();
@@ -615,7 +615,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
 
 /// A large collection is usable with only its header, and loads cells on demand.
 #[test]
-fn a_head_with_a_digest_still_opens_and_serves_alone() {
+fn a_header_with_a_digest_is_usable_without_its_cells() {
     let bytes = fixture(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));
@@ -656,7 +656,7 @@ fn a_head_with_a_digest_still_opens_and_serves_alone() {
 
 /// Regression test: names that were once looked up and absent used memory for as long as the set received writes.
 #[test]
-fn a_member_that_comes_is_no_longer_noted_as_absent() {
+fn adding_a_member_frees_its_absence_marker() {
     let bytes = fixture(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));

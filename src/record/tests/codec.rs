@@ -155,7 +155,7 @@ fn fixture_a_counter_with_a_deadline_opens() {
 }
 
 #[test]
-fn fixture_a_value_beside_a_run_that_it_has_seen_in_part_opens() {
+fn fixture_a_value_with_a_partly_seen_run_opens() {
     let mut value = version(dot(1, HLC - 2), "7");
     value.counts.seen = Box::new([Seen {
         dot: dot(2, HLC - 6),
@@ -196,7 +196,7 @@ fn fixture_two_runs_with_receipts_of_one_intent_open() {
 }
 
 #[test]
-fn no_other_spelling_of_a_counter_opens() {
+fn non_canonical_counters_are_rejected() {
     let bytes = encoded(&string(
         history(&[(7, 0, HLC)]),
         &[run(dot(7, HLC), 0, 0, "42")],
@@ -250,7 +250,7 @@ fn a_simple_record_is_read_and_written_in_place() {
 }
 
 #[test]
-fn every_other_spelling_is_refused() {
+fn non_canonical_records_are_rejected() {
     let simple = encoded(&string(history(&[(7, 0, 9)]), &[version(dot(7, 9), "v")]));
     let with = |place: usize, byte: u8| {
         let mut bytes = simple.clone();
@@ -415,14 +415,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_counter_has_one_spelling(bytes in counter_bytes()) {
+    fn a_counter_has_one_encoding(bytes in counter_bytes()) {
         if let Ok(record) = decode(&bytes) {
             prop_assert_eq!(encoded(&record), bytes);
         }
     }
 
     #[test]
-    fn any_record_survives_its_bytes(record in any_record()) {
+    fn any_record_round_trips(record in any_record()) {
         prop_assert_eq!(decode(&encoded(&record)), Ok(record));
     }
 
@@ -448,7 +448,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_decodes_has_those_bytes_and_no_others(
+    fn any_accepted_input_is_canonical(
         record in any_record(), place in any::<prop::sample::Index>(), byte in any::<u8>(),
     ) {
         let mut bytes = encoded(&record);
@@ -460,7 +460,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_general_record_is_refused(record in any_record(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_general_record_is_rejected(record in any_record(), cut in any::<prop::sample::Index>()) {
         let bytes = encoded(&record);
         prop_assume!(as_simple(&record).is_none());
         prop_assert!(decode(&bytes[..cut.index(bytes.len())]).is_err());
@@ -480,7 +480,7 @@ proptest! {
 
 /// Found by the fuzzer: `peek` accepted a counter that `decode` rejects.
 #[test]
-fn a_counter_whose_digits_are_none_is_refused_in_place_too() {
+fn peek_rejects_a_counter_with_invalid_digits() {
     let actor_and_hlc = [0xff, 0xff, 0xff, 0xe0, 1, 0, 0, 0, 0, 0, 0, 0];
     for (digits, opens) in [(b"12".as_slice(), true), (b"1x", false), (b"", false)] {
         let bytes = [&[3, 1], &actor_and_hlc[..], digits].concat();

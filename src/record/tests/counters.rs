@@ -268,7 +268,7 @@ impl Run {
 }
 
 #[test]
-fn a_counter_is_the_sum_of_what_nobody_who_set_it_has_seen() {
+fn a_counter_sums_the_increments_that_no_overwrite_has_seen() {
     for seed in 1..1_000 {
         Run::go(seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
@@ -276,7 +276,7 @@ fn a_counter_is_the_sum_of_what_nobody_who_set_it_has_seen() {
 
 /// After a concurrent DEL and INCR only the increment remains, even if garbage collection runs before they merge.
 #[test]
-fn what_is_forgotten_of_a_counter_does_not_come_back_with_its_next_increment() {
+fn an_increment_does_not_resurrect_a_collected_counter() {
     for seed in 1..1_000 {
         let ended = Run::forgetting(Forgets::Rightly, seed);
         ended.unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
@@ -300,7 +300,7 @@ fn refutes(wrong: Wrong, scenario: impl Fn() -> Result<(), String>) {
 }
 
 #[test]
-fn the_oracle_catches_wrong_rules_of_counters() {
+fn the_oracle_catches_injected_counter_bugs() {
     for wrong in [
         Wrong::CountersAreTheGreatest,
         Wrong::RunsGoByActor,
@@ -334,18 +334,18 @@ fn forgotten_by_a_fallback() -> Result<(), String> {
 }
 
 #[test]
-fn f1b_increments_that_a_fallback_has_handed_over_outlive_its_next() {
+fn f1b_handed_off_increments_survive_the_fallbacks_next_increment() {
     forgotten_by_a_fallback().unwrap();
 }
 
 #[test]
-fn g3_a_node_that_forgot_a_counter_begins_another_run() {
+fn g3_a_node_that_dropped_a_counter_starts_a_new_run() {
     refutes(Wrong::RunsGoByActor, forgotten_by_a_fallback);
 }
 
 /// F12: three increments at B, SET 7 at A, which has seen them, and one more at B, which has not.
 #[test]
-fn f12_set_beside_an_unseen_increment_is_eight() {
+fn f12_a_set_keeps_a_concurrent_increment() {
     refutes(Wrong::CountersAreTheGreatest, || {
         let [mut a, mut b, c] = replicas(RIGHT);
         for hlc in 1..4 {
@@ -363,7 +363,7 @@ fn f12_set_beside_an_unseen_increment_is_eight() {
 /// Only a single node may fold runs. In a cluster, no floor rules out a concurrent SET, even if all nodes have the
 /// runs.
 #[test]
-fn what_is_folded_beside_a_set_counts_again() {
+fn folding_runs_during_a_concurrent_set_would_count_them_again() {
     refutes(Wrong::AnybodyFolds, || {
         let [mut a, mut b, mut c] = replicas(RIGHT);
         // `c` plays an earlier incarnation of `a`.
@@ -380,7 +380,7 @@ fn what_is_folded_beside_a_set_counts_again() {
 
 /// Both owners know of each other's increments, and each makes one more.
 #[test]
-fn two_owners_that_go_on_with_one_run_count_it_twice() {
+fn continuing_another_owners_run_would_count_it_twice() {
     refutes(Wrong::ForeignRunsAreTakenOver, || {
         let [mut a, mut b, c] = replicas(RIGHT);
         a.add(1, 5);
@@ -394,7 +394,7 @@ fn two_owners_that_go_on_with_one_run_count_it_twice() {
 }
 
 #[test]
-fn a_deadline_is_that_of_the_number_and_loses_no_increment() {
+fn expiry_applies_to_the_sum_and_loses_no_increment() {
     let [mut a, mut b, c] = replicas(RIGHT);
     a.add(1, 1);
     b.take(a.frame());
@@ -418,7 +418,7 @@ fn a_deadline_is_that_of_the_number_and_loses_no_increment() {
 
 /// In a cluster, a counter keeps one run for each incarnation that incremented it. On a single node it does not grow.
 #[test]
-fn a_hundred_restarts() {
+fn a_counter_stays_small_after_a_hundred_restarts() {
     let lives = 100;
     let size = |alone: bool| {
         let mut record = crate::record::Record::default();

@@ -212,7 +212,7 @@ proptest! {
 
     /// After a merge, counters and `HyperLogLogs` include every addition exactly once.
     #[test]
-    fn what_is_shown_has_all_that_was_added(a in record(), b in record()) {
+    fn merged_counters_and_hyperloglogs_include_every_addition(a in record(), b in record()) {
         let both = join(&a, &b);
         let runs = |record: &Record| {
             let string = record.cell(Kind::String, b"").cloned();
@@ -288,7 +288,7 @@ proptest! {
 }
 
 #[test]
-fn copies_of_a_write_of_which_one_dropped_its_expired_value_merge_alike() {
+fn dropping_an_expired_value_wins_in_either_merge_order() {
     let mut kept = string(history(&[(0, 0, 5)]), &[version(dot(0, 5), "v")]);
     kept.cells[0].versions[0].expiry = Some(WallMs(10));
     let mut dropped = kept.clone();

@@ -295,7 +295,7 @@ fn no_write_is_lost_or_resurrected_and_replicas_converge_without_false_siblings(
 }
 
 #[test]
-fn the_oracle_catches_every_wrong_rule() {
+fn the_oracle_catches_every_injected_bug() {
     for wrong in [
         Rules {
             flattened: true,

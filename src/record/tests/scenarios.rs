@@ -91,7 +91,7 @@ fn f1b(rules: Rules) -> Result<(), String> {
 }
 
 #[test]
-fn f1b_a_fallback_whose_hint_is_gone_claims_its_new_dot_alone() {
+fn f1b_a_fallback_whose_hint_is_gone_covers_only_its_new_dot() {
     f1b(RIGHT).unwrap();
     f1b(Rules {
         always_extend: true,
@@ -169,7 +169,7 @@ fn f6_a_set_that_began_after_anothers_acknowledgement_wins_whatever_the_clocks()
 }
 
 #[test]
-fn g5_a_second_mint_supersedes_its_own_first_dot_and_no_unseen_sibling() {
+fn g5_a_restamp_supersedes_only_its_own_first_dot() {
     all_hold(&hidden_write(RIGHT), &["v1", "v2"]).unwrap();
     let over_all = Rules {
         remint_over_all: true,
@@ -180,7 +180,7 @@ fn g5_a_second_mint_supersedes_its_own_first_dot_and_no_unseen_sibling() {
 }
 
 #[test]
-fn a_write_that_was_superseded_meanwhile_is_not_minted_again() {
+fn a_superseded_write_is_not_restamped() {
     let [mut a, ..] = replicas(RIGHT);
     let first = a.set(5, "v1");
     a.set(6, "v2");
@@ -253,7 +253,7 @@ fn an_expired_or_deleted_winner_never_uncovers_a_sibling() {
 /// A string with a TTL conflicts with an emptied set that has a deadline. Regression test: dropping the expired string
 /// also dropped the deadline's list of covered dots, so concurrently added members expired too.
 #[test]
-fn a_string_that_is_reaped_leaves_what_a_deadline_rules() {
+fn dropping_an_expired_string_keeps_the_deadline_cell() {
     let past = |dot, value| Version {
         expiry: Some(NOW),
         ..version(dot, value)
@@ -304,7 +304,7 @@ fn g1(rules: Rules, with_floors: bool) -> Result<(), String> {
 }
 
 #[test]
-fn g1_a_removal_mints_so_that_nobody_forgets_it_before_others_know() {
+fn g1_a_removal_has_a_dot_so_it_is_not_collected_before_it_replicates() {
     // Without floors, as for a replica whose floor cannot be trusted.
     g1(RIGHT, false).unwrap();
     g1(
@@ -336,7 +336,7 @@ fn g9(rules: Rules) -> Result<(), String> {
 }
 
 #[test]
-fn g9_a_top_that_repair_brought_back_is_no_proof_of_having_held_the_record() {
+fn g9_a_history_restored_by_repair_does_not_allow_extending_an_interval() {
     g9(RIGHT).unwrap();
     g9(Rules {
         extend_if_top_is_present: true,
@@ -367,7 +367,7 @@ fn f3(rules: Rules) -> Result<(), String> {
 }
 
 #[test]
-fn f3_a_late_frame_does_not_bring_back_what_was_forgotten() {
+fn f3_a_late_frame_does_not_resurrect_a_collected_key() {
     f3(RIGHT).unwrap();
     f3(Rules {
         no_floor: true,

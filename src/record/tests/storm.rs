@@ -36,7 +36,7 @@ fn a_storm_of_a_thousand_rounds_ends_with_two_siblings_and_a_short_context() {
 }
 
 #[test]
-fn a_storm_over_alternating_coordinators_does_too() {
+fn a_storm_over_alternating_coordinators_keeps_contexts_short() {
     let (early, last) = storm(|round, writer| (round as usize + writer) % 2);
     assert!(last <= early, "{last} intervals, {early} after ten rounds");
     let (early, last) = storm(|round, _| round as usize % 3);
@@ -44,7 +44,7 @@ fn a_storm_over_alternating_coordinators_does_too() {
 }
 
 #[test]
-fn a_client_write_is_counted_before_it_is_refused() {
+fn the_sibling_count_after_a_write_is_known_in_advance() {
     let [mut a, ..] = replicas(RIGHT);
     for hlc in 1..=100 {
         a.put(hlc, &History::default(), "v");

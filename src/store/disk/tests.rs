@@ -68,7 +68,7 @@ fn a_crash_loses_what_was_not_synced() {
 }
 
 #[test]
-fn a_failed_sync_never_becomes_durable_by_another() {
+fn retrying_a_failed_sync_does_not_make_data_durable() {
     let disk = SimDisk::new();
     let file = disk.create("f").unwrap();
     file.append([b"gone", b""]).unwrap();
@@ -80,7 +80,7 @@ fn a_failed_sync_never_becomes_durable_by_another() {
 }
 
 #[test]
-fn scripted_writes_fall_short_and_full_disks_refuse() {
+fn short_writes_and_full_disks_are_simulated() {
     let disk = SimDisk::new();
     let file = disk.create("f").unwrap();
     disk.script(Some(Operation::Write), 2, Fault::Short(3));
@@ -97,7 +97,7 @@ fn scripted_writes_fall_short_and_full_disks_refuse() {
 
 /// Regression test: one unreadable sector made the entire file unreadable.
 #[test]
-fn what_the_device_does_not_give_is_zeros_and_the_rest_is_there() {
+fn only_unreadable_pages_are_replaced_by_zeros() {
     let whole: Vec<u8> = (0..10_000_u32).map(|at| (at % 250) as u8 + 1).collect();
     let fails_with = |errno: Errno| {
         read_around(whole.len(), |at, page| {

@@ -8,7 +8,7 @@ fn synced(segment: u64, sequence: u64) -> Synced {
 }
 
 #[test]
-fn a_mark_is_found_again_and_never_falls() {
+fn the_mark_survives_a_crash_and_never_decreases() {
     let disk = SimDisk::new();
     assert!(read_mark(&disk).unwrap().is_none());
     let mut high = HighWater::open(&disk).unwrap();

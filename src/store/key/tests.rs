@@ -29,7 +29,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn a_name_and_value_give_back_what_went_in(place in place(), key in key(), tail in key()) {
+    fn names_and_values_round_trip(place in place(), key in key(), tail in key()) {
         let mut bytes = name(place, &key);
         bytes.extend_from_slice(&tail);
         let parsed = parse_record_key(&bytes).unwrap();
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_parse_or_do_not(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
         if let Some(parsed) = parse_record_key(&bytes) {
             prop_assert!(parsed.rest.len() < bytes.len());
             if let Some((key, record)) = parse_record_value(parsed.name, &bytes) {
@@ -100,7 +100,7 @@ fn a_name_is_frozen() {
 
 /// The format is frozen, because existing trees must stay readable.
 #[test]
-fn entries_of_the_index_stand_behind_the_cells_and_are_none() {
+fn score_index_entries_follow_the_cells_and_do_not_parse_as_cells() {
     let place = (7, 0x8000_0000_0000_0001);
     let (short, nothing) = score_entry(b"k", place, (b"m", b"m"), &[3; 16]);
     let frozen = "6b00000000000000078080000000000000016d";

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_make_their_group_and_are_frozen() {
+    fn pieces_reassemble_and_their_format_is_frozen() {
         let payload: Vec<u8> = (0..600_000u32).map(|at| (at / 9) as u8).collect();
         let bodies = bodies(&payload);
         // Version 1: 600,000 in all, 337,856 still to come.
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_an_end_is_nothing_and_harms_no_other() {
+    fn an_incomplete_group_is_ignored_and_does_not_affect_the_next() {
         let (first, second) = (bodies(&vec![1; 600_000]), bodies(&vec![2; 300_000]));
         let mut together = Pieces::default();
         assert_eq!(together.take(&first[1]), None, "its beginning has gone");

@@ -63,7 +63,7 @@ mod tests {
     use crate::store::log::Body;
 
     #[test]
-    fn entries_of_a_backup_come_back() {
+    fn backup_entries_round_trip() {
         let key = vec![7; 300];
         let mut payload = Vec::new();
         append_about(&mut payload, &[b"backup", b"", b"1"]);

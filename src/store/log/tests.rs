@@ -152,18 +152,18 @@ fn lifecycle<D: Disk>(disk: &D) {
 }
 
 #[test]
-fn a_simulated_log_lives() {
+fn the_log_lifecycle_works_on_a_simulated_disk() {
     lifecycle(&SimDisk::new());
 }
 
 #[test]
-fn a_real_log_lives() {
+fn the_log_lifecycle_works_on_a_real_disk() {
     let directory = tempfile::tempdir().unwrap();
     lifecycle(&RealDisk::open_directory(directory.path()).unwrap());
 }
 
 #[test]
-fn all_ways_to_write_a_record_write_the_same() {
+fn all_record_encoders_produce_the_same_bytes() {
     for length in [0, 1, 127, 128, 129, 16_383, 16_384, 70_000] {
         let record = vec![7; length];
         let place = (PartitionId(513), Database(15), Token(u64::MAX - 1));
@@ -213,7 +213,7 @@ fn unknown_kinds_are_opaque() {
 }
 
 #[test]
-fn groups_go_on_while_a_full_segment_is_synced() {
+fn appends_continue_while_a_full_segment_is_synced() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 3);
@@ -287,7 +287,7 @@ fn a_failed_log_stays_failed() {
 
 /// Regression test: after clients briefly used all file descriptors, writes failed until a restart.
 #[test]
-fn groups_go_on_where_the_next_segment_cannot_be_made_yet() {
+fn appends_continue_if_the_next_segment_cannot_be_created() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     disk.script(
@@ -305,7 +305,7 @@ fn groups_go_on_where_the_next_segment_cannot_be_made_yet() {
 
 /// The file may come from an attempt that failed to sync its name, so it must never be treated as durable.
 #[test]
-fn a_segment_that_is_there_already_fails_the_log() {
+fn an_existing_next_segment_fails_the_log() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     disk.create(&segment_name(2)).unwrap();
@@ -395,7 +395,7 @@ fn a_crash_after_any_call_keeps_every_synced_group() {
 /// Regression test: the only remaining segment had an unsynced header. After a power loss, an idle node failed to
 /// start.
 #[test]
-fn what_is_dropped_leaves_a_log_that_a_power_cut_cannot_take() {
+fn the_log_survives_a_power_loss_after_old_segments_are_deleted() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 2);
@@ -420,7 +420,7 @@ fn what_is_dropped_leaves_a_log_that_a_power_cut_cannot_take() {
 /// Regression test: a running node's directory was copied, the log before the LSM tree. A node started from the copy
 /// appended to a segment that is never replayed.
 #[test]
-fn nothing_is_added_to_a_segment_that_the_tree_has() {
+fn nothing_is_appended_to_a_flushed_segment() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 1);

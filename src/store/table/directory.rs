@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_changed_among_clean_entries_is_collected_also_after_splits() {
+    fn dirty_marks_survive_page_splits() {
         let mut directory = filled(2_000);
         directory.collect_dirty(1, |_, _| ());
         let changed: Vec<u64> = (0..2_000).filter(|i| i % 7 == 0).collect();

@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_changes_where_it_stands_and_grows() {
+    fn a_record_can_be_edited_and_extended_in_place() {
         let edit = |at: usize, bytes: &[u8], len| Edit {
             head: SmallVec::from_slice(b"H"),
             at,
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_any_length_come_back() {
+    fn keys_of_any_length_round_trip() {
         for length in [0, 1, 16, 254, 255, 256, 70_000] {
             let key = vec![7; length];
             let mut entry = Entry::new(&key, MINE | DIRTY, 3, |r| r.copy_from_slice(b"abc"));
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_may_stand_apart_and_costs_others_nothing() {
+    fn shared_records_work_and_do_not_enlarge_other_entries() {
         assert_eq!(size_of::<Entry>(), 16, "a pointer and a length, as before");
         let shared = || Content::<fn(&mut [u8])>::Shared(Bytes::from_static(b"large"));
         let mut entry = Entry::holding(b"key", MINE, shared());

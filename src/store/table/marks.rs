@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_marked_is_found_and_little_beside() {
+    fn marks_have_no_false_negatives_and_few_false_positives() {
         let mut marks = Marks::default();
         assert!(marks.is_empty());
         let token = |i: u64| Token(i.wrapping_mul(0x9E37_79B9_7F4A_7C15));

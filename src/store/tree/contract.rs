@@ -203,7 +203,7 @@ fn a_failed_write_fails_the_tree_for_good() {
 }
 
 #[test]
-fn a_copy_is_apart() {
+fn a_copy_is_independent() {
     let tree = MemoryTree::new();
     ingest(&tree, &[pair("a", "1")]).unwrap();
     let old = tree.copy();

@@ -191,7 +191,7 @@ mod tests {
 
     /// Regression test: one corrupt block hid all later keys from scans, and made every compaction fail.
     #[test]
-    fn around_a_damaged_block_all_is_kept_as_it_was() {
+    fn salvage_keeps_the_keys_around_a_damaged_block() {
         let directory = tempfile::tempdir().unwrap();
         let tree = open(directory.path());
         let written = records();
@@ -236,7 +236,7 @@ mod tests {
 
     /// A scan starts by reading the first block of each file, even if that file's keys come much later.
     #[test]
-    fn before_a_damaged_file_all_is_kept_and_in_it_nothing_older() {
+    fn salvage_keeps_earlier_keys_and_resurrects_no_old_version() {
         let directory = tempfile::tempdir().unwrap();
         let tree = open(directory.path());
         let written = records();

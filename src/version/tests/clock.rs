@@ -13,7 +13,7 @@ fn at(ms: u64) -> Hlc {
 }
 
 #[test]
-fn a_time_that_is_heard_is_taken_over_unless_it_is_absurd() {
+fn a_remote_time_is_adopted_unless_the_skew_is_too_large() {
     let heard = |remote| observed(at(1_000), remote, WallMs(2_000), DAY_MS);
     assert_eq!(heard(at(500)), Ok(at(1_000)));
     assert_eq!(heard(at(600_000)), Ok(at(600_000)));
@@ -27,7 +27,7 @@ fn a_time_that_is_heard_is_taken_over_unless_it_is_absurd() {
 /// Regression test: after all clocks had been a year ahead and were corrected, the other nodes rejected a restarted
 /// node for the rest of that year.
 #[test]
-fn a_peer_is_measured_by_the_time_that_all_have_come_to() {
+fn skew_is_measured_against_hybrid_time_after_clocks_are_set_back() {
     let (now, year) = (1_000, 365 * DAY_MS);
     let heard = |last, remote| observed(at(now + last), at(now + remote), WallMs(now), DAY_MS);
     let restarted = year + 60_000;
@@ -48,7 +48,7 @@ fn absurd_wall_clocks_do_not_overflow() {
 }
 
 #[test]
-fn a_mint_reaches_down_to_its_actors_top_only_without_a_break() {
+fn an_interval_extends_to_the_actors_top_only_if_allowed() {
     let mut history = History::default();
     let me = ActorIndex(0);
     assert_eq!(mint(&history, me, Hlc(9), true).interval(), interval(0, 9));
@@ -61,7 +61,7 @@ fn a_mint_reaches_down_to_its_actors_top_only_without_a_break() {
 }
 
 #[test]
-fn a_record_was_held_without_a_break_if_it_is_ours_or_none_was_dropped_above_the_floor() {
+fn extending_requires_an_own_record_or_no_drop_above_the_floor() {
     assert!(may_extend(true, Some(Hlc(9)), None));
     assert!(may_extend(false, None, None));
     assert!(may_extend(false, Some(Hlc(4)), Some(Hlc(5))));
@@ -86,7 +86,7 @@ fn equal_times_are_ranked_by_full_actor_on_every_node() {
 }
 
 #[test]
-fn the_table_of_actors_only_grows_and_survives_its_entries() {
+fn the_actor_table_is_append_only_and_round_trips() {
     let mut table = ActorTable::default();
     assert_eq!(table.intern(Actor(7)), (ActorIndex(0), true));
     assert_eq!(table.intern(Actor(3)), (ActorIndex(1), true));

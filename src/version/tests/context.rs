@@ -40,7 +40,7 @@ fn a_context_of_three_owners_has_about_ninety_characters() {
 }
 
 #[test]
-fn an_honest_context_is_good_on_a_node_that_never_met_its_actors() {
+fn a_context_is_valid_on_a_node_that_does_not_know_its_actors() {
     let mut elsewhere = ActorTable::from_entries([Actor(99), Actor(u64::MAX)]).unwrap();
     let there = decode(&token(&usual()), &mut elsewhere).unwrap();
     assert_eq!(elsewhere.len(), 4);
@@ -69,7 +69,7 @@ fn a_context_is_bound_to_its_key_its_database_and_its_cluster() {
 }
 
 #[test]
-fn a_damaged_context_is_refused_and_interns_nobody() {
+fn a_damaged_context_is_rejected_and_interns_no_actor() {
     let token = token(&usual());
     let mut table = ActorTable::default();
     for end in 1..token.len() {
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn any_history_survives_its_token(
+    fn any_history_round_trips_through_its_token(
         spans in prop::collection::vec((0..3u32, any::<u64>(), any::<u64>()), 0..20),
         holes in prop::collection::vec((0..3u32, any::<u64>()), 0..5),
     ) {

@@ -73,7 +73,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_history_is_the_set_of_dots_that_went_in(steps in steps()) {
+    fn a_history_matches_a_naive_set_of_dots(steps in steps()) {
         let (history, model) = build(&steps);
         assert_in_form(&history);
         prop_assert_eq!(covered(&history), model.clone());
@@ -109,7 +109,7 @@ proptest! {
     }
 
     #[test]
-    fn trimming_by_a_floor_changes_nothing_beside_that_floor(
+    fn trimming_preserves_the_union_of_history_and_floor(
         steps in steps(),
         floor in prop::collection::vec((0..ACTORS, 0..TIMES), 0..3),
     ) {
@@ -143,7 +143,7 @@ fn a_gap_is_never_filled_by_inference() {
 }
 
 #[test]
-fn the_ends_of_time_do_not_overflow() {
+fn extreme_timestamps_do_not_overflow() {
     let mut history = History::default();
     history.insert(ActorIndex(0), interval(u64::MAX - 1, u64::MAX));
     history.insert_dot(dot(0, u64::MAX));

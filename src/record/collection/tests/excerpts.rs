@@ -50,7 +50,7 @@ proptest! {
 
     /// Ranks must not depend on earlier loads. Regression test: elements after a landmark were counted as before it.
     #[test]
-    fn an_element_has_its_rank_once_nothing_lacks_for_that(
+    fn ranks_are_exact_once_the_required_elements_are_loaded(
         kind in prop_oneof![Just(Kind::List), Just(Kind::SortedSet)],
         len in 3_000..4_000_usize,
         alike in prop_oneof![Just(1), Just(7), Just(5_000)],

@@ -88,7 +88,7 @@ fn sifted(seed: u64, (seen, unseen): (usize, usize), is_told: bool) -> (bool, bo
 }
 
 #[test]
-fn few_go_one_by_one_and_many_at_once() {
+fn an_incremental_delete_equals_the_ordinary_merge() {
     for seed in 1..=8 {
         for (writes, is_new) in [
             ((9_000, 10), true),
@@ -109,7 +109,7 @@ fn few_go_one_by_one_and_many_at_once() {
 }
 
 #[test]
-fn a_sieve_is_its_own_arrivals_until_nobody_has_come_for_it() {
+fn a_scan_blocks_other_deletes_until_it_is_cancelled() {
     let chance = Chance(1);
     let mut writers = Writers { chance, hlc: 0 };
     let mut ours = writers.written(0, 3_000);
@@ -135,7 +135,7 @@ fn a_sieve_is_its_own_arrivals_until_nobody_has_come_for_it() {
 
 /// Regression test: merging an old copy, such as a backup, started a new generation of the entire collection.
 #[test]
-fn what_has_nothing_to_take_changes_nothing() {
+fn an_incremental_merge_of_an_identical_copy_changes_nothing() {
     let chance = Chance(1);
     let mut writers = Writers { chance, hlc: 0 };
     let mut ours = writers.written(0, 2_000);

@@ -38,7 +38,7 @@ fn never_silent(disk: &SimDisk, config: LogConfig, groups: u64) {
 }
 
 #[test]
-fn every_flipped_bit_is_told_or_harmless() {
+fn every_flipped_bit_is_reported_or_harmless() {
     let (disk, config) = written(9);
     for name in disk.list().unwrap() {
         for bit in 0..disk.length(&name).unwrap() * 8 {
@@ -50,7 +50,7 @@ fn every_flipped_bit_is_told_or_harmless() {
 }
 
 #[test]
-fn every_truncation_of_any_segment_is_told_or_harmless() {
+fn every_truncation_of_any_segment_is_reported_or_harmless() {
     let (disk, config) = written(9);
     for name in disk.list().unwrap() {
         for length in 0..disk.length(&name).unwrap() {
@@ -62,7 +62,7 @@ fn every_truncation_of_any_segment_is_told_or_harmless() {
 }
 
 #[test]
-fn without_a_mark_only_the_very_end_can_go() {
+fn without_a_mark_only_the_last_group_can_be_lost_silently() {
     let (disk, _) = written(9);
     let names = disk.list().unwrap();
     for (place, name) in names.iter().enumerate() {
@@ -80,7 +80,7 @@ fn without_a_mark_only_the_very_end_can_go() {
 
 proptest! {
     #[test]
-    fn flips_and_cuts_together_are_told_or_harmless(
+    fn combined_flips_and_truncations_are_reported_or_harmless(
         groups in 1u64..25,
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u32>()), 0..4),
         cut in proptest::option::of((any::<prop::sample::Index>(), any::<u32>())),
@@ -150,7 +150,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_bad_group_is_told_with_its_place_and_time() {
+fn a_bad_group_is_reported_with_its_offset_and_time() {
     let (disk, config) = written(9);
     disk.flip_bit(&segment_name(1), (44 + 32 + 10) * 8);
     let damage = damage_of(&disk, config).unwrap();
@@ -176,7 +176,7 @@ fn a_bad_group_is_told_with_its_place_and_time() {
 }
 
 #[test]
-fn an_old_copy_of_the_last_segment_is_shortened() {
+fn an_old_copy_of_the_last_segment_is_reported_as_shortened() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 2);
@@ -201,7 +201,7 @@ fn an_old_copy_of_the_last_segment_is_shortened() {
 /// Regression test: unreadable bytes read as zeros, and were mistaken for a torn tail. Recovery truncated the groups
 /// fsynced in the last second, or deleted the file.
 #[test]
-fn what_the_disk_does_not_give_is_no_torn_tail() {
+fn unreadable_bytes_are_not_a_torn_tail() {
     let (whole, _) = written(2);
     let name = segment_name(1);
     let length = whole.length(&name).unwrap();
@@ -222,7 +222,7 @@ fn what_the_disk_does_not_give_is_no_torn_tail() {
 }
 
 #[test]
-fn a_later_version_is_refused_by_name() {
+fn an_unknown_version_is_rejected_with_its_number() {
     let (disk, config) = written(1);
     disk.edit(&segment_name(1), |bytes| {
         bytes[8] = 2;
@@ -240,7 +240,7 @@ fn a_later_version_is_refused_by_name() {
 }
 
 #[test]
-fn segments_that_the_tree_has_are_not_looked_at() {
+fn flushed_segments_are_not_validated() {
     let (disk, config) = written(20);
     disk.edit(&segment_name(1), |bytes| bytes.fill(0));
     assert!(damage_of(&disk, config).is_some());
@@ -254,7 +254,7 @@ fn segments_that_the_tree_has_are_not_looked_at() {
 }
 
 #[test]
-fn a_value_that_looks_like_a_group_is_none() {
+fn a_stored_value_cannot_imitate_a_group() {
     // A torn group holds a client value that imitates the next group, with the wrong salt. Accepting the imitation
     // would turn the torn tail into damage.
     let disk = SimDisk::new();

@@ -111,7 +111,7 @@ fn a_shortened_log_does_not_use_its_sequences_again() {
 }
 
 #[test]
-fn everything_gone_opens_too() {
+fn a_completely_destroyed_log_opens_after_salvage() {
     let (_, kept, _) = after(|disk| {
         for name in disk.list().unwrap() {
             disk.edit(&name, |bytes| bytes.fill(0xAA));
@@ -147,7 +147,7 @@ fn set_aside_may_be_killed_at_any_call() {
 }
 
 #[test]
-fn a_report_tells_every_problem_at_once() {
+fn a_report_lists_every_problem() {
     let disk = SimDisk::new();
     let (mut log, _) = Log::open(disk.clone(), config()).unwrap();
     append(&mut log, 20);
@@ -168,7 +168,7 @@ fn a_report_tells_every_problem_at_once() {
 
 proptest! {
     #[test]
-    fn whatever_the_damage_an_accepted_loss_opens_and_invents_nothing(
+    fn a_salvaged_log_always_opens_and_has_only_written_groups(
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u32>()), 0..5),
         cut in proptest::option::of((any::<prop::sample::Index>(), any::<u32>())),
         gone in proptest::option::of(any::<prop::sample::Index>()),

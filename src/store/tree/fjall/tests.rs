@@ -4,7 +4,7 @@ use super::*;
 use crate::store::tree::contract::{ingest, open, pair};
 
 #[test]
-fn fjall_keeps_what_it_returned_when_it_is_killed() {
+fn completed_writes_survive_a_kill() {
     // Copying the files of an open tree simulates a kill, since nothing is closed or flushed.
     let directory = tempfile::tempdir().unwrap();
     let tree = open(directory.path());
@@ -54,7 +54,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 #[test]
-fn deleted_entries_give_their_room_back() {
+fn compaction_frees_the_space_of_deleted_entries() {
     let directory = tempfile::tempdir().unwrap();
     let tree = open(directory.path());
     let names: Vec<String> = (0..2000).map(|k| format!("key{k:05}")).collect();
@@ -230,7 +230,7 @@ fn damaged_metadata_is_found_when_the_tree_opens() {
 }
 
 #[test]
-fn a_merge_takes_as_much_as_it_reads() {
+fn a_compaction_needs_as_much_space_as_its_input() {
     let tables = |n: u64| n * TABLE_BYTES;
     assert_eq!(merge_bytes(tables(5), 1, 10), tables(5), "all there is");
     assert_eq!(merge_bytes(tables(1_000), 1, 10), tables(20));
