@@ -30,7 +30,7 @@ pub fn encode_long(
     let start = out.len();
     write(header, extensions, body, out);
     if out.len() - start <= FRAME_BYTES_MAX {
-        return seal(out, start).expect("its length was just looked at");
+        return seal(out, start).expect("the length was checked above");
     }
     let long = out.split_off(start);
     let header = Header {

@@ -202,7 +202,7 @@ pub(super) fn seal(out: &mut Vec<u8>, start: usize) -> Result<(), FrameTooLarge>
     let frame = out
         .get_mut(start..)
         .filter(|frame| frame.len() >= HEADER_BYTES)
-        .expect("a body is appended, nothing is taken away");
+        .expect("the body callback only appends");
     let bytes = frame.len();
     if bytes > FRAME_BYTES_MAX {
         out.truncate(start);

@@ -57,23 +57,23 @@ macro_rules! kinds {
 
 // 0 to 9 are reserved for the handshake.
 kinds! {
-    ACTORS = 10, "actors", "Names actor ids by the sender's indexes, before frames use them.";
+    ACTORS = 10, "actors", "Maps the sender's actor indexes to IDs, before other frames use them.";
     APPLY = 11, "apply", "Operations for a replica.";
     ACK = 12, "ack", "Which operations are committed and synced.";
     COMMAND = 13, "command", "Forwarded commands.";
     ANSWER = 14, "answer", "The outcomes of forwarded commands.";
     READ = 15, "read", "Reads of records or of their digests.";
-    READ_ANSWER = 16, "read-answer", "What was read.";
+    READ_ANSWER = 16, "read-answer", "The replies to reads.";
     GOSSIP = 17, "gossip", "Membership, layouts, metadata.";
     SEAT = 18, "seat", "Claims, yields and handovers of seats.";
-    PROBE = 19, "probe", "Are you there?";
-    PROBE_ANSWER = 20, "probe-answer", "I am.";
+    PROBE = 19, "probe", "A liveness probe.";
+    PROBE_ANSWER = 20, "probe-answer", "The reply to a probe.";
     CHUNK = 21, "chunk", "A part of a long frame.";
     JOIN = 22, "join", "A node asks to become a member.";
-    JOIN_ANSWER = 23, "join-answer", "What became of that.";
+    JOIN_ANSWER = 23, "join-answer", "The reply to a join request.";
     PUBLISH = 24, "publish", "Messages of pub/sub.";
-    FAREWELL = 25, "farewell", "The sender stops: it has run nothing that it has not answered.";
-    FORMER = 26, "former", "What was last heard of the receiver's life before the present one.";
+    FAREWELL = 25, "farewell", "The sender is stopping, and has answered every command that it ran.";
+    FORMER = 26, "former", "The sender's last information about the receiver's previous incarnation.";
     BOOTSTRAP = 32, "bootstrap", "A node without a cluster polls another one, or proposes a roster.";
     BOOTSTRAP_ANSWER = 33, "bootstrap-answer", "The other node's entry and vote.";
 }

@@ -8,14 +8,14 @@ use crate::rdb::crc64::checksum;
 fn of(names: impl Iterator<Item = String>) -> HyperLogLog {
     let mut sketch = HyperLogLog::default();
     for name in names {
-        sketch.add(name.as_bytes()).expect("a sound one");
+        sketch.add(name.as_bytes()).expect("a valid value");
     }
     sketch
 }
 
 fn estimate(sketch: &HyperLogLog) -> u64 {
     let mut registers = Registers::default();
-    registers.unite(sketch.as_bytes()).expect("a sound one");
+    registers.unite(sketch.as_bytes()).expect("a valid value");
     registers.estimate()
 }
 
@@ -43,7 +43,7 @@ fn bytes_and_estimates_match_redis() {
     for (count, length, estimated, sum) in ADDED {
         for number in added..*count {
             let element = format!("e{number}");
-            sketch.add(element.as_bytes()).expect("a sound one");
+            sketch.add(element.as_bytes()).expect("a valid value");
         }
         added = *count;
         let bytes = sketch.as_bytes();
@@ -55,7 +55,7 @@ fn bytes_and_estimates_match_redis() {
 #[test]
 fn unions_match_redis() {
     let parts = [0, 50, 100].map(|from| of((from..from + 100).map(|n| format!("x{n}"))));
-    let union = united(&parts.each_ref().map(HyperLogLog::as_bytes)).expect("all are");
+    let union = united(&parts.each_ref().map(HyperLogLog::as_bytes)).expect("all values are valid");
     assert_eq!(
         (union.len(), checksum(&union)),
         (498, 0x6bc0_2b61_2d00_8da1)
@@ -66,9 +66,9 @@ fn unions_match_redis() {
     let mut onto = parts[0].clone();
     let dense = of((0..2_000).map(|n| format!("e{n}")));
     for value in [&onto, &dense] {
-        registers.unite(value.as_bytes()).expect("sound");
+        registers.unite(value.as_bytes()).expect("a valid value");
     }
-    registers.write(&mut onto).expect("sound");
+    registers.write(&mut onto).expect("a valid value");
     assert_eq!(checksum(onto.as_bytes()), 0x358c_a741_4e22_750a);
     assert_eq!(registers.estimate(), 2_102);
 }
@@ -89,8 +89,12 @@ fn other_strings_and_corrupt_values_get_different_errors() {
     other[FORM] = 2;
     assert_eq!(read(&other), Err(SketchError::NotOne));
     other[FORM] = DENSE;
-    assert_eq!(read(&other), Err(SketchError::NotOne), "too short for that");
-    let mut cut = HyperLogLog::read(&empty[..HEADER]).expect("its head is right");
+    assert_eq!(
+        read(&other),
+        Err(SketchError::NotOne),
+        "too short for the dense form"
+    );
+    let mut cut = HyperLogLog::read(&empty[..HEADER]).expect("the header is valid");
     assert_eq!(cut.add(b"x"), Err(SketchError::Corrupt));
     assert_eq!(united(&[&empty[..], b"text"]), None);
 }
@@ -102,7 +106,7 @@ proptest! {
     #[test]
     fn union_is_commutative_associative_and_idempotent(sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800))) {
         let [a, b, c] = sets.map(|set| of(set.iter().map(u16::to_string)).bytes);
-        let union = |values: &[&[u8]]| united(values).expect("all are");
+        let union = |values: &[&[u8]]| united(values).expect("all values are valid");
         let all = union(&[&a, &b, &c]);
         prop_assert_eq!(&union(&[&c, &a, &b, &a]), &all);
         prop_assert_eq!(&union(&[&union(&[&b, &c]), &a]), &all);

@@ -82,7 +82,7 @@ fn the_first_chunk_announces_the_remaining_length() {
     assert_eq!(chunks(&bytes)[0].body[..7], start);
     let mut reader = FrameReader::new(CLUSTER);
     reader.room().extend_from_slice(&bytes);
-    let frame = reader.next_frame().expect("nothing is wrong");
+    let frame = reader.next_frame().expect("valid frames");
     let field = frame.and_then(|frame| frame.extensions.get(3));
     assert_eq!(field, Some(&b"field"[..]));
 }
@@ -95,10 +95,10 @@ fn consecutive_large_frames_do_not_grow_the_read_buffer() {
         for piece in bytes.chunks(50_000) {
             assert_eq!(reader.next_frame(), Ok(None));
             let room = reader.room();
-            assert!(room.capacity() <= 4 * CHUNK_BYTES, "chunks do not gather");
+            assert!(room.capacity() <= 4 * CHUNK_BYTES, "chunks accumulate");
             room.extend_from_slice(piece);
         }
-        let frame = reader.next_frame().expect("nothing is wrong");
+        let frame = reader.next_frame().expect("valid frames");
         assert_eq!(frame.map(|frame| frame.body.len()), Some(body.len()));
     }
 }

@@ -64,7 +64,7 @@ fn frozen_frames_without_body_with_extensions_and_of_unknown_kind_open() {
     assert_eq!(parsed.extensions.get(300), Some(&b""[..]));
 
     let unknown = super::named(FRAMES, "unknown-kind");
-    let parsed = parse(&unknown, FRAME_BYTES_MAX).expect("it opens, to be passed over");
+    let parsed = parse(&unknown, FRAME_BYTES_MAX).expect("an unknown kind parses");
     assert_eq!(parsed.header.kind, FrameKind(200));
     assert_eq!(parsed.header.kind.name(), None);
 }
@@ -262,7 +262,7 @@ proptest! {
         let mut read = Vec::new();
         for piece in bytes.chunks(piece) {
             reader.room().extend_from_slice(piece);
-            while let Some(frame) = reader.next_frame().expect("nothing is wrong") {
+            while let Some(frame) = reader.next_frame().expect("valid frames") {
                 read.push(frame.body.to_vec());
             }
         }

@@ -78,7 +78,7 @@ fn frames_can_follow_the_handshake_immediately() {
         assert!(out.nodelay().expect("open") && inward.nodelay().expect("open"));
         let mut reader = FrameReader::new(at_acceptor.cluster);
         let got = loop {
-            if let Some(frame) = reader.next_frame().expect("nothing is wrong") {
+            if let Some(frame) = reader.next_frame().expect("valid frames") {
                 break (frame.header, frame.body.to_vec());
             }
             inward.read_buf(reader.room()).await.expect("it is open");

@@ -20,7 +20,7 @@ use crate::version::{Dot, Floor};
 const KEY: ElementKey = [5; 16];
 
 fn actors() -> ActorTable {
-    ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).expect("each once")
+    ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).expect("the actors are distinct")
 }
 
 /// A deterministic random number generator.
@@ -185,10 +185,10 @@ impl Run {
             sorted.into_iter(),
             &mut bytes,
         );
-        let delta = Delta::decode(&bytes).expect("what was encoded");
+        let delta = Delta::decode(&bytes).expect("it was just encoded");
         let mut again = Vec::new();
         delta.encode(&mut again);
-        assert_eq!(again, bytes, "one spelling");
+        assert_eq!(again, bytes, "the encoding is canonical");
         let first = delta.cells.first().map(|cell| (cell.kind, &*cell.element));
         let peeked = Delta::first_cell(&bytes).map(|(kind, name, _)| (kind, name));
         assert_eq!(peeked, first);
@@ -251,7 +251,7 @@ impl Run {
     }
 
     fn deliver(&mut self, number: usize, to: usize) {
-        let delta = Delta::decode(&self.deltas[number]).expect("what was encoded");
+        let delta = Delta::decode(&self.deltas[number]).expect("it was just encoded");
         let replica = &mut self.replicas[to];
         let as_record = delta.record();
         replica
@@ -291,10 +291,10 @@ impl Run {
         let held: Vec<Dot> = replica.collection.dots().collect();
         let live: BTreeSet<Dot> = held.iter().copied().collect();
         if live != truth || live.len() != held.len() {
-            return Err(format!("live {held:?}, but in truth {truth:?}"));
+            return Err(format!("live {held:?}, expected {truth:?}"));
         }
         if replica.collection.record() != replica.record {
-            return Err("the collection is not its record".to_owned());
+            return Err("the collection differs from the reference record".to_owned());
         }
         let table = actors();
         for kind in KINDS {
@@ -309,7 +309,7 @@ impl Run {
         let cells = replica.record.cells().iter();
         let positions = cells.filter(|cell| cell.kind == Kind::List);
         if !list.eq(positions.map(|cell| cell.element.as_ref())) {
-            return Err("the list does not stand by its positions".to_owned());
+            return Err("the list is not sorted by position".to_owned());
         }
         let mut scores: Vec<(f64, Vec<u8>)> = Vec::new();
         for cell in replica.record.cells() {
@@ -358,7 +358,7 @@ impl Run {
             .windows(2)
             .any(|pair| pair[0].cells() != pair[1].cells())
         {
-            return Err("replicas that saw the same differ".to_owned());
+            return Err("replicas with the same writes differ".to_owned());
         }
         Ok(())
     }
@@ -438,7 +438,7 @@ fn a_collection_is_restored_from_its_header_and_cells() {
     let collection = &mut run.replicas[0].collection;
     let mut head = Vec::new();
     collection.head().encode(&mut head);
-    let decoded = Head::decode(&head).expect("what was encoded");
+    let decoded = Head::decode(&head).expect("it was just encoded");
     assert_eq!(decoded, collection.head());
     let counts = decoded.counts.to_vec();
     let mut cells = Vec::new();
@@ -448,7 +448,7 @@ fn a_collection_is_restored_from_its_header_and_cells() {
     }
     let mut back = Collection::from_head(decoded.clone(), KEY);
     for (kind, element, bytes) in &cells {
-        let bytes = bytes.as_deref().expect("all of it is kept");
+        let bytes = bytes.as_deref().expect("no cell was removed");
         back.restore(*kind, element, bytes, &actors())
             .expect("decodes");
     }
@@ -457,7 +457,7 @@ fn a_collection_is_restored_from_its_header_and_cells() {
     // A lost cell must not be treated as removed.
     let mut damaged = Collection::from_head(decoded, KEY);
     for (kind, element, bytes) in cells.iter().skip(1) {
-        let bytes = bytes.as_deref().expect("all of it is kept");
+        let bytes = bytes.as_deref().expect("no cell was removed");
         damaged
             .restore(*kind, element, bytes, &actors())
             .expect("decodes");
@@ -544,7 +544,7 @@ fn both_encoders_give_the_same_delta_for_a_new_collection() {
 #[test]
 fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     let bytes = fixture(include_str!("../../../tests/fixtures/delta_v1_set.hex"));
-    let delta = Delta::decode(&bytes).expect("opens for ever");
+    let delta = Delta::decode(&bytes).expect("the fixture decodes");
     let mut history = History::default();
     history.insert(
         ActorIndex(1),
@@ -566,7 +566,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     assert_eq!(again, bytes);
 
     let bytes = fixture(include_str!("../../../tests/fixtures/delta_v2_counter.hex"));
-    let delta = Delta::decode(&bytes).expect("opens for ever");
+    let delta = Delta::decode(&bytes).expect("the fixture decodes");
     let read = added_up(Kind::Hash, &delta.cells[0].versions, &actors());
     assert_eq!(read[0].value.as_deref(), Some(&b"6"[..]));
     let mut again = Vec::new();
@@ -576,7 +576,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     let bytes = fixture(include_str!(
         "../../../tests/fixtures/collection_v2_head.hex"
     ));
-    let head = Head::decode(&bytes).expect("opens for ever");
+    let head = Head::decode(&bytes).expect("the fixture decodes");
     assert_eq!(
         (head.generation, head.counts[0]),
         (0x0102_0304_0506_0708, (Kind::Set, 300))
@@ -592,7 +592,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     let mut collection = Collection::from_head(head, KEY);
     collection
         .restore(Kind::Hash, b"f", &bytes, &actors())
-        .expect("opens for ever");
+        .expect("the fixture decodes");
     let element = collection.element(Kind::Hash, b"f").expect("is there");
     assert_eq!(
         (element.dot(), element.value().bytes()),
@@ -603,7 +603,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     ));
     collection
         .restore(Kind::SortedSet, b"m", &bytes, &actors())
-        .expect("opens for ever");
+        .expect("the fixture decodes");
     let element = collection.element(Kind::SortedSet, b"m");
     assert_eq!(element.map(Element::value), Some(&Value::Score(2.5)));
     collection.set_cell(Kind::Hash, b"f", SmallVec::new(), &actors());
@@ -619,7 +619,7 @@ fn a_header_with_a_digest_is_usable_without_its_cells() {
     let bytes = fixture(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));
-    let head = Head::decode(&bytes).expect("opens for ever");
+    let head = Head::decode(&bytes).expect("the fixture decodes");
     let mut again = Vec::new();
     head.encode(&mut again);
     assert_eq!(again, bytes);
@@ -660,7 +660,7 @@ fn adding_a_member_frees_its_absence_marker() {
     let bytes = fixture(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));
-    let head = Head::decode(&bytes).expect("opens for ever");
+    let head = Head::decode(&bytes).expect("the fixture decodes");
     let alone = Collection::from_head_alone(head, Floor::NONE, 1, KEY);
     let mut set = alone.expect("nothing is flushed");
     let before = set.bytes();

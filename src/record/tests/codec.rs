@@ -302,7 +302,7 @@ fn non_canonical_records_are_rejected() {
     assert_eq!(
         canonical(&[1, 0, 0x81, 0, 7, 3, 9, 0]),
         bad,
-        "a longer spelling of a count"
+        "an overlong count"
     );
     assert_eq!(
         canonical(&[1, 0, 2, 7, 3, 9, 7, 3, 9, 0]),

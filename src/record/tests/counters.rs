@@ -282,7 +282,10 @@ fn an_increment_does_not_resurrect_a_collected_counter() {
         ended.unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
     let hasty = (1..1_000).try_for_each(|seed| Run::forgetting(Forgets::Hastily, seed));
-    assert!(hasty.is_err(), "nobody missed what was forgotten");
+    assert!(
+        hasty.is_err(),
+        "the oracle missed premature garbage collection"
+    );
 }
 
 /// Asserts that the scenario fails with an injected bug.
@@ -405,7 +408,7 @@ fn expiry_applies_to_the_sum_and_loses_no_increment() {
     exchange(&mut all);
     all_show(&all, "2").unwrap();
     assert_eq!(all[2].record.last_expiry(), Some(at));
-    assert!(all[2].record.is_dead(at), "with all that was added");
+    assert!(all[2].record.is_dead(at), "the increments expire too");
     // EXPIRE does not raise a value's rank, so a concurrent SET replaces the base value.
     let [mut a, mut b, c] = replicas(RIGHT);
     b.set(2, "100");

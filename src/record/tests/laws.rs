@@ -21,13 +21,13 @@ const TIMES: u64 = 12;
 const EXPIRY: WallMs = WallMs(10);
 
 fn actors() -> ActorTable {
-    ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).expect("each once")
+    ActorTable::from_entries([Actor(30), Actor(10), Actor(20)]).expect("the actors are distinct")
 }
 
 /// A `HyperLogLog` that has counted one element.
 fn counted_once(element: u64) -> Bytes {
     let mut value = HyperLogLog::default();
-    value.add(&element.to_le_bytes()).expect("it is whole");
+    value.add(&element.to_le_bytes()).expect("a valid value");
     Bytes::copy_from_slice(value.as_bytes())
 }
 

@@ -263,7 +263,7 @@ impl Schedule {
             .copied()
             .collect();
         if heard != naive.heard {
-            return Err(format!("covered {heard:?}, heard of {:?}", naive.heard));
+            return Err(format!("covered {heard:?}, seen {:?}", naive.heard));
         }
         let expected = self.remembered(node, naive.live.clone());
         if self.live(node) != expected {

@@ -25,11 +25,7 @@ fn the_papers_example_d1_to_d5() {
         "neither reflects the other"
     );
     sx.take(sz.frame());
-    assert_eq!(
-        sx.values(),
-        ["D4"],
-        "who knows D2 can collect it on receiving D4"
-    );
+    assert_eq!(sx.values(), ["D4"], "D4 supersedes D2");
     sx.take(sy.frame());
     assert_eq!(
         sx.values(),
@@ -232,7 +228,7 @@ fn an_expired_or_deleted_winner_never_uncovers_a_sibling() {
     );
     assert!(
         !expired.record.is_dead(NOW),
-        "the masked sibling is still there for who asks"
+        "the shadowed sibling is still stored"
     );
     assert_eq!(expired.record.shown_kind(NOW, &actors()), None);
     // DELCTX of what was shown: a tombstone in its place, the unseen sibling stays.
@@ -246,7 +242,7 @@ fn an_expired_or_deleted_winner_never_uncovers_a_sibling() {
         .collect();
     assert!(
         !a.record.is_forgettable(&floor, true, NOW),
-        "forgetting the tombstone would uncover v"
+        "collecting the tombstone would expose the sibling"
     );
 }
 

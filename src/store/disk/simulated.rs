@@ -289,7 +289,7 @@ impl SimFile {
     fn write(&self, offset: Option<u64>, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.life != self.life {
-            return Err(io::Error::other("a file of a life before the crash"));
+            return Err(io::Error::other("the file was opened before the crash"));
         }
         let fault = match state.called(Operation::Write) {
             None if bytes.len() as u64 <= state.room() => None,
@@ -326,7 +326,7 @@ impl DiskFile for SimFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.life != self.life {
-            return Err(io::Error::other("a file of a life before the crash"));
+            return Err(io::Error::other("the file was opened before the crash"));
         }
         let outcome = state.call(Operation::Sync);
         let inode = state.inodes.entry(self.inode).or_default();

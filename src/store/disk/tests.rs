@@ -63,7 +63,7 @@ fn a_crash_loses_what_was_not_synced() {
     assert_eq!(disk.read("f").unwrap(), b"kept");
     assert!(
         file.append([b"x", b""]).is_err(),
-        "a file of the old life is dead"
+        "a crash invalidates open files"
     );
 }
 
@@ -112,5 +112,8 @@ fn only_unreadable_pages_are_replaced_by_zeros() {
     let read = fails_with(Errno::IO).unwrap();
     let expected = [&whole[..4_096], &[0; 4_096], &whole[8_192..]].concat();
     assert!(read == expected);
-    assert!(fails_with(Errno::MFILE).is_err(), "that passes");
+    assert!(
+        fails_with(Errno::MFILE).is_err(),
+        "other errors are returned"
+    );
 }

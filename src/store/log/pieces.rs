@@ -80,7 +80,7 @@ mod tests {
             assert_eq!(read.kind, EntryKind::PIECE);
             match read.body {
                 Body::Opaque(bytes) => bytes.to_vec(),
-                Body::Record { .. } => panic!("a piece is no record"),
+                Body::Record { .. } => panic!("a piece must be opaque"),
             }
         });
         opened.collect()
@@ -101,7 +101,7 @@ mod tests {
     fn an_incomplete_group_is_ignored_and_does_not_affect_the_next() {
         let (first, second) = (bodies(&vec![1; 600_000]), bodies(&vec![2; 300_000]));
         let mut together = Pieces::default();
-        assert_eq!(together.take(&first[1]), None, "its beginning has gone");
+        assert_eq!(together.take(&first[1]), None, "the first piece is missing");
         assert_eq!(together.take(&first[2]), None);
         assert_eq!(together.take(&first[0]), None);
         assert_eq!(together.take(&second[0]), None, "cut off by a crash");

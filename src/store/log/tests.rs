@@ -231,7 +231,7 @@ fn appends_continue_while_a_full_segment_is_synced() {
     );
     assert!(
         Log::open(killed, config()).is_ok(),
-        "a prepared file is no damage"
+        "a prepared file is not damage"
     );
     assert_eq!(log.rotate(prepared, WallMs(9)).unwrap().0, 1);
     let after = append(&mut log, 1);
@@ -280,7 +280,7 @@ fn a_failed_log_stays_failed() {
             Err(LogError::Failed(_))
         ));
         assert!(log.sync().is_err() && early.sync().is_err() && log.seal().is_err());
-        assert_eq!(disk.calls(), calls, "the disk is not asked again");
+        assert_eq!(disk.calls(), calls, "a failed log does no I/O");
         assert!(log.failed().unwrap().contains("log-0000000000000001.seg"));
     }
 }
@@ -386,7 +386,7 @@ fn a_crash_after_any_call_keeps_every_synced_group() {
             assert_eq!(
                 replayed(&disk),
                 (1..=whole).collect::<Vec<_>>(),
-                "and it goes on"
+                "appends continue after recovery"
             );
         }
     }

@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn shared_records_work_and_do_not_enlarge_other_entries() {
-        assert_eq!(size_of::<Entry>(), 16, "a pointer and a length, as before");
+        assert_eq!(size_of::<Entry>(), 16, "a pointer and a length");
         let shared = || Content::<fn(&mut [u8])>::Shared(Bytes::from_static(b"large"));
         let mut entry = Entry::holding(b"key", MINE, shared());
         entry.set_used(7);

@@ -23,7 +23,7 @@ fn keys(pairs: &[Pair]) -> Vec<&str> {
 }
 
 /// Runs the suite. `reopen` closes or crashes the tree, and opens it again.
-#[allow(clippy::too_many_lines, reason = "one life of a tree, told in order")]
+#[allow(clippy::too_many_lines, reason = "one scenario with dependent steps")]
 fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
     assert_eq!(tree.get(b"a").unwrap(), None);
     assert_eq!(ingest(&tree, &[]).unwrap(), 0);
@@ -57,7 +57,7 @@ fn contract<T: Tree>(tree: T, reopen: impl Fn(T) -> T) {
     let before: Vec<Pair> = before.map(Result::unwrap).collect();
     let wanted = [("a", "1"), ("b", "2"), ("c", "")];
     let wanted = wanted.map(|(key, value)| (key.into(), value.into()));
-    assert_eq!(before, wanted, "as they stood when they were asked for");
+    assert_eq!(before, wanted, "the iterator reads a snapshot");
     assert_eq!(keys(&tree.range(b"", None, 9).unwrap()), ["a", "bb", "c"]);
     assert_eq!(
         keys(&tree.range(b"a", Some(b"c"), 9).unwrap()),
@@ -169,7 +169,7 @@ fn fjall_keeps_the_contract() {
 fn memory_keeps_the_contract() {
     contract(MemoryTree::new(), |tree| {
         tree.crash();
-        assert!(tree.get(b"a").is_err(), "a handle of the old life is dead");
+        assert!(tree.get(b"a").is_err(), "a crash invalidates handles");
         tree.reopen()
     });
 }

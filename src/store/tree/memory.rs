@@ -83,7 +83,7 @@ impl MemoryTree {
         let state = self.state.lock();
         if state.life != self.life {
             return Err(TreeError::Unreadable(
-                "a handle of a life before the crash".into(),
+                "the handle was opened before the crash".into(),
             ));
         }
         Ok(read(&state))
@@ -93,7 +93,7 @@ impl MemoryTree {
         let mut state = self.state.lock();
         if state.life != self.life {
             return Err(TreeError::Failed(
-                "a handle of a life before the crash".into(),
+                "the handle was opened before the crash".into(),
             ));
         }
         if let Some(reason) = &state.failed {

@@ -83,7 +83,7 @@ fn version_1_of_excerpts_is_still_read_and_written() {
         frozen.as_slice().as_array().expect("three"),
         Kind::SortedSet,
     );
-    let lacks = Lack::decode(lacked).expect("for ever");
+    let lacks = Lack::decode(lacked).expect("the fixture decodes");
     let mut again = Vec::new();
     lacks.iter().for_each(|lack| lack.encode(&mut again));
     assert_eq!(again, *lacked);

@@ -102,7 +102,7 @@ fn an_incremental_delete_equals_the_ordinary_merge() {
             );
             assert!(
                 !sifted(seed, writes, false).0,
-                "a sieve that is told of no changes"
+                "a scan that misses changes must give a wrong result"
             );
         }
     }

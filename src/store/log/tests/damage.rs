@@ -72,7 +72,7 @@ fn without_a_mark_only_the_last_group_can_be_lost_silently() {
             if damage_of(&flipped, config()).is_none() {
                 let left = replayed(&flipped).len() as u64;
                 assert_eq!(place, names.len() - 1, "bit {bit} of {name}");
-                assert!(left >= 8, "at most the last group is taken for torn");
+                assert!(left >= 8, "only the last group may count as torn");
             }
         }
     }
