@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::types::fetch_all;
 
 /// The longest string that is stored inline.
-const WITHIN: usize = 22;
+const INLINE_MAX: usize = 22;
 
 /// Up to this length, a copy is cheap, and the two reference counts of a shared string are a large part of it.
 const UNSHARED_MAX: usize = 256;
@@ -21,9 +21,9 @@ pub struct Brief(Form);
 #[derive(Clone)]
 enum Form {
     /// The length, and the zero-padded bytes.
-    Within(u8, [u8; WITHIN]),
+    Inline(u8, [u8; INLINE_MAX]),
     /// Shared between clones.
-    Apart(Arc<[u8]>),
+    Shared(Arc<[u8]>),
     /// Copied by each clone.
     Unshared(Box<[u8]>),
 }
@@ -31,7 +31,7 @@ enum Form {
 impl Brief {
     /// For a string that is kept long and cloned only briefly. It takes 16 bytes less, unless it is long.
     pub(crate) fn unshared(bytes: &[u8]) -> Self {
-        if (WITHIN + 1..=UNSHARED_MAX).contains(&bytes.len()) {
+        if (INLINE_MAX + 1..=UNSHARED_MAX).contains(&bytes.len()) {
             Self(Form::Unshared(bytes.into()))
         } else {
             bytes.into()
@@ -42,15 +42,15 @@ impl Brief {
     /// remaining bytes must be zero.
     #[inline]
     pub(super) fn of_words(words: [u64; 3], len: usize) -> Self {
-        let (bytes, mut within) = (words.map(u64::to_be_bytes), [0; WITHIN]);
-        within.copy_from_slice(bytes.as_flattened().split_at(WITHIN).0);
-        Self(Form::Within(len as u8, within))
+        let (bytes, mut inline) = (words.map(u64::to_be_bytes), [0; INLINE_MAX]);
+        inline.copy_from_slice(bytes.as_flattened().split_at(INLINE_MAX).0);
+        Self(Form::Inline(len as u8, inline))
     }
 
     /// Prefetches the first bytes, if they are on the heap.
     #[inline]
     pub fn fetch(&self) {
-        if !matches!(self.0, Form::Within(..)) {
+        if !matches!(self.0, Form::Inline(..)) {
             fetch_all(self.get(..1).unwrap_or_default());
         }
     }
@@ -58,9 +58,9 @@ impl Brief {
     /// Its size on the heap.
     pub fn apart_bytes(&self) -> usize {
         match &self.0 {
-            Form::Within(..) => 0,
+            Form::Inline(..) => 0,
             // Two reference counts precede the bytes.
-            Form::Apart(bytes) => bytes.len() + 2 * size_of::<usize>(),
+            Form::Shared(bytes) => bytes.len() + 2 * size_of::<usize>(),
             Form::Unshared(bytes) => bytes.len(),
         }
     }
@@ -68,20 +68,20 @@ impl Brief {
 
 impl Default for Brief {
     fn default() -> Self {
-        Self(Form::Within(0, [0; WITHIN]))
+        Self(Form::Inline(0, [0; INLINE_MAX]))
     }
 }
 
 impl From<&[u8]> for Brief {
     #[inline]
     fn from(bytes: &[u8]) -> Self {
-        let mut within = [0; WITHIN];
-        match within.get_mut(..bytes.len()) {
+        let mut inline = [0; INLINE_MAX];
+        match inline.get_mut(..bytes.len()) {
             Some(place) => {
                 place.copy_from_slice(bytes);
-                Self(Form::Within(bytes.len() as u8, within))
+                Self(Form::Inline(bytes.len() as u8, inline))
             }
-            None => Self(Form::Apart(Arc::from(bytes))),
+            None => Self(Form::Shared(Arc::from(bytes))),
         }
     }
 }
@@ -92,8 +92,8 @@ impl Deref for Brief {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Form::Within(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            Form::Apart(bytes) => bytes,
+            Form::Inline(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            Form::Shared(bytes) => bytes,
             Form::Unshared(bytes) => bytes,
         }
     }
@@ -137,7 +137,7 @@ mod tests {
             let brief = Brief::from(bytes);
             assert_eq!(&*brief, bytes);
             assert_eq!(&*brief.clone(), bytes);
-            assert_eq!(brief.apart_bytes() == 0, len <= WITHIN);
+            assert_eq!(brief.apart_bytes() == 0, len <= INLINE_MAX);
             assert!(brief > Brief::from(&long[..len.saturating_sub(1)]) || len == 0);
         }
         assert!(Brief::from(&b"b"[..]) > Brief::from(&long[..]));
@@ -147,8 +147,8 @@ mod tests {
     #[test]
     fn an_unshared_string_has_the_same_bytes_in_less_memory() {
         for (len, saved) in [
-            (WITHIN, 0),
-            (WITHIN + 1, 16),
+            (INLINE_MAX, 0),
+            (INLINE_MAX + 1, 16),
             (UNSHARED_MAX, 16),
             (UNSHARED_MAX + 1, 0),
         ] {

@@ -83,10 +83,13 @@ fn parse(text: &[u8]) -> Result<Number, FloatError> {
     let parsed = if let [b'0', b'x' | b'X', hexadecimal @ ..] = digits {
         let scanned = scan(hexadecimal, 16, b'p').ok_or(FloatError::NotAFloat)?;
         // Each digit after the point is four bits.
-        from_binary(&scanned.digits, scanned.exponent - 4 * scanned.behind_point)
+        from_binary(
+            &scanned.digits,
+            scanned.exponent - 4 * scanned.fraction_digits,
+        )
     } else {
         let scanned = scan(digits, 10, b'e').ok_or(FloatError::NotAFloat)?;
-        from_decimal(&scanned.digits, scanned.exponent - scanned.behind_point)
+        from_decimal(&scanned.digits, scanned.exponent - scanned.fraction_digits)
     };
     match parsed {
         Some((mantissa, exponent)) => Ok(Number::Finite(Extended {
@@ -101,7 +104,7 @@ fn parse(text: &[u8]) -> Result<Number, FloatError> {
 /// The digits without the point, the number of fractional digits, and the exponent.
 struct Scanned {
     digits: Natural,
-    behind_point: i64,
+    fraction_digits: i64,
     exponent: i64,
 }
 
@@ -109,7 +112,7 @@ struct Scanned {
 fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     let mut scanned = Scanned {
         digits: Natural::default(),
-        behind_point: 0,
+        fraction_digits: 0,
         exponent: 0,
     };
     let mut rest = text;
@@ -117,7 +120,7 @@ fn scan(text: &[u8], radix: u32, exponent_mark: u8) -> Option<Scanned> {
     while let [byte, following @ ..] = rest {
         if let Some(digit) = char::from(*byte).to_digit(radix) {
             scanned.digits.multiply_add(radix, digit);
-            scanned.behind_point += i64::from(point);
+            scanned.fraction_digits += i64::from(point);
             any = true;
         } else if *byte == b'.' && !point {
             point = true;

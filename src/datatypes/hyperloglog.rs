@@ -58,7 +58,7 @@ impl Default for HyperLogLog {
         bytes.splice(..=MAGIC.len(), MAGIC.iter().copied().chain([SPARSE]));
         sparse::write_run(&mut bytes, 0, REGISTERS);
         let mut new = Self { bytes };
-        new.outdate();
+        new.mark_stale();
         new
     }
 }
@@ -108,7 +108,7 @@ impl HyperLogLog {
             }
         };
         if grown {
-            self.outdate();
+            self.mark_stale();
         }
         Ok(grown)
     }
@@ -150,7 +150,7 @@ impl HyperLogLog {
     }
 
     /// Marks the cached estimate as stale.
-    fn outdate(&mut self) {
+    fn mark_stale(&mut self) {
         if let Some(byte) = self.bytes.get_mut(STALE) {
             *byte |= 0x80;
         }
@@ -236,7 +236,7 @@ impl Registers {
         for (index, value) in self.values.iter().enumerate().filter(|one| *one.1 > 0) {
             onto.raise(index, *value)?;
         }
-        onto.outdate();
+        onto.mark_stale();
         Ok(())
     }
 }

@@ -78,7 +78,7 @@ pub fn matches(first: &[u8], second: &[u8], least: usize) -> Result<Vec<Match>, 
             continue;
         }
         found.extend(run.take());
-        if table.first_promises_more(above, left) {
+        if table.steps_back_in_first(above, left) {
             i = above;
         } else {
             j = left;
@@ -127,7 +127,7 @@ impl Table {
         }
     }
 
-    fn first_promises_more(&self, above: usize, left: usize) -> bool {
+    fn steps_back_in_first(&self, above: usize, left: usize) -> bool {
         let cell = above * self.width + left;
         self.words
             .get(cell / 64)

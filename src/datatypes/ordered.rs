@@ -17,7 +17,7 @@ mod separators;
 use super::brief::Brief;
 use node::Node;
 pub use range::Range;
-use search::Sought;
+use search::Search;
 pub use search::Spot;
 
 /// What an ordered set holds.
@@ -57,12 +57,12 @@ impl<T: Item> Ordered<T> {
 
     /// The item of this name.
     pub fn get(&self, prefix: u64, name: &[u8]) -> Option<&T> {
-        let (mut node, mut sought) = (&self.root, Sought::new(prefix, name));
+        let (mut node, mut target) = (&self.root, Search::new(prefix, name));
         loop {
             match node {
-                Node::Leaf(items) => return items.get(sought.among(items).ok()?),
+                Node::Leaf(items) => return items.get(target.find_in_leaf(items).ok()?),
                 Node::Inner(inner) => {
-                    node = inner.children.get(sought.enter(&inner.separators))?;
+                    node = inner.children.get(target.enter(&inner.separators))?;
                 }
             }
         }
@@ -89,13 +89,13 @@ impl<T: Item> Ordered<T> {
     /// Finds the position of an item, or where to insert it. The result is valid until the next insertion or removal.
     #[inline]
     pub fn spot(&self, prefix: u64, name: &[u8]) -> Spot {
-        Sought::new(prefix, name).spot(&self.root)
+        Search::new(prefix, name).spot(&self.root)
     }
 
     /// Like [`Self::spot`], for an item that is probably the first or the last.
     #[inline]
     pub fn spot_at_end(&self, prefix: u64, name: &[u8]) -> Spot {
-        Sought::at_end(prefix, name).spot(&self.root)
+        Search::at_end(prefix, name).spot(&self.root)
     }
 
     /// The item at `spot`. The caller must not change its prefix or name.
@@ -138,15 +138,15 @@ impl<T: Item> Ordered<T> {
 
     /// Removes an item.
     pub fn remove(&mut self, prefix: u64, name: &[u8]) -> Option<T> {
-        let removed = self.root.remove(Sought::new(prefix, name))?;
-        self.root.lower();
+        let removed = self.root.remove(Search::new(prefix, name))?;
+        self.root.collapse_root();
         Some(removed)
     }
 
     /// Removes the item at `rank`.
     pub fn remove_at(&mut self, rank: usize) -> Option<T> {
         let removed = self.root.remove_at(rank)?;
-        self.root.lower();
+        self.root.collapse_root();
         Some(removed)
     }
 

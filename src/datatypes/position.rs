@@ -46,7 +46,7 @@ pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
 #[inline]
 pub fn next_to(end: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
     let head = (end >> 56) as u8;
-    let length = Some(1 + bytes_behind(head)).filter(|length| *length <= 5)?;
+    let length = Some(1 + bytes_after(head)).filter(|length| *length <= 5)?;
     let one = 1_u64 << (64 - 8 * length);
     let number = end & !(one - 1);
     let number = if up { number + one } else { number - one };
@@ -99,7 +99,7 @@ pub fn between(left: &[u8], right: &[u8], dot: (u64, u64)) -> Position {
 
 /// Could these bytes be a position, in a list of less than 2^48 pushes?
 pub fn is_one(bytes: &[u8]) -> bool {
-    let number = bytes.first().map_or(0, |head| 1 + bytes_behind(*head));
+    let number = bytes.first().map_or(0, |head| 1 + bytes_after(*head));
     let zero = bytes.len().checked_sub(17).filter(|at| *at > 0);
     (1..=7).contains(&number) && zero.and_then(|at| bytes.get(at)) == Some(&0)
 }
@@ -115,14 +115,14 @@ fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
 }
 
 /// How many bytes follow a head.
-fn bytes_behind(head: u8) -> usize {
+fn bytes_after(head: u8) -> usize {
     usize::from(head.checked_sub(ZERO).unwrap_or_else(|| ZERO - 1 - head))
 }
 
 /// Writes the number of `position`, plus or minus one.
 fn step(position: &[u8], up: bool, number: &mut Position) {
     let head = position.first().copied().unwrap_or(ZERO);
-    number.extend_from_slice(position.get(..=bytes_behind(head)).unwrap_or(&[ZERO]));
+    number.extend_from_slice(position.get(..=bytes_after(head)).unwrap_or(&[ZERO]));
     let (last, next) = if up { (u8::MAX, 0) } else { (0, u8::MAX) };
     for byte in number.iter_mut().skip(1).rev() {
         if *byte != last {
@@ -139,7 +139,7 @@ fn step(position: &[u8], up: bool, number: &mut Position) {
     };
     number.clear();
     number.push(head);
-    number.resize(1 + bytes_behind(head), next);
+    number.resize(1 + bytes_after(head), next);
 }
 
 #[cfg(test)]

@@ -3,32 +3,32 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The descriptors reserved for LSM tables, peer links, the HTTP port, the commit log and thread runtimes.
-const OURS: u64 = 1_000;
+const RESERVED: u64 = 1_000;
 
 /// Raises the process's limit to allow this many clients, as Redis does. If the system refuses, the error holds the
 /// number of clients that fit.
 pub fn make_room(clients: u32) -> Result<(), u32> {
-    let wanted = u64::from(clients) + OURS;
+    let wanted = u64::from(clients) + RESERVED;
     let limit = getrlimit(Resource::Nofile);
     let Some(current) = limit.current.filter(|&current| current < wanted) else {
         return Ok(());
     };
     let raised = limit.maximum.map_or(wanted, |most| most.min(wanted));
-    let wish = Rlimit {
+    let requested = Rlimit {
         current: Some(raised),
         maximum: limit.maximum,
     };
-    let had = match setrlimit(Resource::Nofile, wish) {
+    let granted = match setrlimit(Resource::Nofile, requested) {
         Ok(()) => raised,
         Err(_) => current,
     };
-    let room = clients_within(had);
+    let room = clients_within(granted);
     if room < clients { Err(room) } else { Ok(()) }
 }
 
 /// The number of clients that a limit allows. Under a low limit, clients get half of the descriptors.
 fn clients_within(descriptors: u64) -> u32 {
-    let room = descriptors - OURS.min(descriptors / 2);
+    let room = descriptors - RESERVED.min(descriptors / 2);
     u32::try_from(room.max(1)).unwrap_or(u32::MAX)
 }
 

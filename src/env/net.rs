@@ -62,7 +62,7 @@ pub fn end_with_next(stream: &Stream) -> io::Result<()> {
 
 /// Closes the stream if sent data stays unacknowledged for `time` (`TCP_USER_TIMEOUT`).
 pub fn end_when_unheard(stream: &Stream, time: Duration) -> io::Result<()> {
-    with_socket(stream, |socket| wait_unheard(socket, time))
+    with_socket(stream, |socket| set_user_timeout(socket, time))
 }
 
 /// Discards unacknowledged data when the stream is dropped, instead of retransmitting it. In the simulated network,
@@ -122,13 +122,13 @@ fn is_read_closed(ready: impl Future<Output = io::Result<Ready>>) -> bool {
 }
 
 #[cfg(target_os = "linux")]
-fn wait_unheard(socket: &SockRef<'_>, time: Duration) -> io::Result<()> {
+fn set_user_timeout(socket: &SockRef<'_>, time: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(time))
 }
 
 /// Other systems keep their default timeout.
 #[cfg(not(target_os = "linux"))]
-fn wait_unheard(_socket: &SockRef<'_>, _time: Duration) -> io::Result<()> {
+fn set_user_timeout(_socket: &SockRef<'_>, _time: Duration) -> io::Result<()> {
     Ok(())
 }
 
@@ -209,7 +209,7 @@ mod tests {
         let address = listener.local_addr().expect("bound above");
         let stream = std::net::TcpStream::connect(address).expect("listened above");
         let (socket, time) = (SockRef::from(&stream), Duration::from_secs(5));
-        wait_unheard(&socket, time).expect("open");
+        set_user_timeout(&socket, time).expect("open");
         assert_eq!(socket.tcp_user_timeout().expect("open"), Some(time));
     }
 }

@@ -10,7 +10,7 @@ const FIRST_MS: u64 = 50;
 const LONGEST_MS: u64 = 2_000;
 
 /// A connection that lasts this long resets the backoff.
-const GOOD_MS: u64 = 1_000;
+const RESET_AFTER_MS: u64 = 1_000;
 
 /// The waits between the dials of one link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Backoff {
             .connected
             .take()
             .map(|since| now.0.saturating_sub(since.0));
-        if lived_ms.is_some_and(|lived_ms| lived_ms >= GOOD_MS) {
+        if lived_ms.is_some_and(|lived_ms| lived_ms >= RESET_AFTER_MS) {
             self.failures = 0;
         }
         let doubled = FIRST_MS.saturating_mul(1 << self.failures.min(16));

@@ -52,12 +52,12 @@ pub fn encode_long(
 
 /// A frame that is being reassembled.
 #[derive(Debug, Default)]
-pub(super) struct Long {
+pub(super) struct Reassembly {
     bytes: Vec<u8>,
     left: usize,
 }
 
-impl Long {
+impl Reassembly {
     /// Are more chunks to come?
     pub(super) fn is_open(&self) -> bool {
         self.left > 0

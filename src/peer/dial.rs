@@ -27,7 +27,7 @@ pub(crate) const BOOTSTRAP: u16 = u16::MAX - 1;
 /// The failure detector depends on these connections. TCP retransmits with exponential backoff, so after a network
 /// partition they could stay silent for as long as the partition lasted. Other classes have no such timeout: it also
 /// closes a connection whose reader is merely busy, and that work would then be sent again.
-const CONTROL_UNHEARD: Duration = Duration::from_secs(5);
+const CONTROL_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why dialling failed. Nothing but the handshake was sent.
 #[derive(Debug, thiserror::Error)]
@@ -142,7 +142,7 @@ async fn connect_plain(address: &str) -> Result<Stream, DialError> {
 async fn open(address: &str, secrets: &Secrets, class: Class) -> Result<Stream, DialError> {
     let stream = connect(address, secrets).await?;
     if class == Class::Control {
-        end_when_unheard(&stream, CONTROL_UNHEARD)?;
+        end_when_unheard(&stream, CONTROL_ACK_TIMEOUT)?;
     }
     Ok(stream)
 }

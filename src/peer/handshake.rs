@@ -24,7 +24,7 @@ use thiserror::Error;
 
 use super::dial::BOOTSTRAP;
 use super::hello::{
-    HELLO_BYTES, Hello, Nonce, PROOF_BYTES, Speaker, Versions, WELCOME_BYTES, Welcome,
+    HELLO_BYTES, Hello, Identity, Nonce, PROOF_BYTES, Versions, WELCOME_BYTES, Welcome,
     hello_may_follow, sealed, split,
 };
 use super::kind::Class;
@@ -126,7 +126,7 @@ pub enum Refusal {
 #[derive(Debug)]
 pub struct Dialer {
     secrets: Secrets,
-    speaker: Speaker,
+    identity: Identity,
     class: Class,
     worker: u16,
     hello: [u8; HELLO_BYTES],
@@ -135,18 +135,18 @@ pub struct Dialer {
 impl Dialer {
     /// Starts a handshake. The caller must send [`hello`](Self::hello) next.
     pub fn new(local: Local, class: Class, worker: u16, nonce: Nonce) -> Self {
-        let speaker = speaker_of(&local, nonce);
+        let identity = identity_of(&local, nonce);
         let fields = Hello {
             class: class.byte(),
             worker,
-            speaker,
+            identity,
         }
         .encode();
         let tag = local.secrets.prove(Role::Hello, &[&fields]);
         let hello = sealed(fields, &tag);
         Self {
             secrets: local.secrets,
-            speaker,
+            identity,
             class,
             worker,
             hello,
@@ -168,15 +168,15 @@ impl Dialer {
         if !secrets.verify(Role::Acceptor, &[&self.hello, fields], tag) {
             return Err(Refusal::WrongSecret);
         }
-        let Welcome { version, speaker } =
+        let Welcome { version, identity } =
             Welcome::decode(fields).map_err(|_| Refusal::Stranger)?;
-        let theirs = speaker.versions;
-        let ours = self.speaker.versions;
+        let theirs = identity.versions;
+        let ours = self.identity.versions;
         if ours.agreed(theirs) != Some(version) {
             return Err(Refusal::NoCommonVersion { theirs, ours });
         }
-        let cluster = admitted(&self.speaker, &speaker, self.class, self.worker)?;
-        let established = established(&speaker, version, self.class, self.worker, cluster);
+        let cluster = admitted(&self.identity, &identity, self.class, self.worker)?;
+        let established = established(&identity, version, self.class, self.worker, cluster);
         let proof = secrets.prove(Role::Dialer, &[&self.hello, welcome]);
         Ok((established, proof))
     }
@@ -208,25 +208,25 @@ impl Acceptor {
         let Hello {
             class,
             worker,
-            speaker,
+            identity,
         } = Hello::decode(fields).map_err(|_| Refusal::Stranger)?;
-        let theirs = speaker.versions;
+        let theirs = identity.versions;
         let ours = local.versions;
         let version = ours
             .agreed(theirs)
             .ok_or(Refusal::NoCommonVersion { theirs, ours })?;
         let class = Class::of_byte(class).ok_or(Refusal::UnknownClass(class))?;
-        let our_speaker = speaker_of(local, nonce);
-        let cluster = admitted(&our_speaker, &speaker, class, worker)?;
+        let our_identity = identity_of(local, nonce);
+        let cluster = admitted(&our_identity, &identity, class, worker)?;
         let fields = Welcome {
             version,
-            speaker: our_speaker,
+            identity: our_identity,
         }
         .encode();
         let tag = local.secrets.prove(Role::Acceptor, &[hello, &fields]);
         Ok(Self {
             secrets: local.secrets.clone(),
-            established: established(&speaker, version, class, worker, cluster),
+            established: established(&identity, version, class, worker, cluster),
             hello: *hello,
             welcome: sealed(fields, &tag),
         })
@@ -255,8 +255,8 @@ impl Acceptor {
     }
 }
 
-fn speaker_of(local: &Local, nonce: Nonce) -> Speaker {
-    Speaker {
+fn identity_of(local: &Local, nonce: Nonce) -> Identity {
+    Identity {
         versions: local.versions,
         node: local.node,
         actor: local.actor,
@@ -267,28 +267,28 @@ fn speaker_of(local: &Local, nonce: Nonce) -> Speaker {
 }
 
 fn established(
-    speaker: &Speaker,
+    identity: &Identity,
     version: u8,
     class: Class,
     worker: u16,
     cluster: ClusterId,
 ) -> Established {
     Established {
-        peer: speaker.node,
-        actor: speaker.actor,
+        peer: identity.node,
+        actor: identity.actor,
         version,
         class,
         worker,
-        peer_hlc: speaker.hlc,
+        peer_hlc: identity.hlc,
         cluster,
-        peer_belongs: speaker.cluster.is_some(),
+        peer_belongs: identity.cluster.is_some(),
     }
 }
 
 /// Decides whether `local` may connect with `peer`, and returns the connection's cluster.
 fn admitted(
-    local: &Speaker,
-    peer: &Speaker,
+    local: &Identity,
+    peer: &Identity,
     class: Class,
     worker: u16,
 ) -> Result<ClusterId, Refusal> {

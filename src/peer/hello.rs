@@ -52,7 +52,7 @@ pub fn hello_may_follow(so_far: &[u8]) -> bool {
 
 /// The sender's identity, as the hello and the welcome carry it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Speaker {
+pub(super) struct Identity {
     pub(super) versions: Versions,
     pub(super) node: NodeId,
     pub(super) actor: Actor,
@@ -62,7 +62,7 @@ pub(super) struct Speaker {
     pub(super) nonce: Nonce,
 }
 
-impl Speaker {
+impl Identity {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.node.0.to_le_bytes());
         out.extend_from_slice(&self.actor.0.to_le_bytes());
@@ -96,17 +96,17 @@ impl Speaker {
 pub(super) struct Hello {
     pub(super) class: u8,
     pub(super) worker: u16,
-    pub(super) speaker: Speaker,
+    pub(super) identity: Identity,
 }
 
 impl Hello {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Versions { min, max } = self.speaker.versions;
+        let Versions { min, max } = self.identity.versions;
         let mut fields = Vec::with_capacity(HELLO_BYTES);
         fields.extend_from_slice(&MAGIC);
         fields.extend_from_slice(&[min, max, self.class, NO_FEATURES]);
         fields.extend_from_slice(&self.worker.to_le_bytes());
-        self.speaker.put(&mut fields);
+        self.identity.put(&mut fields);
         fields
     }
 
@@ -116,11 +116,11 @@ impl Hello {
         reader.bytes(MAGIC.len() as u64)?;
         let [min, max, class, _features] = four(&mut reader)?;
         let worker = u16::from_le_bytes([reader.byte()?, reader.byte()?]);
-        let speaker = Speaker::read(&mut reader, Versions { min, max })?;
+        let identity = Identity::read(&mut reader, Versions { min, max })?;
         Ok(Self {
             class,
             worker,
-            speaker,
+            identity,
         })
     }
 }
@@ -130,15 +130,15 @@ impl Hello {
 pub(super) struct Welcome {
     /// The version agreed.
     pub(super) version: u8,
-    pub(super) speaker: Speaker,
+    pub(super) identity: Identity,
 }
 
 impl Welcome {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Versions { min, max } = self.speaker.versions;
+        let Versions { min, max } = self.identity.versions;
         let mut fields = Vec::with_capacity(WELCOME_BYTES);
         fields.extend_from_slice(&[self.version, min, max, NO_FEATURES]);
-        self.speaker.put(&mut fields);
+        self.identity.put(&mut fields);
         fields
     }
 
@@ -146,8 +146,8 @@ impl Welcome {
     pub(super) fn decode(fields: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(fields);
         let [version, min, max, _features] = four(&mut reader)?;
-        let speaker = Speaker::read(&mut reader, Versions { min, max })?;
-        Ok(Self { version, speaker })
+        let identity = Identity::read(&mut reader, Versions { min, max })?;
+        Ok(Self { version, identity })
     }
 }
 

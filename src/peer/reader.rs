@@ -1,7 +1,7 @@
 //! Splits a byte stream into frames, and reassembles chunked ones. It does no I/O: the caller appends to the buffer.
 //! The buffer holds at most one frame plus one read.
 
-use super::chunk::Long;
+use super::chunk::Reassembly;
 use super::frame::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES, Parsed, Unparsed, open, parse};
 use super::kind::FrameKind;
 use crate::types::ClusterId;
@@ -21,7 +21,7 @@ pub struct FrameReader {
     /// Bytes that the next frame needs, as far as is known.
     needed: usize,
     cluster: ClusterId,
-    long: Long,
+    long: Reassembly,
 }
 
 impl FrameReader {
@@ -32,7 +32,7 @@ impl FrameReader {
             taken: 0,
             needed: HEADER_BYTES,
             cluster,
-            long: Long::default(),
+            long: Reassembly::default(),
         }
     }
 

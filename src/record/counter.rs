@@ -87,13 +87,13 @@ impl Counts {
 
 /// A run that contributes to the sum, with the latest note on it.
 #[derive(Clone, Copy)]
-struct Standing<'v> {
+struct ActiveRun<'v> {
     version: &'v Version,
     run: Run,
     seen: Option<Seen>,
 }
 
-impl Standing<'_> {
+impl ActiveRun<'_> {
     /// The run's total, including the part that a note covers.
     fn amount(&self, kind: Kind) -> Number {
         let from = Number::from_bits(kind, self.run.from);
@@ -120,7 +120,7 @@ impl Standing<'_> {
 }
 
 /// The latest version of each run, except for runs that a note covers entirely.
-fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
+fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
     let seen = || {
         versions
             .iter()
@@ -145,7 +145,7 @@ fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
         if versions.iter().any(goes_on) || seen.is_some_and(|seen| seen.dot >= version.dot) {
             continue;
         }
-        found.push(Standing { version, run, seen });
+        found.push(ActiveRun { version, run, seen });
     }
     found
 }
@@ -155,7 +155,7 @@ fn standing(versions: &[Version]) -> SmallVec<[Standing<'_>; 2]> {
 pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) -> Versions {
     let counting = without_hidden_sums(kind, versions, actors);
     let versions = counting.as_deref().unwrap_or(versions);
-    let mut runs = standing(versions);
+    let mut runs = active_runs(versions);
     if kind != Kind::String {
         // Every node must use the same order. It affects a sum of doubles, and which run a removed element restarts
         // from.
@@ -247,7 +247,7 @@ pub(super) fn noted(
     }
     let of = |version: &Version| {
         let run = version.counts.run?;
-        let one = Standing {
+        let one = ActiveRun {
             version,
             run,
             seen: None,

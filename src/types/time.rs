@@ -24,12 +24,12 @@ impl fmt::Display for WallMs {
 /// last day of its year. The calendar repeats every 400 years, or 146,097 days.
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
-    let (ages, day) = (days / 146_097, days % 146_097);
+    let (eras, day) = (days / 146_097, days % 146_097);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;
     (
-        400 * ages + year + u64::from(month > 9),
+        400 * eras + year + u64::from(month > 9),
         (month + 2) % 12 + 1,
         day - (153 * month + 2) / 5 + 1,
     )

@@ -107,15 +107,15 @@ impl History {
         if is_planted(Wrong::HistoryIsFlat) {
             from = Hlc(0);
         }
-        if from <= to && !self.lengthen(actor, from, to) {
+        if from <= to && !self.extend_last(actor, from, to) {
             self.insert_among(actor, from, to);
         }
     }
 
     #[inline(never)]
     fn insert_among(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) {
-        let is_behind = |last: &Span| (last.actor, above(last.to)) < (actor, from);
-        if self.spans.last().is_none_or(is_behind) {
+        let follows_last = |last: &Span| (last.actor, above(last.to)) < (actor, from);
+        if self.spans.last().is_none_or(follows_last) {
             // Decoding a history takes this path.
             return self.spans.push(Span { actor, from, to });
         }
@@ -143,7 +143,7 @@ impl History {
     /// Extends the actor's last interval, if the new one starts inside it or directly after it. Otherwise returns
     /// false.
     #[inline]
-    fn lengthen(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) -> bool {
+    fn extend_last(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) -> bool {
         let after = self.spans.partition_point(|span| span.actor <= actor);
         let last = after.checked_sub(1).and_then(|at| self.spans.get_mut(at));
         let fits =

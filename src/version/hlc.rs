@@ -45,8 +45,8 @@ pub fn observed(
         return Ok(last);
     }
     let ours = last.wall().0;
-    let stands = ours.saturating_sub(wall.0) > max_skew_ms;
-    let now = if stands { ours } else { wall.0 };
+    let is_stalled = ours.saturating_sub(wall.0) > max_skew_ms;
+    let now = if is_stalled { ours } else { wall.0 };
     let ahead_ms = remote.wall().0.saturating_sub(now);
     if ahead_ms > max_skew_ms {
         return Err(SkewTooLarge {

@@ -14,7 +14,7 @@ const VALUES_MAX: usize = 4;
 const BYTES_MAX: usize = 3_000;
 
 /// The number of runs to check for merging, starting with the run before a change.
-const JOINED_WITHIN: usize = 5;
+const MERGE_WINDOW: usize = 5;
 
 struct Run {
     value: u8,
@@ -118,7 +118,7 @@ pub(super) fn raise(bytes: &mut Vec<u8>, index: usize, value: u8) -> Result<Rais
 
 /// Merges adjacent runs of the same value, if the result fits one run.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
-    for _ in 0..JOINED_WITHIN {
+    for _ in 0..MERGE_WINDOW {
         let Some(one) = run(bytes, at) else {
             return;
         };

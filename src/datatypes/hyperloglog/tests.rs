@@ -104,7 +104,9 @@ proptest! {
 
     /// Replicas need these laws to converge.
     #[test]
-    fn union_is_commutative_associative_and_idempotent(sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800))) {
+    fn union_is_commutative_associative_and_idempotent(
+        sets in prop::array::uniform3(prop::collection::vec(0_u16..5_000, 0..800)),
+    ) {
         let [a, b, c] = sets.map(|set| of(set.iter().map(u16::to_string)).bytes);
         let union = |values: &[&[u8]]| united(values).expect("all values are valid");
         let all = union(&[&a, &b, &c]);

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::Item;
 use super::leaf::Leaf;
 use super::node::Node;
-use super::search::Sought;
+use super::search::Search;
 use crate::types::{fetch, fetch_all};
 
 /// See [`Ordered::glance`](super::Ordered::glance).
@@ -18,32 +18,32 @@ pub(super) fn glance<T: Item>(
     is_going: bool,
     mut found: impl FnMut(&T),
 ) {
-    let all = prefixes.map(|prefix| (Sought::new(prefix, b""), root));
+    let all = prefixes.map(|prefix| (Search::new(prefix, b""), root));
     let mut all: SmallVec<[_; 32]> = all.collect();
     while let Some((_, Node::Inner(first))) = all.first() {
         // Higher nodes are few, and probably cached.
         if matches!(first.children.first(), Some(Node::Leaf(_))) {
             fetch_inner(&all);
         }
-        for (sought, node) in &mut all {
+        for (target, node) in &mut all {
             if let Node::Inner(inner) = node {
                 let child = inner
                     .children
-                    .get(sought.enter_by_prefix(&inner.separators));
+                    .get(target.enter_by_prefix(&inner.separators));
                 *node = child.unwrap_or(node);
                 fetch(*node);
             }
         }
     }
-    let leaves = all.iter().filter_map(|(sought, node)| match node {
-        Node::Leaf(items) => Some((sought, items)),
+    let leaves = all.iter().filter_map(|(target, node)| match node {
+        Node::Leaf(items) => Some((target, items)),
         Node::Inner(_) => None,
     });
-    for (sought, items) in leaves.clone() {
-        fetch_places(items, sought.nearby(items.len()));
+    for (target, items) in leaves.clone() {
+        fetch_places(items, target.nearby(items.len()));
     }
-    for (sought, items) in leaves {
-        let place = sought.by_prefix(items);
+    for (target, items) in leaves {
+        let place = target.by_prefix(items);
         if let Some(item) = place.ok().and_then(|at| items.get(at)) {
             found(item);
         }
@@ -55,7 +55,7 @@ pub(super) fn glance<T: Item>(
     }
 }
 
-fn fetch_inner<T>(all: &[(Sought<'_>, &Node<T>)]) {
+fn fetch_inner<T>(all: &[(Search<'_>, &Node<T>)]) {
     let inner = all.iter().filter_map(|(_, node)| match node {
         Node::Inner(inner) => Some(&**inner),
         Node::Leaf(_) => None,

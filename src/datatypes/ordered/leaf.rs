@@ -30,10 +30,10 @@ pub(super) fn put<T>(items: &mut Leaf<T>, at: usize, item: T) {
 pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
     const MIDDLE: usize = LEAF_MAX / 2;
     if at == items.len() {
-        return begun(item);
+        return new_end_leaf(item);
     }
     if at == 0 {
-        return std::mem::replace(items, begun(item));
+        return std::mem::replace(items, new_end_leaf(item));
     }
     // Allocate the full capacity now. In a large tree, the leaf would seldom be cached when it had to grow.
     let mut right = Leaf::with_capacity(LEAF_MAX);
@@ -46,7 +46,7 @@ pub(super) fn split<T>(items: &mut Leaf<T>, at: usize, item: T) -> Leaf<T> {
 }
 
 /// Starts a leaf with full capacity, since further pushes will probably fill it.
-fn begun<T>(item: T) -> Leaf<T> {
+fn new_end_leaf<T>(item: T) -> Leaf<T> {
     let mut items = Leaf::with_capacity(LEAF_MAX);
     items.push_back(item);
     items

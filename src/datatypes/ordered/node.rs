@@ -2,7 +2,7 @@
 
 use super::Item;
 use super::leaf::{self, LEAF_MAX, Leaf};
-use super::search::Sought;
+use super::search::Search;
 use super::separators::{Separator, Separators};
 
 /// The most children of an inner node. A million items need four levels.
@@ -151,15 +151,15 @@ impl<T: Item> Node<T> {
         }));
     }
 
-    pub(super) fn remove(&mut self, mut sought: Sought<'_>) -> Option<T> {
+    pub(super) fn remove(&mut self, mut target: Search<'_>) -> Option<T> {
         match self {
             Self::Leaf(items) => {
-                let at = sought.among(items).ok()?;
+                let at = target.find_in_leaf(items).ok()?;
                 leaf::take(items, at)
             }
             Self::Inner(inner) => {
-                let at = sought.enter(&inner.separators);
-                let removed = inner.children.get_mut(at)?.remove(sought)?;
+                let at = target.enter(&inner.separators);
+                let removed = inner.children.get_mut(at)?.remove(target)?;
                 inner.shrunk(at);
                 Some(removed)
             }
@@ -180,7 +180,7 @@ impl<T: Item> Node<T> {
     }
 
     /// Replaces a root that has one child with that child.
-    pub(super) fn lower(&mut self) {
+    pub(super) fn collapse_root(&mut self) {
         while let Self::Inner(inner) = self
             && inner.children.len() == 1
             && let Some(only) = inner.children.pop()

@@ -31,7 +31,7 @@ pub struct Spot {
 
 /// A search target, with the prefix bounds of the subtree being searched.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sought<'n> {
+pub(super) struct Search<'n> {
     prefix: u64,
     name: &'n [u8],
     from: u64,
@@ -40,7 +40,7 @@ pub(super) struct Sought<'n> {
     at_end: bool,
 }
 
-impl<'n> Sought<'n> {
+impl<'n> Search<'n> {
     /// Starts a search of an entire set.
     pub(super) fn new(prefix: u64, name: &'n [u8]) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl<'n> Sought<'n> {
         loop {
             match node {
                 Node::Leaf(items) => {
-                    let (at, has_room) = (self.among(items), items.len() < LEAF_MAX);
+                    let (at, has_room) = (self.find_in_leaf(items), items.len() < LEAF_MAX);
                     return Spot { path, at, has_room };
                 }
                 Node::Inner(inner) => {
@@ -98,7 +98,7 @@ impl<'n> Sought<'n> {
 
     /// Searches a leaf by prefix and name.
     #[inline]
-    pub(super) fn among<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
+    pub(super) fn find_in_leaf<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
         let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
         match items.get(at).filter(|item| item.prefix() == self.prefix) {
             Some(item) if item.name() == self.name => Ok(at),

@@ -49,8 +49,8 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
     // Prefetching accepts any prefix, and reports only items that exist.
     let prefixes = model.iter().map(|word| word.prefix);
     let there: std::collections::BTreeSet<u64> = prefixes.collect();
-    let sought = (0..200).chain([u64::MAX]);
-    set.glance(sought, true, |found| assert!(there.contains(&found.prefix)));
+    let target = (0..200).chain([u64::MAX]);
+    set.glance(target, true, |found| assert!(there.contains(&found.prefix)));
     assert_eq!((set.first(), set.last()), (model.first(), model.last()));
 }
 

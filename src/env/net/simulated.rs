@@ -108,7 +108,7 @@ pub struct Network {
     /// Packet loss, in percent.
     losses: BTreeMap<(Host, Host), usize>,
     usual: Delay,
-    chance: Sampler,
+    rng: Sampler,
     /// A running hash of all that was delivered, and when.
     trace: u64,
     delivered: u64,
@@ -132,7 +132,7 @@ pub fn install(seed: u64, usual: Delay) {
         delays: BTreeMap::new(),
         losses: BTreeMap::new(),
         usual,
-        chance: Sampler::seeded(seed),
+        rng: Sampler::seeded(seed),
         trace: 0,
         delivered: 0,
     };
@@ -176,7 +176,7 @@ impl Network {
 
     fn delay(&mut self, from: Host, to: Host) -> u64 {
         let delay = self.delays.get(&(from, to)).unwrap_or(&self.usual);
-        delay.least_ms + self.chance.below(delay.more_ms as usize + 1) as u64
+        delay.least_ms + self.rng.below(delay.more_ms as usize + 1) as u64
     }
 
     fn passes(&self, from: Host, to: Host) -> bool {
@@ -339,7 +339,7 @@ impl Network {
         }
     }
 
-    fn meet(&mut self, from: Host, address: &str) -> Option<(End, Option<Waker>)> {
+    fn establish(&mut self, from: Host, address: &str) -> Option<(End, Option<Waker>)> {
         let host = self.listening.get(address)?.host;
         let id = self.number();
         let connection = Connection {

@@ -10,7 +10,7 @@ const MESSAGES: &str = include_str!("../../../tests/fixtures/peer_v1_handshake.h
 const DIALER_NONCE: Nonce = nonce(0xd1);
 const ACCEPTOR_NONCE: Nonce = nonce(0xac);
 
-fn shaken(
+fn run_handshake(
     dialer: Local,
     acceptor: &Local,
     class: Class,
@@ -38,7 +38,7 @@ fn the_messages_are_frozen() {
 #[test]
 fn each_side_learns_who_the_other_is() {
     let (at_dialer, at_acceptor) =
-        shaken(dialing(), &accepting(), Class::Bulk).expect("both are good");
+        run_handshake(dialing(), &accepting(), Class::Bulk).expect("both are good");
     let expected = Established {
         peer: accepting().node,
         actor: accepting().actor,
@@ -63,7 +63,7 @@ fn each_side_learns_who_the_other_is() {
 fn a_wrong_secret_is_rejected() {
     for wrong in [&b"correct horsf"[..], b"", b"correct horse "] {
         let stranger = with_secret(dialing(), wrong, None);
-        let refused = shaken(stranger, &accepting(), Class::Stream);
+        let refused = run_handshake(stranger, &accepting(), Class::Stream);
         assert_eq!(refused, Err(Refusal::WrongSecret));
     }
 }
@@ -98,14 +98,14 @@ fn a_secret_is_rotated_without_a_refusal() {
         for (dialer, acceptor) in [(pair[0], pair[1]), (pair[1], pair[0])] {
             let dialer = with_secret(dialing(), dialer.0, dialer.1);
             let acceptor = with_secret(accepting(), acceptor.0, acceptor.1);
-            assert!(shaken(dialer, &acceptor, Class::Stream).is_ok());
+            assert!(run_handshake(dialer, &acceptor, Class::Stream).is_ok());
         }
     }
     // Skipping stages breaks the procedure, and the handshake fails.
     let late = with_secret(dialing(), b"old", None);
     let early = with_secret(accepting(), b"new", None);
     assert_eq!(
-        shaken(late, &early, Class::Stream),
+        run_handshake(late, &early, Class::Stream),
         Err(Refusal::WrongSecret)
     );
 }
@@ -117,7 +117,7 @@ fn a_node_of_another_cluster_is_refused_by_either_side() {
         cluster: Some(other),
         ..dialing()
     };
-    let refused = shaken(foreign, &accepting(), Class::Stream);
+    let refused = run_handshake(foreign, &accepting(), Class::Stream);
     let node = dialing().node;
     let error = Refusal::OtherCluster {
         node,
@@ -133,29 +133,29 @@ fn a_node_without_a_cluster_may_ask_to_join_and_no_more() {
         ..local
     };
     let (at_dialer, at_acceptor) =
-        shaken(outside(dialing()), &accepting(), Class::Control).expect("it asks to join");
+        run_handshake(outside(dialing()), &accepting(), Class::Control).expect("it asks to join");
     assert_eq!((at_dialer.cluster, at_dialer.peer_belongs), (CLUSTER, true));
     assert_eq!(
         (at_acceptor.cluster, at_acceptor.peer_belongs),
         (CLUSTER, false)
     );
     // A member may dial a node that is waiting to join.
-    assert!(shaken(dialing(), &outside(accepting()), Class::Control).is_ok());
+    assert!(run_handshake(dialing(), &outside(accepting()), Class::Control).is_ok());
     let node = dialing().node;
     let class = Class::Stream;
     assert_eq!(
-        shaken(outside(dialing()), &accepting(), class),
+        run_handshake(outside(dialing()), &accepting(), class),
         Err(Refusal::Outsider { node, class })
     );
     assert_eq!(
-        shaken(outside(dialing()), &outside(accepting()), Class::Control),
+        run_handshake(outside(dialing()), &outside(accepting()), Class::Control),
         Err(Refusal::NoCluster(node))
     );
 }
 
 #[test]
 fn another_process_with_the_same_node_id_is_rejected() {
-    let refused = shaken(accepting(), &accepting(), Class::Stream);
+    let refused = run_handshake(accepting(), &accepting(), Class::Stream);
     assert_eq!(refused, Err(Refusal::SameNode(accepting().node)));
 }
 

@@ -43,7 +43,7 @@ async fn dialed(address: &str, local: Local) -> Result<(Stream, Established), Di
 }
 
 /// Reads until the other side closes the connection.
-async fn heard(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
+async fn read_until_closed(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut heard = Vec::new();
     // Treat a reset as a close. It means that the other side left bytes unread.
     let _ = stream.read_to_end(&mut heard).await;
@@ -119,7 +119,7 @@ fn the_dialer_sends_no_proof_to_an_impostor() {
                 .write_all(&[1; WELCOME_BYTES])
                 .await
                 .expect("it is open");
-            heard(&mut stream).await
+            read_until_closed(&mut stream).await
         });
         let refused = dialed(&address, dialing()).await;
         let wrong = Refusal::WrongSecret;
@@ -144,7 +144,7 @@ fn another_protocol_is_dropped_at_once_without_a_reply() {
         for word in words {
             let mut stream = TcpStream::connect(&address).await.expect("it listens");
             stream.write_all(word).await.expect("it is open");
-            let heard = timeout(SECOND, heard(&mut stream)).await;
+            let heard = timeout(SECOND, read_until_closed(&mut stream)).await;
             assert_eq!(heard.expect("closed at once"), b"", "{word:?}");
         }
         assert!(proven.try_recv().is_err());
@@ -166,7 +166,7 @@ fn a_hello_with_a_wrong_secret_gets_no_reply() {
                 .write_all(&[0; PROOF_BYTES])
                 .await
                 .expect("it is open");
-            lengths.push(heard(&mut stream).await.len());
+            lengths.push(read_until_closed(&mut stream).await.len());
         }
         assert_eq!(lengths[0], 0);
         // A close with unread bytes may discard the welcome. Nothing more is ever sent.
@@ -189,7 +189,7 @@ fn a_slow_handshake_times_out() {
                 }
                 crate::env::clock::sleep(Duration::from_millis(30)).await;
             }
-            heard(&mut slow).await
+            read_until_closed(&mut slow).await
         });
         let error = accept(stream, &accepting(), limit).await;
         assert!(

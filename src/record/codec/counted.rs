@@ -51,7 +51,7 @@ pub struct Below {
 }
 
 /// The tick after `hlc`.
-fn behind(hlc: Hlc) -> Hlc {
+fn next_tick(hlc: Hlc) -> Hlc {
     Hlc(hlc.0.saturating_add(1))
 }
 
@@ -63,7 +63,7 @@ impl Counted {
 
     /// The default stamp, which the encoding omits. It is the base value's own time, or 0 (below all values) if EXPIRE
     /// created the base value after the run began.
-    fn usual_stamp(&self, below: Below) -> Hlc {
+    fn default_stamp(&self, below: Below) -> Hlc {
         if below.hlc < self.began {
             below.hlc
         } else {
@@ -77,10 +77,10 @@ impl Counted {
     fn fields(&self, expiry: Option<WallMs>) -> (u8, [Option<u64>; 5]) {
         let follows = self
             .below
-            .is_some_and(|below| self.began == behind(below.hlc));
+            .is_some_and(|below| self.began == next_tick(below.hlc));
         let stamp = self
             .below
-            .filter(|below| below.stamp != self.usual_stamp(*below));
+            .filter(|below| below.stamp != self.default_stamp(*below));
         let fields = [
             expiry.map(|at| at.0),
             self.first().map(|first| first.0),
@@ -166,19 +166,19 @@ pub(super) fn peek(flags: u8, rest: &[u8]) -> Result<Peek<'_>, CodecError> {
     };
     if let Some(hlc) = below {
         if flags & FOLLOWS != 0 {
-            counted.began = behind(hlc);
+            counted.began = next_tick(hlc);
         }
         let mut below = Below { hlc, stamp: hlc };
-        below.stamp = stamp.map_or(counted.usual_stamp(below), Hlc);
+        below.stamp = stamp.map_or(counted.default_stamp(below), Hlc);
         counted.below = Some(below);
     }
-    let is_one_spelling = counted.fields(expiry).0 == flags;
+    let is_canonical = counted.fields(expiry).0 == flags;
     let is_possible = match first {
         Some(first) => first < dot.hlc,
         None => expiry.is_none() && counted.from == 0,
     };
     let is_number = parse_integer(rest).is_ok();
-    if !is_one_spelling || !is_possible || !is_number || counted.began > last {
+    if !is_canonical || !is_possible || !is_number || counted.began > last {
         return Err(CodecError::NotCanonical);
     }
     Ok(Peek::Simple(Simple {

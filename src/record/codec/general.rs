@@ -145,7 +145,7 @@ pub(super) fn plain(bytes: &[u8]) -> Result<Option<Plain<'_>>, CodecError> {
 
 /// Reads the dot of a plain record, skipping the history. Returns `None` for any other record.
 pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
-    const TELLING: u8 = EXPIRY | TOMBSTONE | STAMP;
+    const PLAIN_FLAGS: u8 = EXPIRY | TOMBSTONE | STAMP;
     let mut reader = Reader::new(bytes);
     if reader.bytes(2).ok()? != [FORMAT, 0] {
         return None;
@@ -154,7 +154,7 @@ pub(super) fn plain_dot(bytes: &[u8]) -> Option<Dot> {
         reader.varint().ok()?;
         reader.intervals(|_| {}).ok()?;
     }
-    if reader.bytes(4).ok()? != ONE_STRING || reader.byte().ok()? & !TELLING != 0 {
+    if reader.bytes(4).ok()? != ONE_STRING || reader.byte().ok()? & !PLAIN_FLAGS != 0 {
         return None;
     }
     let actor = decode_actor(&mut reader).ok()?;

@@ -10,7 +10,7 @@ impl Collection {
     /// The context for a reader of the entire collection: the clock, plus the floor up to the live dots.
     pub fn context(&self, floor: &Floor) -> History {
         let mut context = self.clock.clone();
-        self.digest.vouched(floor, &mut context);
+        self.digest.add_floor_to(floor, &mut context);
         context
     }
 
@@ -43,7 +43,10 @@ impl Collection {
     /// The elements that have siblings. Scans the entire collection.
     pub fn divided(&self) -> impl Iterator<Item = Cell> + '_ {
         self.trees().iter().flat_map(|part| {
-            let divided = part.elements.iter().filter(|element| element.is_divided());
+            let divided = part
+                .elements
+                .iter()
+                .filter(|element| element.has_siblings());
             divided.map(|element| self.cell(part.kind, element.element()))
         })
     }

@@ -23,7 +23,7 @@ use crate::version::{ActorTable, Dot, Floor, History, Interval, Mint};
 const FORMAT: u8 = 1;
 
 /// All past and future dots of an actor.
-const EVER: Interval = Interval {
+const ALL_TIME: Interval = Interval {
     from: Hlc(0),
     to: Hlc(u64::MAX),
 };
@@ -62,7 +62,7 @@ impl Collection {
         dots.for_each(known);
         let shown = cell.winner(actors).map(|shown| (shown.expiry, shown.stamp));
         let mut seen = vec![FORMAT];
-        let after = Interval { from, ..EVER };
+        let after = Interval { from, ..ALL_TIME };
         put_actor(&mut seen, mint.dot.actor, &[after], actors);
         let seen = Bytes::from(seen);
         let mut versions = cell.versions.clone();
@@ -94,17 +94,17 @@ impl Collection {
         let Some(cell) = self.deadline_cell() else {
             return false;
         };
-        let rules_me = |version: &Version| {
+        let covers_me = |version: &Version| {
             version.dot.actor == me || version.value.as_ref().is_none_or(Bytes::is_empty)
         };
-        !cell.versions.iter().any(rules_me)
+        !cell.versions.iter().any(covers_me)
     }
 
     /// Encodes the dots that a new deadline covers: all local cells, and all future writes by `me`.
     pub fn seen(&self, me: ActorIndex, floor: &Floor, actors: &ActorTable) -> Bytes {
         let mut seen = self.clock.clone();
-        self.digest.vouched(floor, &mut seen);
-        seen.insert(me, EVER);
+        self.digest.add_floor_to(floor, &mut seen);
+        seen.insert(me, ALL_TIME);
         let mut bytes = vec![FORMAT];
         let mut intervals: SmallVec<[Interval; 2]> = SmallVec::new();
         let mut all = seen.iter().peekable();
@@ -123,32 +123,34 @@ impl Collection {
 
     /// The dots that the deadline covers, or `None` if it covers the entire collection. Among concurrent deadlines, the
     /// winner applies to the union of their dots.
-    fn ruled_part(&self, actors: &ActorTable) -> Option<History> {
-        let mut ruled = History::default();
+    fn covered_dots(&self, actors: &ActorTable) -> Option<History> {
+        let mut covered = History::default();
         for version in self.deadline_cell().iter().flat_map(|cell| &cell.versions) {
             let value = version.value.as_deref().unwrap_or_default();
             // An empty value covers everything, and so does an unknown format from a later release.
-            if value.first() != Some(&FORMAT) || take_seen(value, actors, &mut ruled).is_err() {
+            if value.first() != Some(&FORMAT)
+                || decode_covered(value, actors, &mut covered).is_err()
+            {
                 return None;
             }
         }
-        (!self.digest.is_within(&ruled)).then_some(ruled)
+        (!self.digest.is_within(&covered)).then_some(covered)
     }
 
     /// Whether some elements may survive the deadline.
     pub fn is_ruled_in_part(&self, actors: &ActorTable) -> bool {
-        self.ruled_part(actors).is_some()
+        self.covered_dots(actors).is_some()
     }
 
     /// The record that remains after expiry: the clock, and the versions that the deadline does not cover.
     pub fn past_deadline(&self, actors: &ActorTable) -> Record {
-        let Some(ruled) = self.ruled_part(actors) else {
+        let Some(covered) = self.covered_dots(actors) else {
             return self.without_parts();
         };
         let (history, mut cells) = self.record().into_parts();
         cells.retain(|cell| cell.kind != Kind::Deadline);
         for cell in cells.iter_mut().filter(|cell| !super::is_single(cell.kind)) {
-            cell.versions.retain(|version| !ruled.covers(version.dot));
+            cell.versions.retain(|version| !covered.covers(version.dot));
         }
         Record::from_parts(history, cells)
     }
@@ -179,15 +181,19 @@ fn version((expiry, stamp): (Option<WallMs>, Hlc), seen: Bytes, dot: Dot) -> Ver
     }
 }
 
-/// Decodes a deadline's value, and adds its dots to `ruled`. Skips unknown actors, which have no local writes.
-fn take_seen(value: &[u8], actors: &ActorTable, ruled: &mut History) -> Result<(), WireError> {
+/// Decodes a deadline's value, and adds its dots to `covered`. Skips unknown actors, which have no local writes.
+fn decode_covered(
+    value: &[u8],
+    actors: &ActorTable,
+    covered: &mut History,
+) -> Result<(), WireError> {
     let mut reader = Reader::new(value);
     reader.byte()?;
     while !reader.is_empty() {
         let actor = actors.index(crate::types::Actor(reader.fixed_u64()?));
         reader.intervals(|interval| {
             if let Some(actor) = actor {
-                ruled.insert(actor, interval);
+                covered.insert(actor, interval);
             }
         })?;
     }

@@ -187,7 +187,12 @@ pub fn encode_changed<'n>(
     out: &mut Vec<u8>,
 ) {
     let start = out.len();
-    head(false, told(collection, history), names.len(), out);
+    head(
+        false,
+        history_to_send(collection, history),
+        names.len(),
+        out,
+    );
     for (kind, name) in names {
         let unpacked;
         let element = if let Some(packed) = collection.packed(kind) {
@@ -224,7 +229,7 @@ pub fn encode_changed<'n>(
 }
 
 /// The history to send in a delta. It is `history` unless a bug is injected.
-pub(super) fn told<'h>(collection: &'h Collection, history: &'h History) -> &'h History {
+pub(super) fn history_to_send<'h>(collection: &'h Collection, history: &'h History) -> &'h History {
     if is_planted(Wrong::ClockBeforeCells) {
         collection.clock()
     } else {
@@ -240,7 +245,7 @@ pub fn encode_put(
     (dot, value): (Dot, &[u8]),
     out: &mut Vec<u8>,
 ) {
-    head(false, told(collection, history), 1, out);
+    head(false, history_to_send(collection, history), 1, out);
     cell_head(kind, name, 1, out);
     general::encode_put_version(dot, None, value, out);
 }

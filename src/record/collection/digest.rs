@@ -82,7 +82,7 @@ impl Digest {
     }
 
     /// Adds `floor` to `history`, up to each actor's upper bound.
-    pub(super) fn vouched(&self, floor: &Floor, history: &mut History) {
+    pub(super) fn add_floor_to(&self, floor: &Floor, history: &mut History) {
         for sum in &self.sums {
             if let Some(end) = floor.get(sum.actor) {
                 history.insert(sum.actor, Interval::up_to(end.min(sum.last)));

@@ -263,7 +263,7 @@ impl Element {
     }
 
     /// Whether the visible version has siblings.
-    pub(super) fn is_divided(&self) -> bool {
+    pub(super) fn has_siblings(&self) -> bool {
         self.siblings()
             .is_some_and(|siblings| !siblings.others.is_empty())
     }

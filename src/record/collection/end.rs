@@ -10,12 +10,12 @@ impl Collection {
     #[must_use]
     pub fn empty(&mut self, generation: u64) -> Self {
         let nothing = Self::new(History::default(), generation, self.element_key);
-        self.live_on_as(nothing, generation)
+        self.start_generation(nothing, generation)
     }
 
     /// Like [`Self::empty`], but the new generation starts with `cells`, which the clock must already cover.
     #[must_use]
-    pub(super) fn live_on_as(&mut self, cells: Self, generation: u64) -> Self {
+    pub(super) fn start_generation(&mut self, cells: Self, generation: u64) -> Self {
         let begun = Self {
             clock: self.clock.clone(),
             generation,

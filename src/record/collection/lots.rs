@@ -27,11 +27,11 @@ pub(super) struct Deck {
 }
 
 impl Deck {
-    pub(super) fn new(chance: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         Self {
-            cut: chance >> STEP_BITS << STEP_BITS,
+            cut: seed >> STEP_BITS << STEP_BITS,
             turned: 0,
-            passed: chance as usize % PASSED_MAX,
+            passed: seed as usize % PASSED_MAX,
         }
     }
 
@@ -56,7 +56,7 @@ impl Collection {
     /// equal, and distinct ranks stay distinct.
     #[inline]
     pub fn draw(&mut self, kind: Kind, ranks: &mut [usize]) {
-        if self.elsewhere(kind) > 0 {
+        if self.unloaded_count(kind) > 0 {
             self.turn_over(kind, ranks);
         }
     }

@@ -12,7 +12,7 @@ use super::puts::{PutElement, Puts};
 use super::{Brief, Collection, Value, is_single};
 
 /// Up to this many cells, sorting before insertion gains nothing.
-const MANY: usize = 64;
+const SORT_THRESHOLD: usize = 64;
 
 /// A delta or a full record from another replica.
 #[derive(Clone, Debug)]
@@ -89,12 +89,12 @@ impl Collection {
         let mut implied: Vec<(Dot, Interval)> = Vec::new();
         let mut changed = whole && self.drop_covered(there, &cells, actors);
         // When filling an empty collection, sort the cells so that each insertion is an append.
-        let in_order = self.first_kind_here().is_none() && cells.len() > MANY;
+        let in_order = self.first_loaded_kind().is_none() && cells.len() > SORT_THRESHOLD;
         if in_order {
             cells.sort_by_cached_key(|cell| (cell.kind, self.prefix(cell.kind, &cell.element)));
         }
         for cell in cells {
-            if self.take_over(&cell, in_order, (here, there)) {
+            if self.try_replace(&cell, in_order, (here, there)) {
                 changed = true;
                 continue;
             }
@@ -131,7 +131,7 @@ impl Collection {
 
     /// The fast path of the merge: one new value whose sender had seen the local version replaces that version. In any
     /// other case, returns false and changes nothing.
-    fn take_over(&mut self, cell: &Cell, is_last: bool, (here, there): (Side, Side)) -> bool {
+    fn try_replace(&mut self, cell: &Cell, is_last: bool, (here, there): (Side, Side)) -> bool {
         let (kind, name) = (cell.kind, &*cell.element);
         let [new] = cell.versions.as_slice() else {
             return false;

@@ -63,7 +63,7 @@ pub use merge::Arrival;
 pub(crate) use packed::record::{deadline as packed_deadline, digest as packed_digest};
 use part::Part;
 pub use part::{Scored, score_prefix};
-use partial::Rest;
+use partial::Unloaded;
 pub(crate) use puts::Puts;
 pub use reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
 use scores::Index;
@@ -87,7 +87,7 @@ pub struct Collection {
     /// Its elements in the packed form.
     small: Option<Small>,
     /// Tracks the cells that are only on disk, if the collection is partly loaded.
-    rest: Option<Box<Rest>>,
+    rest: Option<Box<Unloaded>>,
     single: Vec<Cell>,
     digest: Digest,
     element_key: ElementKey,
@@ -169,12 +169,12 @@ impl Collection {
 
     /// Whether the collection has no elements, so that an ordinary record can replace it.
     pub fn is_plain(&self) -> bool {
-        self.first_kind_here().is_none() && !self.is_partial()
+        self.first_loaded_kind().is_none() && !self.is_partial()
     }
 
     /// The first kind of which elements are in memory.
     #[inline]
-    fn first_kind_here(&self) -> Option<Kind> {
+    fn first_loaded_kind(&self) -> Option<Kind> {
         match &self.small {
             Some(Small { packed, .. }) => (packed.len() > 0).then(|| packed.kind()),
             None => self.parts.first().map(|part| part.kind),
@@ -209,7 +209,7 @@ impl Collection {
 
     /// How many cells of a kind there are.
     pub fn count(&self, kind: Kind) -> usize {
-        self.here(kind) + self.elsewhere(kind)
+        self.here(kind) + self.unloaded_count(kind)
     }
 
     /// The count that clients see. It equals [`Self::count`] unless a bug is injected.

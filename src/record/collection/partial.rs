@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 use super::field_index::FieldIndex;
 use super::lots::Deck;
 use super::ranks::Landmarks;
-use super::reach::{Known, LEAST_CELLS};
-use super::scores::KnownScores;
+use super::reach::{LEAST_CELLS, LoadedRanges};
+use super::scores::LoadedScores;
 use super::stored::{DIGESTED_CELLS, Head, decode_versions};
 use super::{Collection, Element, ElementKey, is_single, marked, score_prefix};
 use crate::record::Kind;
@@ -21,15 +21,15 @@ use crate::version::{ActorTable, Floor, History};
 
 /// Tracks the unloaded part of a collection.
 #[derive(Clone, Debug)]
-pub(super) struct Rest {
+pub(super) struct Unloaded {
     /// The number of unloaded cells of each kind.
     counts: SmallVec<[(Kind, u64); 1]>,
     /// Names that are known to have no cell, because none was on disk or it has been removed.
     absent: BTreeSet<(Kind, Box<[u8]>)>,
     /// The ranges of places that are fully loaded.
-    pub(super) known: Known,
+    pub(super) known: LoadedRanges,
     /// The ranges of scores that are fully loaded.
-    pub(super) scores: KnownScores,
+    pub(super) scores: LoadedScores,
     /// The number of unloaded cells before each landmark.
     pub(super) landmarks: Landmarks,
     /// Which elements are drawn next.
@@ -44,7 +44,7 @@ pub(super) struct Rest {
 /// The logical size of an entry of `absent`, excluding the name.
 const ABSENT_BYTES: usize = 64;
 
-impl Rest {
+impl Unloaded {
     pub(super) fn count(&self, kind: Kind) -> u64 {
         let found = self.counts.iter().find(|(of, _)| *of == kind);
         found.map_or(0, |(_, count)| *count)
@@ -91,11 +91,11 @@ impl Collection {
         collection.field_index = field_index;
         collection.digest = digest;
         collection.bytes += landmarks.bytes();
-        collection.rest = Some(Box::new(Rest {
+        collection.rest = Some(Box::new(Unloaded {
             counts,
             absent: BTreeSet::new(),
-            known: Known::default(),
-            scores: KnownScores::default(),
+            known: LoadedRanges::default(),
+            scores: LoadedScores::default(),
             landmarks,
             deck: Deck::new(serial),
             serial,
@@ -158,7 +158,7 @@ impl Collection {
 
     /// The number of cells of `kind` that are only on disk.
     #[inline]
-    pub(super) fn elsewhere(&self, kind: Kind) -> usize {
+    pub(super) fn unloaded_count(&self, kind: Kind) -> usize {
         self.rest.as_ref().map_or(0, |rest| rest.count(kind)) as usize
     }
 

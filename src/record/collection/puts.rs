@@ -70,7 +70,7 @@ impl<'a> Puts<'a> {
 
     /// Appends the delta, which `collection` has already merged.
     pub(crate) fn encode(&self, collection: &Collection, out: &mut Vec<u8>) {
-        let history = delta::told(collection, &self.history);
+        let history = delta::history_to_send(collection, &self.history);
         delta::head(false, history, self.elements.len(), out);
         for element in &self.elements {
             element.encode(self.kind, out);

@@ -108,7 +108,7 @@ impl Sections<'_> {
 
     /// The number of unloaded elements before a section.
     fn unread(self, section: usize) -> usize {
-        let all = self.of.elsewhere(self.kind);
+        let all = self.of.unloaded_count(self.kind);
         let before = |number| self.landmarks.before.get(number).map(|n| *n as usize);
         let number = section.checked_sub(1);
         number.map_or(0, |number| before(number).unwrap_or(all).min(all))
@@ -258,7 +258,7 @@ impl Collection {
 
     /// What must be loaded to read `ranks`: those elements, and all between them and the nearest landmark.
     pub(super) fn lacking_ranks(&self, kind: Kind, ranks: Range<usize>) -> Option<Lack> {
-        if ranks.is_empty() || self.elsewhere(kind) == 0 {
+        if ranks.is_empty() || self.unloaded_count(kind) == 0 {
             return None;
         }
         let sections = self.sections(kind);
@@ -329,7 +329,7 @@ impl Collection {
     /// list, or to a sorted set in score order.
     #[inline]
     pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
-        if self.elsewhere(kind) == 0 {
+        if self.unloaded_count(kind) == 0 {
             return rank;
         }
         let sections = self.sections(kind);
@@ -353,7 +353,7 @@ impl Collection {
         if here.is_empty() {
             return 0..0;
         }
-        if self.elsewhere(kind) == 0 {
+        if self.unloaded_count(kind) == 0 {
             return here;
         }
         let sections = self.sections(kind);

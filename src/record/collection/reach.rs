@@ -91,9 +91,9 @@ impl Lacking {
 
 /// The fully loaded ranges, in no particular order. No two of one kind overlap or are adjacent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known(SmallVec<[(Kind, Places); 2]>);
+pub(super) struct LoadedRanges(SmallVec<[(Kind, Places); 2]>);
 
-impl Known {
+impl LoadedRanges {
     /// The loaded range that contains `place`.
     pub(super) fn around(&self, kind: Kind, place: u64) -> Option<Places> {
         let mut all = self.0.iter();
@@ -143,7 +143,9 @@ impl Collection {
             }
             Reach::Scores(spans) => spans.into_iter().find_map(|span| self.lacking_scores(span)),
             Reach::Draws(kind, draws) => self.lacking_draws(kind, draws),
-            Reach::Lacked(lacks) => lacks.into_iter().find_map(|lack| self.lacking_too(lack)),
+            Reach::Lacked(lacks) => lacks
+                .into_iter()
+                .find_map(|lack| self.lacking_for_excerpt(lack)),
             Reach::All => self.is_partial().then_some(Lack::All),
         }
     }
@@ -165,7 +167,7 @@ impl Collection {
     }
 
     /// The part of an excerpt's request that this node must load first.
-    fn lacking_too(&self, lack: Lack) -> Option<Lack> {
+    fn lacking_for_excerpt(&self, lack: Lack) -> Option<Lack> {
         match lack {
             Lack::Cells(mut cells) => {
                 cells.retain(|(kind, name)| !self.knows(*kind, name));

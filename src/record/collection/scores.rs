@@ -118,9 +118,9 @@ impl Span {
 
 /// The fully loaded score ranges, as a map from start to end. No two overlap or are adjacent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KnownScores(BTreeMap<Mark, Mark>);
+pub(super) struct LoadedScores(BTreeMap<Mark, Mark>);
 
-impl KnownScores {
+impl LoadedScores {
     /// The loaded range that contains `mark`, including its bounds.
     pub(super) fn around(&self, mark: &Mark) -> Option<(&Mark, &Mark)> {
         let mut before = self.0.range((Bound::Unbounded, Bound::Included(mark)));

@@ -15,7 +15,7 @@ impl Collection {
     /// The type that the key shows: the first that has a live cell. `None`: the key does not exist.
     pub fn shown_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
         let first = match &self.rest {
-            None => self.first_kind_here(),
+            None => self.first_loaded_kind(),
             Some(_) => self.kinds().next(),
         };
         let first = first.filter(|_| !self.has_only_expired_fields(now));
@@ -44,8 +44,10 @@ impl Collection {
 
     /// Whether the collection is too large for the CPU caches. Otherwise prefetching costs more than it saves.
     pub fn is_far(&self) -> bool {
-        const NEAR: usize = 1 << 18;
-        self.parts.iter().any(|part| part.elements.len() > NEAR)
+        const CACHED_ELEMENTS_MAX: usize = 1 << 18;
+        self.parts
+            .iter()
+            .any(|part| part.elements.len() > CACHED_ELEMENTS_MAX)
     }
 
     /// Prefetches the named elements, and the parts of the score index that setting `scores` would touch.

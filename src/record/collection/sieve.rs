@@ -15,7 +15,7 @@ pub(super) const CHUNK: usize = 1_000;
 
 /// Up to one chunk, or one element in this many, is removed in place. That is cheaper than rewriting all the others to
 /// the LSM tree.
-const FEW: usize = 64;
+const IN_PLACE_RATIO: usize = 64;
 
 /// An incremental delete in progress.
 #[derive(Clone, Debug)]
@@ -26,9 +26,9 @@ pub(super) struct Sieve {
     /// The cells that have changed since the last chunk.
     changed: Vec<(Kind, Brief)>,
     /// The most elements to remove in place. It includes an allowance for the cells that the arrival lists.
-    few: usize,
-    caught: Caught,
-    moved: WallMs,
+    in_place_max: usize,
+    result: ScanResult,
+    last_progress: WallMs,
 }
 
 /// The scan's cursor.
@@ -42,11 +42,11 @@ enum Next {
 
 /// The result of the scan so far.
 #[derive(Clone, Debug)]
-enum Caught {
+enum ScanResult {
     /// The elements to remove one by one, while there are few.
-    Going(Vec<(Kind, Brief)>),
+    Removals(Vec<(Kind, Brief)>),
     /// The surviving elements, which will replace the collection.
-    Staying(Box<Collection>),
+    Survivors(Box<Collection>),
 }
 
 impl Sieve {
@@ -56,7 +56,7 @@ impl Sieve {
         self.changed.push((kind, name.clone()));
     }
 
-    fn is_through(&self) -> bool {
+    fn is_finished(&self) -> bool {
         matches!(self.next, Next::None)
     }
 
@@ -66,41 +66,44 @@ impl Sieve {
         let from = std::mem::replace(&mut self.next, Next::None);
         let mut ahead = ours.elements_from(&from);
         for (kind, element) in ahead.by_ref().take(CHUNK) {
-            self.look(kind, element, actors);
+            self.check_element(kind, element, actors);
         }
         if let Some((kind, element)) = ahead.next() {
             self.next = Next::At(kind, element.prefix(), element.shared_name());
         }
-        if matches!(&self.caught, Caught::Going(going) if going.len() > self.few) {
+        if matches!(&self.result, ScanResult::Removals(removals) if removals.len() > self.in_place_max)
+        {
             let nothing = Collection::new(History::default(), 0, ours.element_key);
-            (self.caught, self.next) = (Caught::Staying(Box::new(nothing)), Next::First);
+            (self.result, self.next) = (ScanResult::Survivors(Box::new(nothing)), Next::First);
         }
     }
 
     fn catch_up(&mut self, ours: &Collection, actors: &ActorTable) {
         for (kind, name) in std::mem::take(&mut self.changed) {
-            if let Caught::Staying(staying) = &mut self.caught {
-                staying.take(kind, &name, |_| {});
+            if let ScanResult::Survivors(survivors) = &mut self.result {
+                survivors.take(kind, &name, |_| {});
             }
             if let Some(element) = ours.element(kind, &name) {
-                self.look(kind, element, actors);
+                self.check_element(kind, element, actors);
             }
         }
     }
 
-    fn look(&mut self, kind: Kind, element: &Element, actors: &ActorTable) {
+    fn check_element(&mut self, kind: Kind, element: &Element, actors: &ActorTable) {
         let seen = element.dots().filter(|dot| self.seen.covers(*dot)).count();
-        match &mut self.caught {
-            Caught::Going(going) if seen > 0 => going.push((kind, element.shared_name())),
-            Caught::Staying(staying) if seen == 0 => {
-                staying.place((kind, true), element.clone(), |_| {});
+        match &mut self.result {
+            ScanResult::Removals(removals) if seen > 0 => {
+                removals.push((kind, element.shared_name()));
             }
-            Caught::Staying(staying) if seen < element.dots().count() => {
+            ScanResult::Survivors(survivors) if seen == 0 => {
+                survivors.place((kind, true), element.clone(), |_| {});
+            }
+            ScanResult::Survivors(survivors) if seen < element.dots().count() => {
                 let mut versions = element.versions();
                 versions.retain(|version| !self.seen.covers(version.dot));
-                staying.set_cell(kind, element.element(), versions, actors);
+                survivors.set_cell(kind, element.element(), versions, actors);
             }
-            Caught::Going(_) | Caught::Staying(_) => {}
+            ScanResult::Removals(_) | ScanResult::Survivors(_) => {}
         }
     }
 }
@@ -115,15 +118,15 @@ impl Collection {
     /// Whether the scan for `arrival` has finished. Starts a scan if there is none, for this or any other arrival.
     pub fn is_sifted_for(&mut self, arrival: &Arrival, now: WallMs) -> bool {
         if let Some(sieve) = &self.notes.sieve {
-            return sieve.seen == arrival.history && sieve.is_through();
+            return sieve.seen == arrival.history && sieve.is_finished();
         }
         self.notes.sieve = Some(Box::new(Sieve {
             seen: arrival.history.clone(),
             next: Next::First,
             changed: Vec::new(),
-            few: CHUNK.max(self.len() / FEW) + arrival.cells.len(),
-            caught: Caught::Going(Vec::new()),
-            moved: now,
+            in_place_max: CHUNK.max(self.len() / IN_PLACE_RATIO) + arrival.cells.len(),
+            result: ScanResult::Removals(Vec::new()),
+            last_progress: now,
         }));
         false
     }
@@ -137,7 +140,7 @@ impl Collection {
     pub fn sieve_idle_ms(&self, now: WallMs, unless: Option<&Arrival>) -> Option<u64> {
         let is_own = |sieve: &Sieve| unless.is_some_and(|own| own.history == sieve.seen);
         let sieve = self.notes.sieve.as_deref().filter(|sieve| !is_own(sieve))?;
-        Some(sieve.moved.0.abs_diff(now.0))
+        Some(sieve.last_progress.0.abs_diff(now.0))
     }
 
     /// Cancels the incremental delete, so that its initiator must start again. Returns its state for the caller to
@@ -149,11 +152,11 @@ impl Collection {
 
     /// Scans one chunk. Returns false if there was nothing to scan.
     pub fn sift(&mut self, now: WallMs, actors: &ActorTable) -> bool {
-        let Some(mut sieve) = self.notes.sieve.take_if(|sieve| !sieve.is_through()) else {
+        let Some(mut sieve) = self.notes.sieve.take_if(|sieve| !sieve.is_finished()) else {
             return false;
         };
         sieve.sift(self, actors);
-        sieve.moved = now;
+        sieve.last_progress = now;
         self.notes.sieve = Some(sieve);
         true
     }
@@ -171,19 +174,19 @@ impl Collection {
             return self.merge(floor, arrival, Floor::NONE, actors);
         };
         sieve.catch_up(self, actors);
-        let (going, is_new) = match sieve.caught {
-            Caught::Going(going) => (going, false),
-            Caught::Staying(mut staying) => {
+        let (removals, is_new) = match sieve.result {
+            ScanResult::Removals(removals) => (removals, false),
+            ScanResult::Survivors(mut survivors) => {
                 // Keep the cells that the arrival lists. The merge below decides on them.
                 let named = arrival.cells.iter();
                 let named = named.map(|cell| self.cell(cell.kind, &cell.element));
-                staying.keep(named.chain(self.single.clone()).collect(), actors);
-                free(self.live_on_as(*staying, generation));
+                survivors.keep(named.chain(self.single.clone()).collect(), actors);
+                free(self.start_generation(*survivors, generation));
                 (Vec::new(), true)
             }
         };
         let there = Side::new(&arrival.history, Floor::NONE);
-        let has_lost = self.drop_covered_of(going, there, &arrival.cells, actors);
+        let has_lost = self.drop_covered_of(removals, there, &arrival.cells, actors);
         arrival.whole = false;
         self.merge(floor, arrival, Floor::NONE, actors) || has_lost || is_new
     }

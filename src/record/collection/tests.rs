@@ -24,9 +24,9 @@ fn actors() -> ActorTable {
 }
 
 /// A deterministic random number generator.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -46,11 +46,11 @@ struct Executed {
 enum Rule {
     Right,
     /// The delta omits the removed dots.
-    RemovalsUnsaid,
+    OmitsRemovedDots,
     /// One dot for all cells of a write.
     OneDot,
     /// A removal gets no dot, and the delta omits the removed dots.
-    RemovalUnminted,
+    RemovalWithoutDot,
 }
 
 struct Replica {
@@ -76,16 +76,16 @@ fn element(
     collection: &Collection,
     kind: Kind,
     (hlc, actor): (u64, u32),
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> Vec<u8> {
     if kind != Kind::List {
-        return format!("element-{}", chance.below(3)).into_bytes();
+        return format!("element-{}", rng.below(3)).into_bytes();
     }
     let count = collection.count(kind) as u64;
-    let rank = chance.below(count + 1) as usize;
+    let rank = rng.below(count + 1) as usize;
     let at = |rank| collection.element_at(kind, rank).map(Element::element);
     let (left, right) = (rank.checked_sub(1).and_then(at), at(rank));
-    if let (Some(there), true) = (right, count > 3 || chance.below(2) == 0) {
+    if let (Some(there), true) = (right, count > 3 || rng.below(2) == 0) {
         return there.to_vec();
     }
     let dot = (hlc, u64::from(actor));
@@ -126,29 +126,29 @@ impl Run {
     }
 
     /// One command: puts and removes elements of one kind, as `node::keyspace::collection::write` does.
-    fn write(&mut self, at: usize, chance: &mut Chance) {
+    fn write(&mut self, at: usize, rng: &mut Rng) {
         let mut done = Executed::default();
         let mut history = History::default();
         let mut names: BTreeSet<(Kind, Vec<u8>)> = BTreeSet::new();
-        let kind = KINDS[chance.below(4) as usize];
+        let kind = KINDS[rng.below(4) as usize];
         let mut shared = None;
-        for _ in 0..=chance.below(3) {
+        for _ in 0..=rng.below(3) {
             let next = (self.hlc + 1, at as u32);
-            let name = element(&self.replicas[at].collection, kind, next, chance);
+            let name = element(&self.replicas[at].collection, kind, next, rng);
             let mut gone = Vec::new();
-            if matches!(kind, Kind::Hash | Kind::SortedSet) && chance.below(3) == 0 {
-                self.increment(at, (kind, &name), chance, (&mut history, &mut done));
+            if matches!(kind, Kind::Hash | Kind::SortedSet) && rng.below(3) == 0 {
+                self.increment(at, (kind, &name), rng, (&mut history, &mut done));
                 names.insert((kind, name));
                 continue;
             }
-            if chance.below(3) > 0 {
+            if rng.below(3) > 0 {
                 let mint = match (self.rule, shared) {
                     (Rule::OneDot, Some(mint)) => mint,
                     _ => self.mint(at),
                 };
                 shared = Some(mint);
                 let value = match kind {
-                    Kind::SortedSet => Value::Score(chance.below(5) as f64 - 2.0),
+                    Kind::SortedSet => Value::Score(rng.below(5) as f64 - 2.0),
                     Kind::Set => Value::none(),
                     _ => Value::Bytes(self.hlc.to_string().as_bytes().into()),
                 };
@@ -164,13 +164,13 @@ impl Run {
                 if collection.take(kind, &name, |dot| gone.push(dot)).is_none() {
                     continue;
                 }
-                if self.rule != Rule::RemovalUnminted {
+                if self.rule != Rule::RemovalWithoutDot {
                     let mint = self.mint(at);
                     self.replicas[at].collection.cover(mint);
                     history.insert(mint.dot.actor, mint.interval());
                 }
             }
-            if !matches!(self.rule, Rule::RemovalsUnsaid | Rule::RemovalUnminted) {
+            if !matches!(self.rule, Rule::OmitsRemovedDots | Rule::RemovalWithoutDot) {
                 gone.iter().for_each(|dot| history.insert_dot(*dot));
             }
             names.insert((kind, name));
@@ -217,7 +217,7 @@ impl Run {
         &mut self,
         at: usize,
         (kind, name): (Kind, &[u8]),
-        chance: &mut Chance,
+        rng: &mut Rng,
         (history, done): (&mut History, &mut Executed),
     ) {
         let mint = self.mint(at);
@@ -225,7 +225,7 @@ impl Run {
         let before = collection.element(kind, name).map(Element::value);
         let to = match (kind, before) {
             (Kind::SortedSet, before) => {
-                let by = chance.below(7) as f64 / 2.0;
+                let by = rng.below(7) as f64 / 2.0;
                 Value::Score(before.map_or(0.0, Value::score) + by)
             }
             (_, before) => {
@@ -333,17 +333,17 @@ impl Run {
     }
 
     fn go(seed: u64, rule: Rule) -> Result<(), String> {
-        let mut chance = Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+        let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut run = Self::new(rule);
         for _ in 0..60 {
-            let at = chance.below(3) as usize;
-            match chance.below(8) {
-                0..3 => run.write(at, &mut chance),
+            let at = rng.below(3) as usize;
+            match rng.below(8) {
+                0..3 => run.write(at, &mut rng),
                 3..7 if !run.deltas.is_empty() => {
-                    let number = chance.below(run.deltas.len() as u64) as usize;
+                    let number = rng.below(run.deltas.len() as u64) as usize;
                     run.deliver(number, at);
                 }
-                _ => run.exchange(chance.below(3) as usize, at),
+                _ => run.exchange(rng.below(3) as usize, at),
             }
             run.check(at)?;
         }
@@ -373,7 +373,11 @@ fn three_replicas_match_the_oracle() {
 
 #[test]
 fn the_oracle_catches_injected_bugs() {
-    for rule in [Rule::RemovalsUnsaid, Rule::OneDot, Rule::RemovalUnminted] {
+    for rule in [
+        Rule::OmitsRemovedDots,
+        Rule::OneDot,
+        Rule::RemovalWithoutDot,
+    ] {
         let caught = (1..500).find(|seed| Run::go(*seed, rule).is_err());
         assert!(caught.is_some(), "{rule:?} passed");
     }
@@ -429,10 +433,10 @@ fn the_size_of_a_delta_does_not_grow_with_the_collection() {
 #[test]
 fn a_collection_is_restored_from_its_header_and_cells() {
     let mut run = Run::new(Rule::Right);
-    let mut chance = Chance(77);
+    let mut rng = Rng(77);
     for _ in 0..40 {
-        run.write(0, &mut chance);
-        run.write(1, &mut chance);
+        run.write(0, &mut rng);
+        run.write(1, &mut rng);
     }
     run.exchange(1, 0);
     let collection = &mut run.replicas[0].collection;

@@ -9,7 +9,7 @@ use crate::record::Kind;
 /// addition.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(super) enum Number {
-    Whole(i64),
+    Integer(i64),
     Double(f64),
 }
 
@@ -18,13 +18,13 @@ impl Number {
         if kind == Kind::SortedSet {
             Self::Double(f64::from_bits(bits))
         } else {
-            Self::Whole(bits as i64)
+            Self::Integer(bits as i64)
         }
     }
 
     pub(super) fn bits(self) -> u64 {
         match self {
-            Self::Whole(number) => number as u64,
+            Self::Integer(number) => number as u64,
             Self::Double(number) => number.to_bits(),
         }
     }
@@ -35,12 +35,12 @@ impl Number {
             let bits = u64::from_le_bytes(value.try_into().ok()?);
             return Some(Self::Double(f64::from_bits(bits)));
         }
-        parse_integer(value).ok().map(Self::Whole)
+        parse_integer(value).ok().map(Self::Integer)
     }
 
     pub(super) fn bytes(self) -> Bytes {
         match self {
-            Self::Whole(number) => {
+            Self::Integer(number) => {
                 Bytes::copy_from_slice(itoa::Buffer::new().format(number).as_bytes())
             }
             Self::Double(number) => Bytes::copy_from_slice(&number.to_bits().to_le_bytes()),
@@ -49,14 +49,14 @@ impl Number {
 
     pub(super) fn is_finite(self) -> bool {
         match self {
-            Self::Whole(_) => true,
+            Self::Integer(_) => true,
             Self::Double(number) => number.is_finite(),
         }
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Whole(a), Self::Whole(b)) => Self::Whole(a.wrapping_add(b)),
+            (Self::Integer(a), Self::Integer(b)) => Self::Integer(a.wrapping_add(b)),
             (Self::Double(a), Self::Double(b)) if !(a + b).is_nan() => Self::Double(a + b),
             // Infinities that cancel each other.
             _ => Self::Double(0.0),
@@ -65,7 +65,7 @@ impl Number {
 
     pub(super) fn minus(self, other: Self) -> Self {
         self.plus(match other {
-            Self::Whole(number) => Self::Whole(number.wrapping_neg()),
+            Self::Integer(number) => Self::Integer(number.wrapping_neg()),
             Self::Double(number) => Self::Double(-number),
         })
     }

@@ -16,7 +16,7 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use super::number::Number;
-use super::{Seen, Standing};
+use super::{ActiveRun, Seen};
 use crate::record::{Kind, Version};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, Hlc};
@@ -125,7 +125,7 @@ fn entries(versions: &[Version]) -> impl Iterator<Item = &Seen> {
 /// included in a value, or else the first.
 pub(super) fn duplicates(
     kind: Kind,
-    runs: &[Standing<'_>],
+    runs: &[ActiveRun<'_>],
     versions: &[Version],
 ) -> SmallVec<[Number; 1]> {
     let counted = runs.iter().flat_map(|run| {

@@ -78,7 +78,7 @@ impl Record {
         let mut versions = string.map(|cell| cell.versions).unwrap_or_default();
         let increment = Increment {
             kind: Kind::String,
-            to: Number::Whole(to).bytes(),
+            to: Number::Integer(to).bytes(),
             mint,
             clock: &self.history,
             begins,

@@ -14,7 +14,7 @@ use crate::types::planted::{Wrong, is_planted};
 const ACKNOWLEDGED_SPANS_MAX: usize = 256;
 
 /// The next ID, saturating at the maximum.
-fn behind(id: Id) -> Id {
+fn next_id(id: Id) -> Id {
     id.next().unwrap_or(id)
 }
 
@@ -48,7 +48,7 @@ impl Group {
             for (run, state) in stream.runs()? {
                 let passed = Span {
                     run,
-                    first: state.first.max(behind(self.start)),
+                    first: state.first.max(next_id(self.start)),
                     last: state.last.min(self.last_delivered),
                 };
                 for hole in self.delivered.missing(passed).as_slice() {
@@ -71,10 +71,10 @@ impl Group {
         (entries, count): (&[Entry], usize),
         is_gapless: bool,
     ) -> Read<()> {
-        let (progress, least) = (Progress::of(stream)?, behind(self.start));
+        let (progress, least) = (Progress::of(stream)?, next_id(self.start));
         for entry in entries {
             let EntryKey { id, run } = entry.key;
-            let first = behind(entry.previous()).max(least);
+            let first = next_id(entry.previous()).max(least);
             self.delivered.insert(Span {
                 run,
                 first,
@@ -132,10 +132,10 @@ impl Group {
         };
         let (first, last) = match beside {
             Some([before, next]) => (
-                before.map_or(Id::ZERO, |before| behind(before.id)),
+                before.map_or(Id::ZERO, |before| next_id(before.id)),
                 next.and_then(|next| next.id.previous()).unwrap_or(Id::MAX),
             ),
-            None => (behind(previous), key.id),
+            None => (next_id(previous), key.id),
         };
         (span.first, span.last) = (span.first.max(first), span.last.min(last));
         self.acknowledged.insert(span);

@@ -37,12 +37,12 @@ fn usual_ids_spread_over_steps() {
     assert!(step(1_000_000, 0) < step(1_000_001, 0));
 }
 
-fn span(chance: &mut Sampler) -> Span {
-    let first = chance.below(30) as u128;
+fn span(rng: &mut Sampler) -> Span {
+    let first = rng.below(30) as u128;
     Span {
-        run: chance.below(2) as u64,
+        run: rng.below(2) as u64,
         first: Id(first),
-        last: Id(first + chance.below(6) as u128),
+        last: Id(first + rng.below(6) as u128),
     }
 }
 
@@ -55,15 +55,14 @@ fn points(spans: &[Span]) -> BTreeSet<(u64, u128)> {
 
 #[test]
 fn spans_are_sets() {
-    let (mut chance, mut spans, mut model) =
-        (Sampler::seeded(1), Spans::default(), BTreeSet::new());
+    let (mut rng, mut spans, mut model) = (Sampler::seeded(1), Spans::default(), BTreeSet::new());
     for _ in 0..1_000 {
-        let one = span(&mut chance);
+        let one = span(&mut rng);
         assert_eq!(
             points(spans.missing(one).as_slice()),
             &points(&[one]) - &model
         );
-        if chance.below(2) == 0 {
+        if rng.below(2) == 0 {
             spans.insert(one);
             model = &model | &points(&[one]);
         } else {
@@ -82,16 +81,13 @@ fn spans_are_sets() {
 /// Each node orders versions by its own numbers for their writers.
 #[test]
 fn groups_join_to_the_same_in_any_order() {
-    let mut chance = Sampler::seeded(2);
+    let mut rng = Sampler::seeded(2);
     for _ in 0..500 {
         let [a, b, c] = [(); 3].map(|()| {
-            let mut group = Group::new(
-                Id(10 * chance.below(3) as u128),
-                Some(chance.below(2) as u64),
-            );
-            group.resets = chance.below(5) as u64 / 4;
-            group.delivered.insert(span(&mut chance));
-            group.acknowledged.insert(span(&mut chance));
+            let mut group = Group::new(Id(10 * rng.below(3) as u128), Some(rng.below(2) as u64));
+            group.resets = rng.below(5) as u64 / 4;
+            group.delivered.insert(span(&mut rng));
+            group.acknowledged.insert(span(&mut rng));
             group.encode()
         });
         let joined = |all: [&Brief; 3]| join(&name::group(b"g"), all.into_iter().map(|one| &**one));

@@ -28,12 +28,12 @@ struct Naive {
 
 /// When the replicas garbage-collect tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Forgets {
+enum GcPolicy {
     Never,
     /// Below the replica's own floor, but notes on runs stay until all replicas have them.
-    Rightly,
+    Safe,
     /// Below the replica's own floor, ignoring notes. This is a bug.
-    Hastily,
+    Premature,
 }
 
 impl Naive {
@@ -89,7 +89,7 @@ impl Naive {
 }
 
 struct Run {
-    forgets: Forgets,
+    gc_policy: GcPolicy,
     random: u64,
     replicas: [Replica; 3],
     naive: [Naive; 3],
@@ -107,12 +107,12 @@ impl Run {
     }
 
     fn go(seed: u64) -> Result<(), String> {
-        Self::forgetting(Forgets::Never, seed)
+        Self::with_gc(GcPolicy::Never, seed)
     }
 
-    fn forgetting(forgets: Forgets, seed: u64) -> Result<(), String> {
+    fn with_gc(gc_policy: GcPolicy, seed: u64) -> Result<(), String> {
         let mut run = Self {
-            forgets,
+            gc_policy,
             random: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
             replicas: replicas(RIGHT),
             naive: Default::default(),
@@ -124,12 +124,12 @@ impl Run {
             run.step();
             run.check()?;
         }
-        run.meet();
+        run.synchronize();
         run.check()
     }
 
     /// Synchronizes all replicas.
-    fn meet(&mut self) {
+    fn synchronize(&mut self) {
         exchange(&mut self.replicas);
         let mut all = Naive::default();
         self.naive.iter().for_each(|naive| all.merge(naive));
@@ -140,7 +140,7 @@ impl Run {
     fn forget(&mut self, node: usize) {
         let all = self.below(3) == 0;
         if all {
-            self.meet();
+            self.synchronize();
         }
         let known = if all { 0..3 } else { node..node + 1 };
         for at in known.clone() {
@@ -148,7 +148,7 @@ impl Run {
             for by in known.clone() {
                 replica.floor.raise(ActorIndex(by as u32), Hlc(self.hlc));
             }
-            if replica.forget_if(all || self.forgets == Forgets::Hastily) {
+            if replica.forget_if(all || self.gc_policy == GcPolicy::Premature) {
                 self.naive[at].forget();
             }
         }
@@ -171,7 +171,7 @@ impl Run {
                 let seen = self.naive[node].all();
                 self.naive[node].write(dot, Done::Value(None, self.hlc), seen);
             }
-            10..13 if self.forgets != Forgets::Never => return self.forget(node),
+            10..13 if self.gc_policy != GcPolicy::Never => return self.forget(node),
             10 => {
                 let replica = &self.replicas[node];
                 let history = replica.record.context(Floor::NONE);
@@ -278,10 +278,10 @@ fn a_counter_sums_the_increments_that_no_overwrite_has_seen() {
 #[test]
 fn an_increment_does_not_resurrect_a_collected_counter() {
     for seed in 1..1_000 {
-        let ended = Run::forgetting(Forgets::Rightly, seed);
+        let ended = Run::with_gc(GcPolicy::Safe, seed);
         ended.unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
-    let hasty = (1..1_000).try_for_each(|seed| Run::forgetting(Forgets::Hastily, seed));
+    let hasty = (1..1_000).try_for_each(|seed| Run::with_gc(GcPolicy::Premature, seed));
     assert!(
         hasty.is_err(),
         "the oracle missed premature garbage collection"

@@ -61,7 +61,7 @@ pub struct SimDisk {
 pub struct SimFile {
     state: Arc<Mutex<State>>,
     inode: u64,
-    life: u64,
+    incarnation: u64,
 }
 
 impl SimDisk {
@@ -105,16 +105,16 @@ impl SimDisk {
     /// Simulates a crash: invalidates all open files, and drops the data that `survival` does not keep.
     pub fn crash(&self, survival: Survival) {
         let mut state = self.state.lock();
-        state.life += 1;
+        state.incarnation += 1;
         state.script.clear();
-        let mut chance = match survival {
+        let mut rng = match survival {
             Survival::Torn(seed) => seed,
             _ => 0,
         };
         let keeps_names = match survival {
             Survival::Synced => false,
             Survival::All => true,
-            Survival::Torn(_) => draw(&mut chance, 2) == 0,
+            Survival::Torn(_) => draw(&mut rng, 2) == 0,
         };
         if keeps_names {
             state.durable_names = state.names.clone();
@@ -127,7 +127,7 @@ impl SimDisk {
             match survival {
                 Survival::Synced => inode.live = inode.durable.clone(),
                 Survival::All => {}
-                Survival::Torn(_) => inode.live = torn(inode, &mut chance),
+                Survival::Torn(_) => inode.live = torn(inode, &mut rng),
             }
             inode.durable.clone_from(&inode.live);
             inode.sync_failed = false;
@@ -198,7 +198,7 @@ impl Disk for SimDisk {
         Ok(SimFile {
             state: Arc::clone(&self.state),
             inode,
-            life: state.life,
+            incarnation: state.incarnation,
         })
     }
 
@@ -213,7 +213,7 @@ impl Disk for SimDisk {
         Ok(SimFile {
             state: Arc::clone(&self.state),
             inode,
-            life: state.life,
+            incarnation: state.incarnation,
         })
     }
 
@@ -288,7 +288,7 @@ impl Disk for SimDisk {
 impl SimFile {
     fn write(&self, offset: Option<u64>, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state.lock();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             return Err(io::Error::other("the file was opened before the crash"));
         }
         let fault = match state.called(Operation::Write) {
@@ -325,7 +325,7 @@ impl DiskFile for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state.lock();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             return Err(io::Error::other("the file was opened before the crash"));
         }
         let outcome = state.call(Operation::Sync);

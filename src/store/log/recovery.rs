@@ -39,7 +39,7 @@ pub(super) struct Examination {
     /// The lengths of segments that are flushed but not yet deleted.
     pub(super) applied: BTreeMap<u64, u64>,
     /// A last segment file without a valid header, because it was only prepared or its header is torn.
-    pub(super) stillborn: Option<u64>,
+    pub(super) headerless: Option<u64>,
     pub(super) damage: Vec<Damage>,
     pub(super) recovery: Recovery,
 }
@@ -54,14 +54,14 @@ pub(super) fn examine<D: Disk>(disk: &D, config: &LogConfig) -> io::Result<Exami
     let mut found = Examination {
         scans: BTreeMap::new(),
         applied: BTreeMap::new(),
-        stillborn: None,
+        headerless: None,
         damage: Vec::new(),
         recovery: Recovery::default(),
     };
     if let Some(&last) = numbers.last() {
         let (bytes, scan) = read_segment(disk, last, None, &mut |_| {})?;
         if scan.header.is_none() && scan.end == End::Torn {
-            found.stillborn = Some(last);
+            found.headerless = Some(last);
             found.recovery.torn_bytes = bytes.len() as u64;
             numbers.pop();
         }
@@ -86,7 +86,7 @@ pub(super) fn examine<D: Disk>(disk: &D, config: &LogConfig) -> io::Result<Exami
         let next = found.add(disk, number, expected.map(|(_, next)| next), number == last)?;
         previous = Some((number, next));
     }
-    found.judge_end(config, last);
+    found.check_end(config, last);
     found.recovery.damage = found.damage.first().cloned();
     Ok(found)
 }
@@ -121,7 +121,7 @@ impl Examination {
         match &scan.end {
             End::Bad(reason) => self.note(number, scan.good as u64, reason.clone()),
             // A later segment has data, so this one must have been sealed and synced.
-            End::Open | End::Torn if !is_last || self.begun_behind() => {
+            End::Open | End::Torn if !is_last || self.next_segment_has_data() => {
                 let reason = if scan.header.is_some() {
                     Reason::NotSealed
                 } else {
@@ -139,11 +139,11 @@ impl Examination {
 
     /// Whether the headerless last file has any bytes. A header is written only after the previous segment is sealed
     /// and synced.
-    fn begun_behind(&self) -> bool {
-        self.stillborn.is_some() && self.recovery.torn_bytes > 0
+    fn next_segment_has_data(&self) -> bool {
+        self.headerless.is_some() && self.recovery.torn_bytes > 0
     }
 
-    fn judge_end(&mut self, config: &LogConfig, last: u64) {
+    fn check_end(&mut self, config: &LogConfig, last: u64) {
         if last <= config.applied && !self.scans.contains_key(&config.applied) {
             // The current segment is never deleted, so a file after the applied segment must exist. The exception is an
             // applied segment that is sealed and still present, with no successor yet.

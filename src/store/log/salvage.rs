@@ -72,7 +72,7 @@ pub fn set_aside<D: Disk>(disk: &D, config: &LogConfig) -> Result<SetAside, LogE
     }
     let mut present = BTreeSet::new();
     for number in disk.list()?.iter().filter_map(|name| segment_of(name)) {
-        if found.stillborn == Some(number) {
+        if found.headerless == Some(number) {
             disk.unlink(&segment_name(number))?;
         } else if number > config.applied || found.scans.contains_key(&number) {
             present.insert(number);

@@ -76,8 +76,8 @@ impl<D: Disk> Log<D> {
         if let Some(damage) = found.damage.first() {
             return Err(LogError::Damaged(damage.clone()));
         }
-        if let Some(stillborn) = found.stillborn {
-            disk.unlink(&segment_name(stillborn))?;
+        if let Some(headerless) = found.headerless {
+            disk.unlink(&segment_name(headerless))?;
             disk.sync_directory()?;
         }
         let recovery = found.recovery.clone();

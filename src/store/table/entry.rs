@@ -41,12 +41,12 @@ pub struct Entry(Form);
 #[derive(Debug)]
 enum Form {
     /// All in one allocation.
-    Together(Box<[u8]>),
-    Apart(Box<Apart>),
+    Inline(Box<[u8]>),
+    Separate(Box<Separate>),
 }
 
 #[derive(Debug)]
-struct Apart {
+struct Separate {
     /// Everything but the record.
     head: Box<[u8]>,
     record: Bytes,
@@ -111,7 +111,7 @@ impl Entry {
         let (stored_key, record) = rest.split_at_mut(key.len());
         stored_key.copy_from_slice(key);
         fill(record);
-        Self(Form::Together(bytes))
+        Self(Form::Inline(bytes))
     }
 
     /// Creates an entry from `content`.
@@ -119,7 +119,7 @@ impl Entry {
     pub fn holding<F: FnOnce(&mut [u8])>(key: &[u8], state: u8, content: Content<F>) -> Self {
         match content {
             Content::Written(record_len, fill) => Self::new(key, state, record_len, fill),
-            Content::Shared(record) => Self::apart(key, state, record),
+            Content::Shared(record) => Self::separate(key, state, record),
             // There is nothing to edit yet.
             Content::Edited(edit) => Self::new(key, state, edit.head.len(), |record| {
                 record.copy_from_slice(&edit.head);
@@ -127,10 +127,10 @@ impl Entry {
         }
     }
 
-    fn apart(key: &[u8], state: u8, record: Bytes) -> Self {
+    fn separate(key: &[u8], state: u8, record: Bytes) -> Self {
         match Self::marker(key, state).0 {
-            Form::Together(head) => Self(Form::Apart(Box::new(Apart { head, record }))),
-            apart @ Form::Apart(_) => Self(apart),
+            Form::Inline(head) => Self(Form::Separate(Box::new(Separate { head, record }))),
+            separate @ Form::Separate(_) => Self(separate),
         }
     }
 
@@ -138,16 +138,16 @@ impl Entry {
     #[inline]
     fn head(&self) -> &[u8] {
         match &self.0 {
-            Form::Together(bytes) => bytes,
-            Form::Apart(apart) => &apart.head,
+            Form::Inline(bytes) => bytes,
+            Form::Separate(separate) => &separate.head,
         }
     }
 
     #[inline]
     fn head_mut(&mut self) -> &mut [u8] {
         match &mut self.0 {
-            Form::Together(bytes) => bytes,
-            Form::Apart(apart) => &mut apart.head,
+            Form::Inline(bytes) => bytes,
+            Form::Separate(separate) => &mut separate.head,
         }
     }
 
@@ -182,8 +182,8 @@ impl Entry {
     /// The encoded record; empty for a marker.
     #[inline]
     pub fn record(&self) -> &[u8] {
-        if let Form::Apart(apart) = &self.0 {
-            return &apart.record;
+        if let Form::Separate(separate) = &self.0 {
+            return &separate.record;
         }
         let (_, from) = self.key_range();
         self.head().get(from..).unwrap_or_default()
@@ -193,8 +193,8 @@ impl Entry {
     #[inline]
     pub fn shared(&self) -> Option<&Bytes> {
         match &self.0 {
-            Form::Together(_) => None,
-            Form::Apart(apart) => Some(&apart.record),
+            Form::Inline(_) => None,
+            Form::Separate(separate) => Some(&separate.record),
         }
     }
 
@@ -213,7 +213,7 @@ impl Entry {
         };
         let (_, from) = self.key_range();
         let content = match (&mut self.0, content) {
-            (Form::Together(bytes), Content::Written(record_len, fill))
+            (Form::Inline(bytes), Content::Written(record_len, fill))
                 if bytes.len() == from + record_len =>
             {
                 return fill(bytes.get_mut(from..).unwrap_or_default());
@@ -230,20 +230,20 @@ impl Entry {
     /// Modifies the record in place.
     #[cold]
     fn edit(&mut self, edit: &Edit) {
-        if let Form::Apart(apart) = &mut self.0 {
-            if apart.record.len() >= edit.len {
+        if let Form::Separate(separate) = &mut self.0 {
+            if separate.record.len() >= edit.len {
                 // Copy the record only if its buffer has other references.
-                let record = std::mem::take(&mut apart.record).try_into_mut();
+                let record = std::mem::take(&mut separate.record).try_into_mut();
                 let mut record = record.unwrap_or_else(|shared| BytesMut::from(&*shared));
                 edit.make(&mut record);
-                apart.record = record.freeze();
+                separate.record = record.freeze();
                 return;
             }
-            let whole = [&*apart.head, &apart.record].concat();
-            self.0 = Form::Together(whole.into_boxed_slice());
+            let whole = [&*separate.head, &separate.record].concat();
+            self.0 = Form::Inline(whole.into_boxed_slice());
         }
         let (_, from) = self.key_range();
-        let Form::Together(bytes) = &mut self.0 else {
+        let Form::Inline(bytes) = &mut self.0 else {
             return;
         };
         let more = (from + edit.len).saturating_sub(bytes.len());
@@ -262,8 +262,8 @@ impl Entry {
     pub(super) fn fetch(&self) {
         const SMALL: usize = 192;
         match &self.0 {
-            Form::Together(bytes) => fetch_all(bytes.get(..SMALL).unwrap_or(bytes)),
-            Form::Apart(apart) => fetch(&**apart),
+            Form::Inline(bytes) => fetch_all(bytes.get(..SMALL).unwrap_or(bytes)),
+            Form::Separate(separate) => fetch(&**separate),
         }
     }
 
@@ -337,9 +337,9 @@ mod tests {
             bytes: bytes.into(),
             len,
         };
-        let together = || Entry::new(b"key", MINE, 4, |r| r.copy_from_slice(b"habc"));
-        let apart = || Entry::apart(b"key", MINE, Bytes::from_static(b"habc"));
-        for mut entry in [together(), apart()] {
+        let inline = || Entry::new(b"key", MINE, 4, |r| r.copy_from_slice(b"habc"));
+        let separate = || Entry::separate(b"key", MINE, Bytes::from_static(b"habc"));
+        for mut entry in [inline(), separate()] {
             let before = entry.shared().cloned();
             let mut change = |edit| {
                 entry.hold(Content::<fn(&mut [u8])>::Edited(edit));

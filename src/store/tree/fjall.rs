@@ -161,7 +161,7 @@ fn find(keyspace: &Keyspace, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
 }
 
 /// Passes each pair to `visit`, until it breaks.
-fn show(pairs: impl Iterator<Item = Guard>, visit: &mut Visit<'_>) -> Result<(), TreeError> {
+fn visit_all(pairs: impl Iterator<Item = Guard>, visit: &mut Visit<'_>) -> Result<(), TreeError> {
     for pair in pairs {
         let (key, value) = pair.into_inner().map_err(unreadable)?;
         if visit(&key, &value) == ControlFlow::Break(()) {
@@ -187,7 +187,7 @@ impl Tree for FjallTree {
         }
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let open = self.readable()?;
-        show(
+        visit_all(
             open.data.range::<&[u8], _>((Bound::Included(from), end)),
             visit,
         )
@@ -199,7 +199,7 @@ impl Tree for FjallTree {
         }
         let range = (Bound::Included(from), Bound::Excluded(to));
         let open = self.readable()?;
-        show(open.data.range::<&[u8], _>(range).rev(), visit)
+        visit_all(open.data.range::<&[u8], _>(range).rev(), visit)
     }
 
     fn pairs(&self, from: &[u8], to: &[u8]) -> Pairs {
@@ -270,7 +270,7 @@ impl Tree for FjallTree {
     fn meta_prefix(&self, prefix: &[u8]) -> Result<Vec<Pair>, TreeError> {
         let mut pairs = Vec::new();
         let open = self.readable()?;
-        show(open.meta.prefix(prefix), &mut |key, value| {
+        visit_all(open.meta.prefix(prefix), &mut |key, value| {
             pairs.push((key.to_vec(), value.to_vec()));
             ControlFlow::Continue(())
         })?;

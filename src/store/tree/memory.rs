@@ -26,14 +26,14 @@ pub enum When {
 #[derive(Clone, Default)]
 pub struct MemoryTree {
     state: Arc<Mutex<State>>,
-    life: u64,
+    incarnation: u64,
 }
 
 #[derive(Clone, Default)]
 struct State {
     data: Arc<Map>,
     meta: Map,
-    life: u64,
+    incarnation: u64,
     writes: u64,
     fail_at: Option<(u64, When)>,
     failed: Option<String>,
@@ -51,14 +51,14 @@ impl MemoryTree {
         let state = self.state.lock().clone();
         Self {
             state: Arc::new(Mutex::new(state)),
-            life: self.life,
+            incarnation: self.incarnation,
         }
     }
 
     /// Simulates a crash, which invalidates all handles. Durable data stays.
     pub fn crash(&self) {
         let mut state = self.state.lock();
-        state.life += 1;
+        state.incarnation += 1;
         state.failed = None;
         state.fail_at = None;
     }
@@ -66,10 +66,10 @@ impl MemoryTree {
     /// A handle that is valid until the next crash.
     #[must_use]
     pub fn reopen(&self) -> Self {
-        let life = self.state.lock().life;
+        let incarnation = self.state.lock().incarnation;
         Self {
             state: Arc::clone(&self.state),
-            life,
+            incarnation,
         }
     }
 
@@ -81,7 +81,7 @@ impl MemoryTree {
 
     fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, TreeError> {
         let state = self.state.lock();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             return Err(TreeError::Unreadable(
                 "the handle was opened before the crash".into(),
             ));
@@ -91,7 +91,7 @@ impl MemoryTree {
 
     fn write(&self, change: impl FnOnce(&mut State)) -> Result<(), TreeError> {
         let mut state = self.state.lock();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             return Err(TreeError::Failed(
                 "the handle was opened before the crash".into(),
             ));

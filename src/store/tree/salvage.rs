@@ -46,12 +46,12 @@ impl Readable {
             } else if step > 1 {
                 // The damage may be much further on.
                 step /= 2;
-            } else if is_given(tree, at, &mut tries)? {
+            } else if is_readable(tree, at, &mut tries)? {
                 found.add(at, at + 1);
                 at += 1;
             } else {
                 found.gaps += 1;
-                at = behind(tree, at, &mut tries)?;
+                at = next_readable(tree, at, &mut tries)?;
             }
         }
         Ok(found)
@@ -96,7 +96,7 @@ impl Readable {
 }
 
 /// Returns false if a read hit damage. Other errors say nothing about the data, and are passed on.
-fn is_whole(read: Result<(), TreeError>) -> Result<bool, TreeError> {
+fn is_intact(read: Result<(), TreeError>) -> Result<bool, TreeError> {
     match read {
         Err(error) if error.is_damage() => Ok(false),
         read => read.map(|()| true),
@@ -112,16 +112,16 @@ fn walk(tree: &dyn Tree, from: Part, to: Part) -> Result<Part, TreeError> {
         last = part.unwrap_or(last);
         ControlFlow::Continue(())
     });
-    Ok(if is_whole(read)? { to } else { last })
+    Ok(if is_intact(read)? { to } else { last })
 }
 
 /// Whether a single part can be read completely.
-fn is_given(tree: &dyn Tree, part: Part, tries: &mut u32) -> Result<bool, TreeError> {
+fn is_readable(tree: &dyn Tree, part: Part, tries: &mut u32) -> Result<bool, TreeError> {
     let (from, to) = (part.to_be_bytes(), (part + 1).to_be_bytes());
     loop {
         let read = tree.visit(&from, Some(&to), &mut |_, _| ControlFlow::Continue(()));
         if !matches!(read, Err(TreeError::Unreadable(_))) || *tries == 0 {
-            return is_whole(read);
+            return is_intact(read);
         }
         *tries -= 1;
         std::thread::sleep(READ_PAUSE);
@@ -130,18 +130,18 @@ fn is_given(tree: &dyn Tree, part: Part, tries: &mut u32) -> Result<bool, TreeEr
 
 /// Finds the next readable part after a lost one. Uses exponential search, because a failing disk can take seconds per
 /// read.
-fn behind(tree: &dyn Tree, lost: Part, tries: &mut u32) -> Result<Part, TreeError> {
+fn next_readable(tree: &dyn Tree, lost: Part, tries: &mut u32) -> Result<Part, TreeError> {
     let (mut low, mut step) = (lost, 1);
     let mut high = loop {
         let next = low.saturating_add(step);
-        if next == END || is_given(tree, next, tries)? {
+        if next == END || is_readable(tree, next, tries)? {
             break next;
         }
         (low, step) = (next, step * 2);
     };
     while high - low > 1 {
         let middle = low + (high - low) / 2;
-        if is_given(tree, middle, tries)? {
+        if is_readable(tree, middle, tries)? {
             high = middle;
         } else {
             low = middle;

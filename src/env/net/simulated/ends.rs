@@ -44,7 +44,7 @@ pub async fn connect(address: &str) -> io::Result<End> {
             sleep(RETRANSMIT).await;
             continue;
         }
-        let met = with(|network| network.meet(from, address));
+        let met = with(|network| network.establish(from, address));
         // The listener gets the connection even if the dialer is cancelled during the sleep below.
         let end = met.map(|(end, waker)| {
             waker.into_iter().for_each(Waker::wake);

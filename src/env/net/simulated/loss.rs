@@ -20,7 +20,7 @@ impl Network {
             return 0;
         };
         let (mut waited_ms, mut losses) = (0, 0_u32);
-        while self.chance.below(100) < percent {
+        while self.rng.below(100) < percent {
             waited_ms += RTO_MS << losses.saturating_sub(LINEAR_LOSSES);
             losses += 1;
         }

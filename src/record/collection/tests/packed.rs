@@ -88,27 +88,27 @@ impl Twins {
         result
     }
 
-    fn name(&self, at: usize, kind: Kind, chance: &mut Chance) -> Vec<u8> {
+    fn name(&self, at: usize, kind: Kind, rng: &mut Rng) -> Vec<u8> {
         let tree = &self.replicas[at][0];
-        match (kind, chance.below(self.names)) {
+        match (kind, rng.below(self.names)) {
             (Kind::List, _) if (tree.count(kind) as u64) < self.names / 2 => {
-                let (is_last, dot) = (chance.below(2) == 0, (self.hlc, at as u64));
+                let (is_last, dot) = (rng.below(2) == 0, (self.hlc, at as u64));
                 let end = tree.end_position(is_last);
                 position::beside(end.as_ref().map(|(_, end)| &**end), is_last, dot).to_vec()
             }
-            (Kind::List, _) => element(tree, kind, (self.hlc, at as u32), chance),
-            (_, 0) => vec![b'n'; 64 + chance.below(2) as usize],
+            (Kind::List, _) => element(tree, kind, (self.hlc, at as u32), rng),
+            (_, 0) => vec![b'n'; 64 + rng.below(2) as usize],
             (_, number) => number.to_string().into_bytes(),
         }
     }
 
     /// One write of one element or of the deadline.
-    fn write(&mut self, at: usize, chance: &mut Chance, may_remove: bool) {
-        self.hlc += 1 + (chance.below(1_000) << (16 * chance.below(3)));
-        let is_conflict = may_remove && chance.below(200) == 0;
+    fn write(&mut self, at: usize, rng: &mut Rng, may_remove: bool) {
+        self.hlc += 1 + (rng.below(1_000) << (16 * rng.below(3)));
+        let is_conflict = may_remove && rng.below(200) == 0;
         let kind = if is_conflict { Kind::Set } else { self.kind };
-        let (name, hlc) = (self.name(at, kind, chance), Hlc(self.hlc));
-        let value = match (kind, chance.below(40)) {
+        let (name, hlc) = (self.name(at, kind, rng), Hlc(self.hlc));
+        let value = match (kind, rng.below(40)) {
             (Kind::Set, _) => Value::none(),
             (Kind::SortedSet, 0) => Value::Score(-0.0),
             (Kind::SortedSet, score) => Value::Score(score as f64 / 3.0 - 5.0),
@@ -116,7 +116,7 @@ impl Twins {
             (_, 0) if may_remove => Value::Bytes(vec![b'v'; 65][..].into()),
             (_, number) => Value::Bytes(number.to_string().as_bytes().into()),
         };
-        let action = if may_remove { chance.below(12) } else { 11 };
+        let action = if may_remove { rng.below(12) } else { 11 };
         let delta = self.both(at, |collection| {
             let mint = mint(collection.clock(), ActorIndex(at as u32), hlc, true);
             let (mut history, mut cell) = (History::default(), (kind, &*name));
@@ -163,16 +163,16 @@ impl Twins {
         assert_eq!(self.replicas[to][1].clone().record(), merged);
     }
 
-    fn run(&mut self, steps: usize, chance: &mut Chance) {
+    fn run(&mut self, steps: usize, rng: &mut Rng) {
         for _ in 0..steps {
-            let at = chance.below(3) as usize;
-            match chance.below(10) {
-                0 => self.exchange(chance.below(3) as usize, at),
+            let at = rng.below(3) as usize;
+            match rng.below(10) {
+                0 => self.exchange(rng.below(3) as usize, at),
                 1..5 if !self.deltas.is_empty() => {
-                    let back = chance.below(self.deltas.len().min(8) as u64) as usize;
+                    let back = rng.below(self.deltas.len().min(8) as u64) as usize;
                     self.deliver(self.deltas.len() - 1 - back, at);
                 }
-                _ => self.write(at, chance, true),
+                _ => self.write(at, rng, true),
             }
         }
         for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 1)] {
@@ -190,7 +190,7 @@ fn both_forms_agree_through_concurrent_writes_and_merges() {
         let mut conversions = 0;
         for seed in 1..=12 {
             let mut twins = Twins::new(kind, 4 + seed * 2);
-            twins.run(150, &mut Chance(seed * 0x9E37_79B9));
+            twins.run(150, &mut Rng(seed * 0x9E37_79B9));
             conversions += twins.conversions;
         }
         assert!(conversions >= 3, "{kind:?}: {conversions}");
@@ -200,13 +200,13 @@ fn both_forms_agree_through_concurrent_writes_and_merges() {
 #[test]
 fn both_forms_agree_around_the_limit_of_elements() {
     for kind in [Kind::List, Kind::SortedSet] {
-        let (mut twins, chance) = (Twins::new(kind, 260), &mut Chance(0x5EED));
+        let (mut twins, rng) = (Twins::new(kind, 260), &mut Rng(0x5EED));
         while twins.replicas[0][0].count(kind) <= 128 {
-            twins.write(0, chance, false);
+            twins.write(0, rng, false);
         }
         assert!(!twins.replicas[0][1].is_packed());
         twins.exchange(0, 1);
-        twins.run(100, chance);
+        twins.run(100, rng);
     }
 }
 

@@ -8,7 +8,7 @@ const NOW: WallMs = WallMs(1_000);
 
 /// Writers of a large hash and a large sorted set under one key.
 struct Writers {
-    chance: Chance,
+    rng: Rng,
     hlc: u64,
 }
 
@@ -17,12 +17,12 @@ impl Writers {
     fn write(&mut self, collection: &mut Collection, actor: u32) {
         self.hlc += 1;
         let mint = mint(collection.clock(), ActorIndex(actor), Hlc(self.hlc), true);
-        let name = self.chance.below(2 * CHUNK as u64).to_string();
-        let (kind, value) = match self.chance.below(2) {
+        let name = self.rng.below(2 * CHUNK as u64).to_string();
+        let (kind, value) = match self.rng.below(2) {
             0 => (Kind::Hash, Value::Bytes(name.as_bytes().into())),
-            _ => (Kind::SortedSet, Value::Score(self.chance.below(9) as f64)),
+            _ => (Kind::SortedSet, Value::Score(self.rng.below(9) as f64)),
         };
-        if self.chance.below(8) == 0 {
+        if self.rng.below(8) == 0 {
             collection.take(kind, name.as_bytes(), |_| {});
             collection.cover(mint);
         } else {
@@ -39,9 +39,9 @@ impl Writers {
 
 /// Deletes from a replica that has both writes that the deleter saw and concurrent ones. Returns whether the result
 /// equals the ordinary merge, and whether it started a new generation.
-fn sifted(seed: u64, (seen, unseen): (usize, usize), is_told: bool) -> (bool, bool) {
-    let (chance, table) = (Chance(seed), actors());
-    let mut writers = Writers { chance, hlc: 0 };
+fn sifted(seed: u64, (seen, unseen): (usize, usize), tracks_changes: bool) -> (bool, bool) {
+    let (rng, table) = (Rng(seed), actors());
+    let mut writers = Writers { rng, hlc: 0 };
     let mut theirs = writers.written(0, seen);
     let mut ours = writers.written(1, unseen);
     ours.merge(Floor::NONE, theirs.record().into(), Floor::NONE, &table);
@@ -62,7 +62,7 @@ fn sifted(seed: u64, (seen, unseen): (usize, usize), is_told: bool) -> (bool, bo
     assert!(ours.needs_sieve(&arrival) && !ours.is_sifted_for(&arrival, NOW));
     let mut chunks = 0;
     while ours.sift(NOW, &table) {
-        let untold = ours.notes.sieve.take_if(|_| !is_told);
+        let untold = ours.notes.sieve.take_if(|_| !tracks_changes);
         (0..30).for_each(|_| writers.write(&mut ours, 1));
         chunks += 1;
         if chunks == 2 {
@@ -110,8 +110,8 @@ fn an_incremental_delete_equals_the_ordinary_merge() {
 
 #[test]
 fn a_scan_blocks_other_deletes_until_it_is_cancelled() {
-    let chance = Chance(1);
-    let mut writers = Writers { chance, hlc: 0 };
+    let rng = Rng(1);
+    let mut writers = Writers { rng, hlc: 0 };
     let mut ours = writers.written(0, 3_000);
     let mut delete = |ours: &mut Collection| {
         let record = Record::from_parts(ours.clock().clone(), Vec::new());
@@ -136,8 +136,8 @@ fn a_scan_blocks_other_deletes_until_it_is_cancelled() {
 /// Regression test: merging an old copy, such as a backup, started a new generation of the entire collection.
 #[test]
 fn an_incremental_merge_of_an_identical_copy_changes_nothing() {
-    let chance = Chance(1);
-    let mut writers = Writers { chance, hlc: 0 };
+    let rng = Rng(1);
+    let mut writers = Writers { rng, hlc: 0 };
     let mut ours = writers.written(0, 2_000);
     let old = Arrival::from(ours.record());
     assert!(old.cells.len() > CHUNK && !ours.is_sifted_for(&old, NOW));

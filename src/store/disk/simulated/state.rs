@@ -11,7 +11,7 @@ pub(super) struct State {
     pub(super) durable_names: BTreeMap<String, u64>,
     pub(super) inodes: BTreeMap<u64, Inode>,
     pub(super) next_inode: u64,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) calls: u64,
     pub(super) script: Vec<Scripted>,
     pub(super) capacity: Option<u64>,
@@ -96,18 +96,18 @@ pub(super) fn error_of(fault: Fault) -> io::Error {
 
 /// The contents of a file after a power loss: the durable data, plus a prefix of the later writes, which may end in
 /// zeros.
-pub(super) fn torn(inode: &Inode, chance: &mut u64) -> Vec<u8> {
+pub(super) fn torn(inode: &Inode, rng: &mut u64) -> Vec<u8> {
     let same = inode
         .live
         .iter()
         .zip(&inode.durable)
         .take_while(|(a, b)| a == b)
         .count();
-    let kept = same + draw(chance, (inode.live.len() - same) as u64 + 1) as usize;
+    let kept = same + draw(rng, (inode.live.len() - same) as u64 + 1) as usize;
     let mut bytes = inode.live.get(..kept).unwrap_or_default().to_vec();
     bytes.extend_from_slice(inode.durable.get(kept..).unwrap_or_default());
-    if draw(chance, 3) == 0 && same == inode.durable.len() {
-        let zeros = draw(chance, (kept - same) as u64 + 1) as usize;
+    if draw(rng, 3) == 0 && same == inode.durable.len() {
+        let zeros = draw(rng, (kept - same) as u64 + 1) as usize;
         bytes.truncate(kept - zeros);
         bytes.resize(inode.live.len(), 0);
     }

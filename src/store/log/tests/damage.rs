@@ -98,8 +98,8 @@ proptest! {
             disk.truncate(name, length).unwrap();
         }
         never_silent(&disk, config, groups);
-        let told = report(&disk, &config).unwrap();
-        prop_assert_eq!(told.damage.is_empty(), damage_of(&disk, config).is_none());
+        let reported = report(&disk, &config).unwrap();
+        prop_assert_eq!(reported.damage.is_empty(), damage_of(&disk, config).is_none());
     }
 
     #[test]
@@ -110,9 +110,9 @@ proptest! {
         for bytes in [&segment, &bytes] {
             let disk = SimDisk::new();
             disk.put(&segment_name(1), bytes);
-            let told = report(&disk, &config()).unwrap();
-            prop_assert!(told.recovery.torn_bytes <= bytes.len() as u64);
-            prop_assert!(told.recovery.groups <= bytes.len() as u64 / 32);
+            let reported = report(&disk, &config()).unwrap();
+            prop_assert!(reported.recovery.torn_bytes <= bytes.len() as u64);
+            prop_assert!(reported.recovery.groups <= bytes.len() as u64 / 32);
         }
     }
 }
@@ -166,12 +166,12 @@ fn a_bad_group_is_reported_with_its_offset_and_time() {
         (damage.offset, damage.last_good_time),
         (second, WallMs(1001))
     );
-    let told = damage.to_string();
+    let reported = damage.to_string();
     let start = format!("log-0000000000000001.seg, offset {second}: bad group before good ones");
-    assert!(told.starts_with(&start), "{told}");
+    assert!(reported.starts_with(&start), "{reported}");
     assert!(
-        told.ends_with("was written at 1970-01-01 00:00:01 UTC"),
-        "{told}"
+        reported.ends_with("was written at 1970-01-01 00:00:01 UTC"),
+        "{reported}"
     );
 }
 

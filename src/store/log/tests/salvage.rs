@@ -24,8 +24,8 @@ fn after(harm: impl Fn(&SimDisk)) -> (SetAside, Vec<u64>, SimDisk) {
     assert!(Log::open(disk.clone(), config).is_err());
     let done = set_aside(&disk, &config).unwrap();
     assert!(!done.damage.is_empty());
-    let told = report(&disk, &config).unwrap();
-    assert_eq!(told.damage, [], "{told}");
+    let reported = report(&disk, &config).unwrap();
+    assert_eq!(reported.damage, [], "{reported}");
     assert_eq!(
         set_aside(&disk, &config).unwrap(),
         SetAside::default(),
@@ -155,14 +155,18 @@ fn a_report_lists_every_problem() {
     disk.flip_bit(&segment_name(1), (44 + 40) * 8);
     disk.flip_bit(&segment_name(2), (44 + 40) * 8);
     disk.unlink(&segment_name(4)).unwrap();
-    let told = report(&disk, &config()).unwrap();
-    let segments: Vec<u64> = told.damage.iter().map(|damage| damage.segment).collect();
+    let reported = report(&disk, &config()).unwrap();
+    let segments: Vec<u64> = reported
+        .damage
+        .iter()
+        .map(|damage| damage.segment)
+        .collect();
     assert!(
         segments.starts_with(&[1, 2]) && segments.contains(&4),
-        "{told}"
+        "{reported}"
     );
-    let text = told.to_string();
-    assert_eq!(text.matches("\ndamage: ").count(), told.damage.len());
+    let text = reported.to_string();
+    assert_eq!(text.matches("\ndamage: ").count(), reported.damage.len());
     assert!(text.contains("log-0000000000000001.seg: ") && text.contains("to replay"));
 }
 
