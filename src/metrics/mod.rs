@@ -1,5 +1,5 @@
-//! The catalog of metrics: name, unit and help of everything that /metrics serves, once. The page,
-//! `docs/metrics.md` and a test that compares them come from here.
+//! The catalog of metrics defines the name, unit and help text of everything that /metrics serves. Both that page and
+//! `docs/metrics.md` are generated from it, and a test compares them.
 
 mod catalog;
 mod histogram;
@@ -9,7 +9,7 @@ use std::fmt::{Display, Write as _};
 pub use catalog::*;
 pub(crate) use histogram::Histogram;
 
-/// What every name begins with.
+/// The prefix of every metric name.
 pub const PREFIX: &str = "dynamo_";
 
 /// The first bucket of a histogram on the page: 16 µs. It includes the smaller ones.
@@ -18,7 +18,7 @@ const FIRST_BUCKET: usize = 4;
 /// How a metric behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Only grows, but for a restart and CONFIG RESETSTAT.
+    /// Only increases, except at a restart or CONFIG RESETSTAT.
     Counter,
     /// Goes up and down.
     Gauge,
@@ -27,7 +27,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Prometheus's word.
+    /// The type's name in Prometheus.
     pub fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -60,13 +60,13 @@ pub struct Metric {
 pub struct Page(String);
 
 impl Page {
-    /// A metric without labels.
+    /// Writes a metric that has no labels.
     pub fn put(&mut self, metric: Metric, value: impl Display) {
         self.head(metric);
         self.sample(metric, &[], value);
     }
 
-    /// Help and type: once, above the samples of a metric with labels.
+    /// Writes the HELP and TYPE lines. Call it once, before the samples of a metric with labels.
     pub fn head(&mut self, metric: Metric) {
         let Metric {
             name, help, kind, ..
@@ -130,7 +130,7 @@ impl Page {
     }
 }
 
-/// `docs/metrics.md`.
+/// Generates `docs/metrics.md`.
 pub fn markdown() -> String {
     let mut out = String::from(
         "# Metrics\n\n\
