@@ -111,7 +111,7 @@ impl MemberEntry {
 
     /// Merges another entry of the same node, and returns whether anything changed.
     pub fn merge(&mut self, other: &Self) -> bool {
-        debug_assert_eq!(self.id, other.id, "entries of two nodes do not join");
+        debug_assert_eq!(self.id, other.id, "cannot merge entries of different nodes");
         let newer = other.described() > self.described();
         let changed = newer || other.status > self.status || other.first_seen < self.first_seen;
         if newer {

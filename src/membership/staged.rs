@@ -148,7 +148,7 @@ mod tests {
     use crate::types::Hlc;
 
     #[test]
-    fn what_is_staged_comes_back_from_its_facts() {
+    fn staged_changes_round_trip_through_facts() {
         let all = [
             (NodeId(1), Staged::Join),
             (NodeId(2), Staged::Leave),

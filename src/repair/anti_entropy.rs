@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_that_two_own_are_named_in_runs() {
+    fn shared_partitions_are_listed_as_runs() {
         let mut view = View::alone(NodeId(1), 8);
         let mut other = view.nodes.clone();
         other.iter_mut().for_each(|known| known.id = NodeId(2));
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_a_stretch_of_one_token() {
+    fn a_key_is_a_range_of_one_token() {
         let stretch = one(Database(1), Token(7));
         let inside = Place {
             database: Database(1),

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dear_flow_is_told_from_a_cheap_one() {
+    fn a_suboptimal_flow_fails_the_cost_check() {
         // Move the unit to the more expensive of two parallel edges.
         let mut network = Network::new(3);
         network.edge(0, 2, 1, 0);

@@ -101,7 +101,7 @@ fn samples() -> Vec<(&'static str, Message)> {
 }
 
 #[test]
-fn messages_of_version_1_open_and_are_written_the_same() {
+fn version_1_messages_are_frozen() {
     for (hex, message) in samples() {
         assert_eq!(to_hex(&message.encode()), hex.trim(), "{message:?}");
         assert_eq!(Message::decode(&from_hex(hex)), Ok(message));
@@ -121,7 +121,7 @@ fn sample_state(items: &[Item]) -> Persisted {
 }
 
 #[test]
-fn a_saved_state_of_version_1_opens_and_is_written_the_same() {
+fn version_1_saved_state_is_frozen() {
     let hex = include_str!("../../../tests/fixtures/membership_v1.hex");
     let saved = sample_state(&sample_items());
     assert_eq!(to_hex(&saved.encode()), hex.trim());
@@ -129,7 +129,7 @@ fn a_saved_state_of_version_1_opens_and_is_written_the_same() {
 }
 
 #[test]
-fn every_refusal_travels() {
+fn every_refusal_round_trips() {
     let refusals = [
         Refusal::HoldsRecords,
         Refusal::NameTaken {
@@ -153,7 +153,7 @@ fn every_refusal_travels() {
 }
 
 #[test]
-fn what_is_out_of_bounds_is_refused() {
+fn oversized_and_malformed_messages_are_rejected() {
     let long = MemberEntry {
         zone: "z".repeat(MAX_TEXT_BYTES + 1),
         ..entry(1)
@@ -240,7 +240,7 @@ mod version_2 {
 }
 
 #[test]
-fn version_1_reads_version_2_and_the_other_way() {
+fn versions_1_and_2_read_each_other() {
     for (_, message) in samples() {
         let newer = version_2::encode(&message, 5);
         assert_eq!(Message::decode(&newer), Ok(message.clone()));
@@ -258,7 +258,7 @@ fn version_1_reads_version_2_and_the_other_way() {
 
 /// A downgraded node must start, rather than report its file as damaged.
 #[test]
-fn what_version_2_has_saved_opens_in_version_1() {
+fn version_1_reads_state_saved_by_version_2() {
     let saved = sample_state(&sample_items());
     let mut newer = version_2::encode_saved(&saved);
     assert_eq!(Persisted::decode(&newer), Ok(saved));
@@ -267,7 +267,7 @@ fn what_version_2_has_saved_opens_in_version_1() {
 }
 
 #[test]
-fn version_1_carries_the_fields_of_version_2_along() {
+fn version_1_relays_the_member_fields_of_version_2() {
     let newer = version_2::member(entry(1), 16);
     let Ok(Message::Items(items)) = Message::decode(&version_2::encode(
         &Message::Items(vec![Item::Member(newer)]),
@@ -293,7 +293,7 @@ fn version_1_carries_the_fields_of_version_2_along() {
 
 proptest! {
     #[test]
-    fn states_and_messages_survive_the_trip(items in any_items()) {
+    fn states_and_messages_round_trip(items in any_items()) {
         let saved = sample_state(&items);
         prop_assert_eq!(Persisted::decode(&saved.encode()), Ok(saved.clone()));
         let message = Message::Items(saved.state.items().collect());
@@ -303,7 +303,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_may_come_and_has_one_spelling(
+    fn only_canonical_encodings_decode(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
         sample in 0..7usize,
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
@@ -329,7 +329,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_message_is_truncated(sample in 0..7usize, at in any::<prop::sample::Index>()) {
+    fn truncated_messages_are_rejected(sample in 0..7usize, at in any::<prop::sample::Index>()) {
         let bytes = samples()[sample].1.encode();
         let cut = at.index(bytes.len());
         prop_assert!(Message::decode(&bytes[..cut]).is_err());

@@ -130,7 +130,7 @@ fn rounds_to_converge_are_few_at_5_50_and_200_nodes() {
 }
 
 #[test]
-fn a_quiet_cluster_says_ten_bytes_a_round() {
+fn a_quiet_cluster_sends_ten_bytes_a_round() {
     let mut network = Network::settled(50, 1, Options::default());
     network.run_rounds(2);
     let (messages, bytes) = (network.sent, network.sent_bytes);
@@ -165,17 +165,17 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
     network.input(nodes - 1, Input::Changed(lost));
     network.run_rounds(15);
     if network.converged() {
-        return Err("the sides were not apart".to_owned());
+        return Err("the sides did not diverge".to_owned());
     }
     network.heal();
     network
         .rounds_to_converge(30)
-        .ok_or("the sides stay apart")?;
+        .ok_or("the sides did not converge")?;
     for (place, node) in network.nodes.iter().enumerate() {
         if place == 1 {
             // The other side declared this node lost. It must have learned that and retired.
             if node.deadline().is_some() {
-                return Err("a node that was declared lost goes on".to_owned());
+                return Err("a node that was declared lost is still gossiping".to_owned());
             }
             continue;
         }
@@ -187,7 +187,7 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
                 .map(|entry| entry.status)
         };
         if state.facts().get(&N) != Some(&Bytes::from_static(b"5")) {
-            return Err(format!("node {place} has another fact than the last"));
+            return Err(format!("node {place} lacks the latest fact"));
         }
         if state.layouts().newest() != Some(&layout(2, 4)) {
             return Err(format!("node {place} has the layout with the greater hash"));
@@ -198,7 +198,7 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
         // Each node that held the losing layout reports it once.
         let told = &network.disputes[place];
         if place < nodes / 2 && told.len() != 1 {
-            return Err(format!("node {place} was told {} disputes", told.len()));
+            return Err(format!("node {place} reported {} disputes", told.len()));
         }
     }
     Ok(())
@@ -226,7 +226,7 @@ fn a_merge_that_takes_the_last_writer_is_caught() {
     let caught = (0..5)
         .filter(|seed| check_partition(5, *seed, planted).is_err())
         .count();
-    assert_eq!(caught, 5, "the check passes a planted fault");
+    assert_eq!(caught, 5, "the check missed the injected bug");
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn a_node_restarts_with_a_greater_incarnation_and_all_it_knew() {
 }
 
 #[test]
-fn a_node_with_an_old_copy_of_its_disk_speaks_above_what_it_forgot() {
+fn a_node_on_an_old_disk_overrides_its_forgotten_incarnation() {
     let mut network = Network::settled(5, 5, Options::default());
     let old = network.disks[2].clone();
     network.restart(2);
@@ -278,7 +278,7 @@ fn a_node_with_an_old_copy_of_its_disk_speaks_above_what_it_forgot() {
 
 /// The last digest is equal on both nodes. Each change in an earlier range must still be found.
 #[test]
-fn a_change_is_found_in_a_state_that_no_digest_holds() {
+fn a_change_is_found_in_a_state_larger_than_one_digest() {
     let rounds_only = Options {
         push: false,
         ..Options::default()

@@ -190,7 +190,7 @@ fn a_lost_connection_is_probed_at_once_and_a_refused_one_counts_at_once() {
 }
 
 #[test]
-fn probes_of_a_node_that_is_down_come_ever_more_seldom() {
+fn probes_of_a_down_node_back_off() {
     let mut world = World::settled();
     world.fall();
     world.run(30_000, |_| false);
@@ -213,7 +213,7 @@ fn a_node_that_answers_again_is_up_after_two_answers() {
 }
 
 #[test]
-fn a_row_of_answers_that_breaks_begins_anew() {
+fn a_missed_probe_restarts_the_recovery() {
     let mut world = World::settled();
     world.fall();
     world.run(2000, |at| at == 250 || at > 500);
@@ -232,7 +232,7 @@ fn a_row_of_answers_that_breaks_begins_anew() {
 }
 
 #[test]
-fn a_flapping_node_is_believed_ever_more_slowly() {
+fn a_flapping_node_recovers_more_slowly_each_time() {
     let mut world = World::settled();
     let mut waits = Vec::new();
     for _ in 0..12 {
@@ -255,7 +255,7 @@ fn a_flapping_node_is_believed_ever_more_slowly() {
 /// If it stayed down for longer than the seat hold, this node would take its seats, and both could
 /// return the same INCR result.
 #[test]
-fn a_node_that_has_started_anew_is_believed_at_once() {
+fn a_restarted_node_is_marked_up_at_once() {
     let mut world = World::settled();
     for _ in 0..6 {
         world.fall();
@@ -309,7 +309,7 @@ fn a_node_that_is_down_and_sends_something_is_probed_soon() {
 }
 
 #[test]
-fn an_own_pause_makes_nobody_down() {
+fn a_local_stall_marks_no_peer_down() {
     let mut world = World::settled();
     world.input(Input::Asked(id(2)));
     // The process stalls for ten seconds, and then handles its timer before its sockets.
@@ -326,7 +326,7 @@ fn an_own_pause_makes_nobody_down() {
 }
 
 #[test]
-fn strangers_are_down_and_change_nothing() {
+fn unknown_nodes_are_down_and_ignored() {
     let mut world = World::settled();
     assert_eq!(world.detector.belief(id(9)), Belief::Down);
     for input in [

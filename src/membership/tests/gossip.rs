@@ -59,7 +59,7 @@ fn send(to: u8, message: Message) -> Effect {
 }
 
 #[test]
-fn a_start_says_what_the_node_is_now_under_a_new_incarnation() {
+fn a_start_announces_the_node_under_a_new_incarnation() {
     let start = Start {
         me: MemberEntry {
             zone: "b".to_owned(),
@@ -89,7 +89,7 @@ fn a_start_says_what_the_node_is_now_under_a_new_incarnation() {
 }
 
 #[test]
-fn an_own_change_is_durable_before_it_is_told_and_goes_to_three_at_once() {
+fn a_local_change_is_persisted_and_then_pushed_to_three_peers() {
     let mut node = node(&[2, 3, 4, 5, 6]);
     let effects = step(&mut node, 1000, fact_set(b"3", 50));
     let item = Item::Fact(Bytes::from_static(b"cluster.n"), fact(50, 1, b"3"));
@@ -115,7 +115,7 @@ fn an_own_change_is_durable_before_it_is_told_and_goes_to_three_at_once() {
 }
 
 #[test]
-fn news_that_comes_quickly_goes_along_later() {
+fn a_change_right_after_a_push_waits_for_the_next() {
     let mut node = node(&[2]);
     step(&mut node, 1000, fact_set(b"3", 50));
     let second = step(&mut node, 1010, fact_set(b"4", 51));
@@ -200,7 +200,7 @@ fn rounds_missed_in_a_pause_are_not_made_up_for() {
 }
 
 #[test]
-fn summary_digest_delta_items() {
+fn a_round_exchanges_summary_digest_delta_and_items() {
     let mut node = node(&[2]);
     let summary = node.state().summary();
     assert_eq!(
@@ -253,7 +253,7 @@ fn summary_digest_delta_items() {
 }
 
 #[test]
-fn what_another_says_of_this_node_is_answered_with_a_greater_incarnation() {
+fn a_wrong_description_of_this_node_is_overridden() {
     let mut node = node(&[2]);
     let mine = node.me().clone();
     let said = MemberEntry {
@@ -283,7 +283,7 @@ fn what_another_says_of_this_node_is_answered_with_a_greater_incarnation() {
 /// The node runs on an old copy of its disk, so peers know it under an actor that it has no record
 /// of.
 #[test]
-fn a_life_that_the_node_does_not_remember_is_told_before_it_is_answered() {
+fn an_unknown_incarnation_is_reported_before_it_is_overridden() {
     let mut node = node(&[2]);
     let later = MemberEntry {
         incarnation: 9,
@@ -375,7 +375,7 @@ fn a_removed_node_retires_for_good() {
 /// Two nodes leave at once. The second has just pushed the first one's departure, and gets no later
 /// push.
 #[test]
-fn a_node_that_leaves_says_so_whatever_has_just_gone_out() {
+fn a_leaving_node_announces_it_despite_a_recent_push() {
     let mut node = node(&[2, 3]);
     let left = |number: u8, of: &MemberEntry| {
         let (node, status) = (id(number), Status::Left);
@@ -394,7 +394,7 @@ fn a_node_that_leaves_says_so_whatever_has_just_gone_out() {
 }
 
 #[test]
-fn what_a_removed_node_says_does_not_count_and_it_is_told_so() {
+fn a_removed_node_is_ignored_and_informed_of_its_removal() {
     let mut node = node(&[2]);
     let lost = Change::Advanced {
         node: id(2),
@@ -444,7 +444,7 @@ fn a_dispute_is_reported_once_with_the_layout_that_stays() {
 /// If policies could fill the fact table, peers would drop a new member's progress and it could
 /// never join.
 #[test]
-fn policies_keep_nobody_out() {
+fn policies_leave_room_for_member_facts() {
     let mut facts = Facts::default();
     let mut say = |name: String| facts.merge_fact(Bytes::from(name), fact(1, 1, b"x"));
     for number in 0..MAX_POLICIES {

@@ -57,17 +57,17 @@ fn same_node(mut entry: MemberEntry) -> MemberEntry {
 
 proptest! {
     #[test]
-    fn entries_join(a in any_entry(), b in any_entry(), c in any_entry()) {
+    fn entries_obey_the_merge_laws(a in any_entry(), b in any_entry(), c in any_entry()) {
         check_laws(join_entries, &same_node(a), &same_node(b), &same_node(c))?;
     }
 
     #[test]
-    fn states_join(a in any_items(), b in any_items(), c in any_items()) {
+    fn states_obey_the_merge_laws(a in any_items(), b in any_items(), c in any_items()) {
         check_laws(joined, &state_of(&a), &state_of(&b), &state_of(&c))?;
     }
 
     #[test]
-    fn every_order_of_items_ends_alike(items in any_items(), seed in any::<u64>()) {
+    fn merge_order_does_not_matter(items in any_items(), seed in any::<u64>()) {
         let mut other = items.clone();
         let length = other.len();
         for at in (1..length).rev() {
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn a_join_says_whether_it_changed_anything(items in any_items(), item in any_item()) {
+    fn a_merge_reports_whether_it_changed_anything(items in any_items(), item in any_item()) {
         let mut state = state_of(&items);
         let before = state.clone();
         let changed = match state.merge_item(item) {
@@ -145,7 +145,7 @@ fn the_law_check_catches_a_merge_that_takes_the_last_writer() {
     let caught = runner.run(&(any_items(), any_items(), any_items()), |(a, b, c)| {
         check_laws(last_writer, &state_of(&a), &state_of(&b), &state_of(&c))
     });
-    assert!(caught.is_err(), "the planted merge passed the laws");
+    assert!(caught.is_err(), "the injected bug passed the laws");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn the_law_check_catches_a_status_that_goes_back() {
     let caught = runner.run(&(any_entry(), any_entry(), any_entry()), |(a, b, c)| {
         check_laws(revive, &same_node(a), &same_node(b), &same_node(c))
     });
-    assert!(caught.is_err(), "the planted merge passed the laws");
+    assert!(caught.is_err(), "the injected bug passed the laws");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn only_the_newest_layouts_are_kept() {
 }
 
 #[test]
-fn a_deleted_fact_is_silent_and_stays_deleted() {
+fn a_deleted_fact_is_hidden_and_stays_deleted() {
     let name = bytes::Bytes::from_static(b"policy/cart:");
     let mut state = state_of(&[Item::Fact(name.clone(), fact(5, 1, b"siblings"))]);
     assert_eq!(state.facts().with_prefix(b"policy/").count(), 1);

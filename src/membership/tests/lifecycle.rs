@@ -174,7 +174,7 @@ fn refused(to: u8, refusal: Refusal) -> Effect {
 }
 
 #[test]
-fn an_empty_node_without_seeds_founds() {
+fn an_empty_node_without_seeds_creates_a_cluster() {
     let (world, effects) = World::start(setup(1, &[]), &[]);
     let founder = MemberEntry {
         first_seen: Hlc(500),
@@ -194,7 +194,7 @@ fn an_empty_node_without_seeds_founds() {
 }
 
 #[test]
-fn a_node_with_seeds_never_founds_by_itself_and_says_what_it_waits_for() {
+fn a_node_with_unreachable_seeds_waits_and_logs_why() {
     let (mut world, effects) = World::start(setup(1, &["a:1", "b:1"]), &[]);
     assert_eq!(effects, [ask(1, "a:1"), ask(1, "b:1")]);
     let trace = world.run(60_000);
@@ -207,7 +207,7 @@ fn a_node_with_seeds_never_founds_by_itself_and_says_what_it_waits_for() {
         .filter(|(_, effect)| *effect == ask(1, "a:1"))
         .count();
     assert_eq!(asked, 60);
-    assert_eq!(trace.len(), 6 + 2 * 60, "nothing but asking and saying");
+    assert_eq!(trace.len(), 6 + 2 * 60, "only requests and log messages");
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_node_that_is_its_own_seed_waits() {
 }
 
 #[test]
-fn two_nodes_that_seed_each_other_wait_and_neither_founds() {
+fn two_nodes_that_seed_each_other_both_wait() {
     let (mut a, _) = World::start(setup(1, &["b:1"]), &[]);
     let (mut b, _) = World::start(setup(2, &["a:1"]), &[]);
     let mut said_by = [0, 0];
@@ -262,7 +262,7 @@ fn two_nodes_that_seed_each_other_wait_and_neither_founds() {
 }
 
 #[test]
-fn found_with_seeds_asks_them_first() {
+fn the_found_flag_tries_the_seeds_first() {
     let (mut world, _) = World::start(
         Setup {
             found: true,
@@ -307,7 +307,7 @@ fn found_with_seeds_asks_them_first() {
 /// A node returns with an empty disk, and its cluster delays the answer during a layout change. The
 /// node must not create a second cluster at its old address.
 #[test]
-fn who_has_met_a_cluster_founds_none() {
+fn a_node_that_has_reached_a_cluster_never_creates_one() {
     let setup = Setup {
         found: true,
         ..setup(1, &["a:1"])
@@ -366,7 +366,7 @@ fn an_admitted_node_joins_and_serves_once_it_is_a_member() {
 }
 
 #[test]
-fn a_refused_node_says_why_and_asks_again_seldom() {
+fn a_refused_node_logs_why_and_retries_slowly() {
     let (mut world, _) = World::start(setup(2, &["a:1"]), &[]);
     let refusal = Refusal::NameTaken {
         name: "n2".to_owned(),
@@ -385,7 +385,7 @@ fn a_refused_node_says_why_and_asks_again_seldom() {
 }
 
 #[test]
-fn a_member_admits_who_asks() {
+fn a_member_admits_a_joining_node() {
     let mut world = World::member(1, &[entry(1)]);
     assert_eq!(world.phase(), Phase::Alone);
     let admitted = MemberEntry {
@@ -492,7 +492,7 @@ fn the_smallest_reachable_member_commits() {
 
 /// A member is declared lost during a change. The next layout omits it, even without `auto_join`.
 #[test]
-fn who_was_declared_lost_goes_out_of_the_layout() {
+fn a_lost_member_is_removed_from_the_layout() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.step(Input::AutoJoinSet(false));
     world.placed = BTreeSet::from([id(1), id(2), id(3)]);
@@ -520,7 +520,7 @@ fn a_joining_node_with_a_smaller_id_commits_nothing() {
 }
 
 #[test]
-fn who_died_while_joining_holds_up_nobody() {
+fn a_node_that_dies_while_joining_blocks_no_other() {
     let mut world = World::member(1, &[entry(1)]);
     world.arrive(2);
     world.arrive(3);
@@ -530,7 +530,7 @@ fn who_died_while_joining_holds_up_nobody() {
 }
 
 #[test]
-fn one_change_of_layout_follows_the_other() {
+fn layout_changes_run_one_at_a_time() {
     let mut world = World::member(1, &[entry(1)]);
     world.is_changing = true;
     world.arrive(2);
@@ -542,7 +542,7 @@ fn one_change_of_layout_follows_the_other() {
 /// Both sides of a network partition committed a layout with the same number. The node that the
 /// loser added is in no layout.
 #[test]
-fn who_lost_its_place_is_placed_by_the_next() {
+fn a_member_of_a_losing_layout_is_placed_by_the_next() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.placed = BTreeSet::from([id(1), id(2)]);
     world.step(Input::MembersChanged);
@@ -554,7 +554,7 @@ fn who_lost_its_place_is_placed_by_the_next() {
 
 /// A member outside the layout cannot commit. If it were chosen to, all nodes would wait.
 #[test]
-fn who_lost_its_place_commits_nothing() {
+fn a_member_outside_the_layout_commits_nothing() {
     let members = [entry(1), entry(2), entry(3)];
     for (me, claims) in [(1, vec![]), (2, vec![(1000, claim(&[1, 2, 3]))])] {
         let mut world = World::member(me, &members);
@@ -620,14 +620,14 @@ fn heir_of(number: u8) -> MemberEntry {
 
 /// A machine with an empty disk rejoins under its name without an operator.
 #[test]
-fn who_comes_back_without_its_data_takes_its_own_place() {
+fn a_node_with_an_empty_disk_replaces_its_old_id() {
     let heir = heir_of(3);
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.reachable = [2, 3].map(|n| entry(n).id).into();
     assert_eq!(
         world.asked(heir.clone()),
         [],
-        "the old one has not been missed yet"
+        "the old ID is not marked down yet"
     );
     world.reachable = [entry(2).id].into();
     let effects = world.asked(heir.clone());
@@ -646,7 +646,7 @@ fn who_comes_back_without_its_data_takes_its_own_place() {
 
 /// With N = 3 and W = 2, a write may have been only on the two lost disks. An operator must decide.
 #[test]
-fn of_two_disks_that_are_lost_the_second_is_not_given_up_by_itself() {
+fn a_second_lost_disk_is_not_replaced_automatically() {
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.placed = [1, 2, 3].map(id).into();
     world.reachable = [id(2)].into();
@@ -684,7 +684,7 @@ fn of_two_disks_that_are_lost_the_second_is_not_given_up_by_itself() {
 
 /// No member is declared lost for a node that cannot join.
 #[test]
-fn a_removed_node_is_no_heir() {
+fn a_removed_node_replaces_no_member() {
     let left = MemberEntry {
         status: Status::Left,
         ..entry(9)
@@ -697,7 +697,7 @@ fn a_removed_node_is_no_heir() {
 /// After two concurrent commits, the winning layout has a member that the loser marked as leaving.
 /// The next change waits for it like any other, and keeps it until its leave is staged again.
 #[test]
-fn who_was_to_leave_by_a_layout_that_came_to_nothing_is_a_member_as_others_are() {
+fn a_member_whose_leave_was_discarded_stays_in_the_layout() {
     let leaving = MemberEntry {
         status: Status::Leaving,
         ..entry(3)

@@ -217,7 +217,7 @@ impl Network {
             assert_eq!(
                 node.state().summary(),
                 self.disks[place].summary(),
-                "what a node knows is on its disk"
+                "the node's state is persisted"
             );
         }
     }
@@ -268,7 +268,7 @@ impl Network {
             };
             self.now = MonoMs(self.now.0.max(next));
             if packet == Some(next) {
-                let (_, packet) = self.queue.pop_first().expect("it was seen");
+                let (_, packet) = self.queue.pop_first().expect("the queue is not empty");
                 self.deliver(&packet);
             } else if let Some((_, place)) = timer {
                 self.input(place, Input::Ticked);
@@ -284,7 +284,7 @@ impl Network {
         if self.sides[packet.from] != self.sides[packet.to] {
             return;
         }
-        let message = Message::decode(&packet.bytes).expect("an own message");
+        let message = Message::decode(&packet.bytes).expect("a valid message");
         if self.options.last_writer {
             self.overwrite(packet.to, &message);
         }

@@ -111,7 +111,7 @@ impl World {
                     self.looks += 1;
                     let mut bytes = Vec::new();
                     encode_rows(&rows, &mut bytes);
-                    let rows = decode_rows(&bytes).expect("what was encoded");
+                    let rows = decode_rows(&bytes).expect("valid rows");
                     let (ours, theirs) = (self.ours.hashes(&rows), self.theirs.hashes(&rows));
                     self.hashes += ours.len();
                     queue.extend(self.step(Input::Looked { look, ours, theirs }));
@@ -161,7 +161,7 @@ fn filled(keys: u32) -> Side {
 }
 
 #[test]
-fn equal_sides_cost_the_roots() {
+fn equal_replicas_compare_only_roots() {
     let side = filled(5_000);
     let mut world = World::new(side.clone(), side);
     let compared = world.compare(|_| {});
@@ -186,7 +186,7 @@ fn one_key_of_many_costs_one_leaf() {
 
 /// Counterexample F4: under continuous writes, the trees always differ somewhere.
 #[test]
-fn what_is_on_its_way_is_no_difference() {
+fn writes_in_flight_are_not_repaired() {
     let side = filled(2_000);
     let mut world = World::new(side.clone(), side);
     world.theirs.write(key(5), 99);
@@ -203,7 +203,7 @@ fn what_is_on_its_way_is_no_difference() {
 }
 
 #[test]
-fn a_key_that_is_always_written_hides_nothing_for_ever() {
+fn a_leaf_with_a_hot_key_is_eventually_synced() {
     let side = filled(2_000);
     let mut world = World::new(side.clone(), side);
     let mut digest = 1 << 40;
@@ -217,7 +217,7 @@ fn a_key_that_is_always_written_hides_nothing_for_ever() {
 /// With too many differences, a comparison may repair one database of a partition and skip another.
 /// If the partition then counted as equal, the adopted floor would mark the skipped keys as dead.
 #[test]
-fn a_partition_that_was_looked_at_in_part_is_not_equal_once_repaired() {
+fn a_partly_compared_partition_is_not_equal_after_its_repair() {
     /// With three databases each, this makes 129 trees, one more than fit in a request.
     const MANY: u16 = 43;
     let mut tree = HashTree::default();
@@ -268,7 +268,7 @@ fn differing(world: &World, partition: PartitionId) -> Option<(Leaves, usize)> {
 }
 
 #[test]
-fn a_partition_is_compared_in_two_looks() {
+fn a_partition_is_compared_in_two_round_trips() {
     let side = filled(5_000);
     let mut world = World::new(side.clone(), side);
     assert_eq!(
@@ -292,7 +292,7 @@ fn a_partition_is_compared_in_two_looks() {
 }
 
 #[test]
-fn what_is_not_ready_is_passed_over() {
+fn unready_trees_are_skipped() {
     let mut machine = Comparer::default();
     let at = |now| Moment {
         now: MonoMs(now),
@@ -343,7 +343,7 @@ fn what_is_not_ready_is_passed_over() {
 
 proptest! {
     #[test]
-    fn whatever_differs_is_repaired(
+    fn every_difference_is_repaired(
         keys in 0..3_000u32,
         ours in proptest::collection::vec((0..3_000u32, any::<u64>()), 0..40),
         theirs in proptest::collection::vec((0..3_000u32, any::<u64>()), 0..40),
@@ -360,7 +360,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+    fn arbitrary_bytes_round_trip_or_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
         let mut framed = vec![1];
         framed.extend_from_slice(&bytes);
         if let Ok(rows) = decode_rows(&framed) {

@@ -13,7 +13,7 @@ use crate::version::{ActorTable, Floor, Interval, mint};
 const KEY: [u8; 16] = [5; 16];
 
 fn actors() -> ActorTable {
-    ActorTable::from_entries([Actor(30), Actor(10)]).expect("each once")
+    ActorTable::from_entries([Actor(30), Actor(10)]).expect("distinct actors")
 }
 
 /// One node's copy of a set.
@@ -126,11 +126,11 @@ fn tell(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
                 let of = (Database(3), b"s".as_slice());
                 encode_question(of, question.clone(), table.entries(), &mut body);
                 assert_eq!(take_name(&body), Ok(of));
-                let same = decode_question(&body, &mut intern).expect("as it was written");
+                let same = decode_question(&body, &mut intern).expect("a valid request");
                 assert_eq!(same, question);
                 let mut reply = Vec::new();
                 encode_answer(to.answer(same), table.entries(), &mut reply);
-                answer = Some(decode_answer(&reply, &mut intern).expect("as it was written"));
+                answer = Some(decode_answer(&reply, &mut intern).expect("a valid answer"));
                 bytes += body.len() + reply.len();
             }
             ended => return (bytes, ended),
@@ -170,25 +170,21 @@ fn one_missing_member_of_a_million_costs_less_than_64_kb() {
     a.add("late", 2_000_000);
     let (bytes, ended) = tell(&a, &mut b, usize::MAX);
     assert!(b.has("late") && ended == Step::Done);
-    assert!(bytes < 64 << 10, "{bytes} bytes for one that is new");
+    assert!(bytes < 64 << 10, "{bytes} bytes for one addition");
     a.remove("member-000000500", 2_000_001);
     let (bytes, ended) = tell(&a, &mut b, usize::MAX);
     assert!(!b.has("member-000000500") && ended == Step::Done);
-    assert!(bytes < 64 << 10, "{bytes} bytes for one that is gone");
+    assert!(bytes < 64 << 10, "{bytes} bytes for one removal");
     assert_eq!(
         a.set.digest(actors().entries()),
         b.set.digest(actors().entries())
     );
-    assert_eq!(
-        b.set.clock().len(),
-        1,
-        "no gap is left in what it has heard of"
-    );
+    assert_eq!(b.set.clock().len(), 1, "the history has no gaps");
 }
 
 /// If it accepted the rest, the elements that it has evicted would look removed.
 #[test]
-fn a_copy_that_has_gone_meanwhile_takes_nothing() {
+fn an_evicted_receiver_refuses_the_rest() {
     let mut a = Copy::new(0);
     for number in 0..5_000 {
         a.add(&number.to_string(), number + 1);
@@ -196,7 +192,7 @@ fn a_copy_that_has_gone_meanwhile_takes_nothing() {
     let mut b = Copy::new(1);
     let (_, cut) = tell(&a, &mut b, 3);
     let Step::Ask(next @ Question::Take { .. }) = cut else {
-        panic!("there is more to tell: {cut:?}");
+        panic!("expected more elements: {cut:?}");
     };
     let half = b.set.len();
     assert!(half > 0 && half < 5_000);
@@ -212,7 +208,7 @@ fn a_copy_that_has_gone_meanwhile_takes_nothing() {
 
 /// Evicting or releasing the sender's copy during a sync must not remove elements at the receiver.
 #[test]
-fn who_has_no_copy_any_more_tells_no_more() {
+fn a_sender_that_loses_its_copy_stops() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..5_000 {
         a.add(&number.to_string(), number + 1);
@@ -240,7 +236,7 @@ fn who_has_no_copy_any_more_tells_no_more() {
 /// If the entire floor entered the receiver's history, a reader that compares with the receiver
 /// would wait for all of it.
 #[test]
-fn of_the_floor_only_what_it_has_killed_is_told() {
+fn the_floor_is_sent_only_for_dots_that_it_proves_dead() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..2_000 {
         a.add(&number.to_string(), number + 1);
@@ -257,7 +253,7 @@ fn of_the_floor_only_what_it_has_killed_is_told() {
 /// A rewritten element is queued with the additions, and may change again before its turn. That
 /// second delta does not cover the receiver's old version, so the sync must still remove it.
 #[test]
-fn what_changes_while_it_waits_leaves_nothing_old() {
+fn an_element_changed_while_queued_leaves_no_old_version() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..2_000 {
         a.add(&number.to_string(), number + 1);
@@ -284,7 +280,7 @@ fn what_changes_while_it_waits_leaves_nothing_old() {
 
 /// Like the previous test, but with more elements than the queue holds.
 #[test]
-fn what_is_deleted_before_its_turn_leaves_nothing_old() {
+fn an_element_deleted_after_truncation_leaves_no_old_version() {
     let (mut a, mut b) = (Copy::new(0), Copy::new(1));
     for number in 0..70_000 {
         a.add(&number.to_string(), number + 1);
@@ -307,7 +303,7 @@ fn what_is_deleted_before_its_turn_leaves_nothing_old() {
 /// Injected bug: the history is sent ahead of its elements. After an interruption, the unsent
 /// elements look removed, and a merge deletes them from other replicas.
 #[test]
-fn a_clock_before_its_cells_would_lose_them() {
+fn sending_the_history_before_its_elements_loses_them() {
     let mut a = Copy::new(0);
     for number in 0..5_000 {
         a.add(&number.to_string(), number + 1);
@@ -316,7 +312,7 @@ fn a_clock_before_its_cells_would_lose_them() {
         let mut b = Copy::new(1);
         let (_, cut) = tell(&a, &mut b, 1);
         let Step::Ask(Question::Take { base, mut delta }) = cut else {
-            panic!("the first cells are told: {cut:?}");
+            panic!("expected the first elements: {cut:?}");
         };
         if planted {
             delta.history.join(a.set.clock());
@@ -420,7 +416,7 @@ proptest! {
     /// An interrupted sync does not change the merge of the two copies. A finished sync leaves the
     /// receiver equal to that merge.
     #[test]
-    fn telling_is_merging_and_may_be_cut_anywhere(events in events(), cut in 0usize..12) {
+    fn a_sync_equals_a_merge_and_can_be_interrupted_anywhere(events in events(), cut in 0usize..12) {
         let mut copies = [Copy::new(0), Copy::new(1)];
         for (at, event) in events.into_iter().enumerate() {
             let at = at as u64 + 1;

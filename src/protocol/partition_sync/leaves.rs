@@ -133,13 +133,13 @@ mod tests {
     fn start(database: u8, leaf: u16) -> Place {
         Place {
             database: Database(database),
-            token: first_token(leaf).expect("there is one"),
+            token: first_token(leaf).expect("the leaf is in range"),
         }
     }
 
     proptest! {
         #[test]
-        fn a_walk_meets_each_leaf_once(all in proptest::collection::btree_set((0..4u8, 0..1024u16), 0..60)) {
+        fn iteration_visits_each_leaf_once(all in proptest::collection::btree_set((0..4u8, 0..1024u16), 0..60)) {
             let mut leaves = Leaves::default();
             all.iter().for_each(|(database, leaf)| leaves.insert(Database(*database), *leaf));
             prop_assert_eq!((leaves.count(), leaves.is_empty()), (all.len(), all.is_empty()));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_frozen_and_have_one_spelling() {
+    fn the_encoding_is_frozen_and_canonical() {
         let mut leaves = Leaves::default();
         leaves.insert(Database(2), 9);
         let bytes = leaves.encode();

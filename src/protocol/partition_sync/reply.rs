@@ -62,7 +62,7 @@ mod tests {
     use crate::types::{Database, Token};
 
     #[test]
-    fn a_reply_comes_back_and_a_plain_answer_is_one() {
+    fn replies_round_trip_and_plain_answers_still_decode() {
         let places = [3, 9].map(|token| Place {
             database: Database(1),
             token: Token(token),

@@ -121,7 +121,7 @@ impl World {
     }
 
     fn answer(&mut self, bytes: &[u8]) -> Answer {
-        let offer = decode_offer(bytes).expect("what was encoded");
+        let offer = decode_offer(bytes).expect("a valid offer");
         let stretch = Stretch {
             from: offer.from,
             to: offer.to,
@@ -142,7 +142,7 @@ impl World {
             whole: true,
         };
         encode_answer(&answer, &mut out);
-        decode_answer(&out).expect("what was encoded")
+        decode_answer(&out).expect("a valid answer")
     }
 
     /// Executes an effect, and returns the resulting input.
@@ -265,7 +265,7 @@ fn writes() -> impl Strategy<Value = Vec<(bool, u32, u32)>> {
 
 proptest! {
     #[test]
-    fn nothing_that_was_held_is_missed(
+    fn both_sides_end_with_all_earlier_writes(
         before in writes(), during in writes(),
         items in (1..9usize, 1..9usize), losses in any::<(u64, bool)>(),
     ) {
@@ -273,7 +273,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+    fn only_canonical_encodings_decode(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
         for kind in [1, 2, 3] {
             let mut framed = vec![1, kind];
             framed.extend_from_slice(&bytes);
@@ -290,7 +290,7 @@ proptest! {
 }
 
 #[test]
-fn planted_bugs_are_found() {
+fn the_model_catches_injected_bugs() {
     let many: Vec<_> = (0..60).map(|n| (n % 3 == 0, n, n % 5)).collect();
     assert_eq!(run(&many, &[], (4, 3), (0, true), Bug::None), Ok(()));
     for bug in [Bug::SkipsTheRest, Bug::SendsNothing, Bug::SeesNothing] {
@@ -313,7 +313,7 @@ fn stepped(machine: &mut Exchanges, now: u64, input: Input) -> Vec<Effect> {
 }
 
 #[test]
-fn so_many_run_and_the_others_wait_their_turn() {
+fn syncs_beyond_the_concurrency_limit_are_queued() {
     let mut machine = Exchanges::default();
     for partition in 0..20 {
         stepped(&mut machine, 0, wanted(partition, Purpose::Missed));
@@ -325,7 +325,7 @@ fn so_many_run_and_the_others_wait_their_turn() {
 }
 
 #[test]
-fn a_later_claim_begins_anew_and_what_is_missed_goes_on() {
+fn a_later_claim_replaces_only_the_earlier_claims_sync() {
     let mut machine = Exchanges::default();
     let claim = |hlc| Purpose::Claim(Hlc(hlc));
     stepped(&mut machine, 0, wanted(3, claim(1)));
@@ -343,7 +343,7 @@ fn a_later_claim_begins_anew_and_what_is_missed_goes_on() {
 }
 
 #[test]
-fn a_page_that_failed_is_read_again_where_it_stood() {
+fn a_failed_page_is_retried_from_the_same_position() {
     let mut machine = Exchanges::default();
     stepped(&mut machine, 0, wanted(3, Purpose::Whole));
     let job = JobId(1);
@@ -390,7 +390,7 @@ fn a_page_that_failed_is_read_again_where_it_stood() {
 }
 
 #[test]
-fn stretches_follow_one_another_and_what_fails_is_given_up() {
+fn a_repair_syncs_ranges_in_order_and_is_abandoned_on_failure() {
     let at = |token| Place {
         database: Database(0),
         token: Token(token),
@@ -441,7 +441,7 @@ fn stretches_follow_one_another_and_what_fails_is_given_up() {
 }
 
 #[test]
-fn repairs_of_one_partition_are_one_exchange() {
+fn repairs_of_one_partition_share_one_sync() {
     let mut machine = Exchanges::default();
     let differs = || Input::Differs {
         with: PEER,
@@ -485,7 +485,7 @@ fn last_page(machine: &mut Exchanges, now: u64, whole: bool) -> Vec<Effect> {
 
 /// A rebuilding peer may have lost writes that it acknowledged.
 #[test]
-fn a_claim_does_not_count_who_lacks_data() {
+fn a_claim_does_not_count_a_rebuilding_peer() {
     let mut machine = Exchanges::default();
     let claim = Purpose::Claim(Hlc(1));
     stepped(&mut machine, 0, wanted(3, claim));
@@ -587,7 +587,7 @@ fn asked_for_one(purpose: Purpose) -> (Exchanges, Vec<Effect>) {
 /// Otherwise a read-only old owner would refuse the records that it lacks, and stall every layout
 /// change.
 #[test]
-fn of_a_partition_that_changes_its_owners_records_go_one_way() {
+fn a_move_sends_records_in_one_direction() {
     let done = |purpose| Effect::Done {
         with: PEER,
         partition: P,
@@ -603,7 +603,7 @@ fn of_a_partition_that_changes_its_owners_records_go_one_way() {
         wanted: vec![Place::FIRST],
     };
     assert_eq!(effects, [send]);
-    assert!(machine.gives(job), "it is to be sent nothing");
+    assert!(machine.gives(job), "the peer need not send records");
     let effects = stepped(&mut machine, 0, Input::Sent { job });
     assert_eq!(effects, [done(gives)]);
 }
@@ -640,7 +640,7 @@ fn a_claim_reads_what_differs() {
 
 /// The first sync usually leaves nothing for the second to transfer.
 #[test]
-fn a_claim_exchanges_a_partition_with_one_owner_after_the_other() {
+fn a_claim_syncs_a_partition_with_one_owner_at_a_time() {
     let mut machine = Exchanges::default();
     let with = |node| Input::Wanted {
         with: NodeId(node),
@@ -666,7 +666,7 @@ fn a_claim_exchanges_a_partition_with_one_owner_after_the_other() {
 /// A failover on a large ring queues many syncs. Scanning them all for each page would saturate the
 /// node.
 #[test]
-fn a_claim_of_a_whole_ring_is_exchanged_with_each_owner() {
+fn a_claim_of_the_entire_ring_syncs_once_with_each_owner() {
     const RING: u16 = 512;
     let (mut machine, mut now) = (Exchanges::default(), 0);
     let (mut begun, mut done) = (Vec::new(), BTreeSet::new());
@@ -703,7 +703,7 @@ fn a_claim_of_a_whole_ring_is_exchanged_with_each_owner() {
 }
 
 #[test]
-fn what_a_claim_needs_no_more_is_in_no_hurry() {
+fn syncs_of_a_seated_claim_continue_at_low_priority() {
     let mut machine = Exchanges::default();
     let claims = 0..2 * RUNNING_MAX as u16;
     for partition in claims.clone() {
@@ -734,7 +734,7 @@ fn what_a_claim_needs_no_more_is_in_no_hurry() {
 }
 
 #[test]
-fn a_claim_does_not_wait_behind_what_can() {
+fn a_claim_does_not_queue_behind_background_syncs() {
     let mut machine = Exchanges::default();
     for partition in 0..=RUNNING_MAX as u16 {
         stepped(&mut machine, 0, wanted(partition, Purpose::Whole));

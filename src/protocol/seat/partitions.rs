@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_of_runs_is_a_set(ids in proptest::collection::vec(0..40u16, 0..60)) {
+        fn partitions_behave_like_a_btree_set(ids in proptest::collection::vec(0..40u16, 0..60)) {
             let wanted: BTreeSet<u16> = ids.iter().copied().collect();
             let set: Partitions = ids.into_iter().map(PartitionId).collect();
             prop_assert_eq!(set.iter().map(|p| p.0).collect::<Vec<_>>(),

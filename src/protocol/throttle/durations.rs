@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_follow_one_another() {
+    fn buckets_are_contiguous_and_narrow() {
         for us in 0..100_000 {
             let step = step_of(us);
             assert!(us < end_of(step), "{us}");
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn one_in_a_hundred_takes_longer() {
+    fn p99_excludes_the_slowest_percent() {
         let mut all = Durations::default();
         assert_eq!(all.p99_us(), None);
         for us in 0..10_000 {

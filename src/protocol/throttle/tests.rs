@@ -92,7 +92,7 @@ impl World {
 }
 
 #[test]
-fn clients_keep_their_time_and_work_goes_on() {
+fn latency_stays_near_the_target_while_work_continues() {
     // Requests take 2 ms without background work, and up to 50 ms with all lanes busy.
     let mut world = World::new((5_000, 2_000, 4_000), 20_000, 20);
     world.run(10);
@@ -107,7 +107,7 @@ fn clients_keep_their_time_and_work_goes_on() {
 }
 
 #[test]
-fn what_clients_suffer_from_may_be_something_else() {
+fn work_continues_when_high_latency_has_another_cause() {
     let mut world = World::new((2_000, 80_000, 0), 20_000, 20);
     world.run(10);
     assert_eq!(world.admission.pace(), FLOOR);
@@ -142,7 +142,7 @@ fn work_that_begins_under_load_begins_slowly() {
 
 /// A target that a machine cannot keep anyway must not hold up its repairs.
 #[test]
-fn clients_that_wait_long_anyway_may_wait_twice_as_long() {
+fn the_target_is_at_least_twice_the_baseline_latency() {
     let mut admission = Admission::default();
     let mut answered = Durations::default();
     let mut second = |admission: &mut Admission, now: u64, us: u64| {
@@ -160,7 +160,7 @@ fn clients_that_wait_long_anyway_may_wait_twice_as_long() {
 }
 
 #[test]
-fn each_kind_of_work_has_its_own_rhythm() {
+fn each_kind_of_work_has_its_own_schedule() {
     let mut admission = Admission {
         pace: FLOOR,
         ..Admission::default()
@@ -202,7 +202,7 @@ fn converges(alone: u64, each: u64, page: u64, requests: u64) {
 
 /// A case found by the property test.
 #[test]
-fn it_converges_with_few_requests() {
+fn the_pace_converges_with_few_requests() {
     converges(200, 1_344, 31, 102);
 }
 
@@ -210,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn it_converges(
+    fn the_pace_converges_under_any_load(
         alone in 200..8_000u64, each in 0..12_000u64, page in 1..60u64, requests in 50..4_000u64,
     ) {
         converges(alone, each, page, requests);

@@ -139,7 +139,7 @@ mod tests {
 
     /// With eviction there are no floors, so without the barrier tombstones would stay forever.
     #[test]
-    fn what_had_come_to_all_owners_the_last_time_may_be_forgotten() {
+    fn two_successful_barriers_allow_tombstone_collection() {
         let worker = Worker::alone();
         let keyspace = &worker.node.keyspace;
         keyspace.eviction.set_policy(EvictionPolicy::AllKeysLru);
@@ -150,7 +150,7 @@ mod tests {
             .build()
             .expect("a runtime");
         let ask = |before| runtime.block_on(look(&worker, before));
-        assert_eq!(ask(None), None, "somebody was away a moment ago");
+        assert_eq!(ask(None), None, "a member was recently unreachable");
         keyspace.floors.all_there.store(true, Relaxed);
         let first = ask(None);
         let everywhere = || keyspace.everywhere()?.get(keyspace.actor());
@@ -158,6 +158,6 @@ mod tests {
         assert!(ask(first) > first);
         assert_eq!(everywhere(), first);
         worker.node.wholeness.lose().expect("no file");
-        assert_eq!(ask(first), None, "what it kept for others is lost, too");
+        assert_eq!(ask(first), None, "a rebuilding node has lost its hints");
     }
 }

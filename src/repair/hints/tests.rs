@@ -150,7 +150,7 @@ fn set(worker: &Worker, key: &str, value: &[u8]) {
     let mut locked = Locked::new(&worker.node.keyspace, Database(0), now, stage);
     locked.lock_one(key.as_bytes());
     let set = locked.set(key.as_bytes(), value, Deadline::Unset);
-    set.expect("nothing is there");
+    set.expect("the key is writable");
 }
 
 /// The offer of an empty replica.
@@ -217,7 +217,7 @@ fn acknowledge(worker: &Worker, committed: u64, refused: u64) {
 /// The peer may refuse an interleaved client write whose base has not arrived yet. That must not
 /// fail the page, which would then be compared and sent again.
 #[test]
-fn records_have_arrived_whatever_becomes_of_writes_between_them() {
+fn a_refused_write_between_records_does_not_fail_the_transfer() {
     run(|worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
@@ -237,13 +237,13 @@ fn records_have_arrived_whatever_becomes_of_writes_between_them() {
 /// If a key with a transient read error counted as sent, a peer would finish its rebuild without
 /// it.
 #[test]
-fn an_exchange_waits_for_a_key_that_the_disk_does_not_give() {
+fn an_unreadable_key_fails_the_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
         let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
         let answer = || repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
-        assert!(answer().await.is_some(), "there is nothing to tell");
+        assert!(answer().await.is_some(), "there is nothing to send");
         worker.node.keyspace.spoil("k");
         assert_eq!(answer().await, None);
     });
@@ -265,7 +265,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
             let mut first = pin!(answer());
             tokio::select! {
                 biased;
-                _ = &mut first => panic!("nobody has acknowledged it"),
+                _ = &mut first => panic!("the page is not acknowledged yet"),
                 () = told(&repair, 1) => {}
             }
             let while_it_lasts = async {
@@ -275,12 +275,12 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
             };
             tokio::select! {
                 biased;
-                _ = &mut second => panic!("it would be asked for again at once"),
+                _ = &mut second => panic!("the peer would retry at once"),
                 () = while_it_lasts => {}
             }
             assert_eq!(sent(&worker), 1);
         }
-        assert_eq!(second.await, None, "what was offered is out of date");
+        assert_eq!(second.await, None, "the offer is stale");
         assert!(repair.telling.borrow().is_empty());
     });
 }
@@ -288,7 +288,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
 /// A background transfer of the same page must not block the claim, because writes need extra reads
 /// until it is seated.
 #[test]
-fn a_claim_does_not_wait_for_a_page_that_takes_its_turn() {
+fn a_claim_does_not_wait_for_a_throttled_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
@@ -300,12 +300,12 @@ fn a_claim_does_not_wait_for_a_page_that_takes_its_turn() {
         let mut claim = pin!(answer(rpc::URGENT));
         tokio::select! {
             biased;
-            _ = &mut first => panic!("nobody has acknowledged it"),
+            _ = &mut first => panic!("the page is not acknowledged yet"),
             () = told(&repair, 1) => {}
         }
         tokio::select! {
             biased;
-            _ = &mut claim => panic!("it was turned away"),
+            _ = &mut claim => panic!("the claim's offer was refused"),
             () = told(&repair, 2) => {}
         }
         assert_eq!(sent(&worker), 2);
@@ -315,7 +315,7 @@ fn a_claim_does_not_wait_for_a_page_that_takes_its_turn() {
 /// A node with a full disk refuses records. If it were sent any, it could never hand over its
 /// partitions.
 #[test]
-fn who_gives_a_partition_away_is_sent_nothing_of_it() {
+fn a_node_that_gives_a_partition_away_receives_no_records() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
@@ -334,7 +334,7 @@ fn who_gives_a_partition_away_is_sent_nothing_of_it() {
 
 /// Otherwise repeated offers would pile up for as long as the first transfer takes.
 #[test]
-fn nobody_waits_for_a_page_longer_than_whoever_asks() {
+fn a_repeated_offer_waits_only_until_its_timeout() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
@@ -350,7 +350,7 @@ fn nobody_waits_for_a_page_longer_than_whoever_asks() {
 }
 
 #[test]
-fn a_missed_key_that_the_disk_does_not_give_becomes_its_partition() {
+fn an_unreadable_missed_key_schedules_a_partition_sync() {
     run(|worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
@@ -365,7 +365,7 @@ fn a_missed_key_that_the_disk_does_not_give_becomes_its_partition() {
 
 /// The key has no record, but the peer must still learn that its old versions are dead.
 #[test]
-fn a_missed_delete_that_was_forgotten_is_told_all_the_same() {
+fn a_missed_delete_is_sent_after_its_tombstone_is_collected() {
     run(|worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
@@ -389,7 +389,7 @@ fn a_missed_delete_that_was_forgotten_is_told_all_the_same() {
 /// Without a window, four batches of 256 records of 1 MiB would fill the link, and client writes
 /// would be refused.
 #[test]
-fn what_was_missed_leaves_room_for_writes() {
+fn missed_keys_leave_room_for_client_writes() {
     const RECORD_BYTES: usize = 512 << 10;
     run(|worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
@@ -406,7 +406,7 @@ fn what_was_missed_leaves_room_for_writes() {
         }
         let bytes = worker.plane.borrow().unacknowledged_bytes(THERE);
         let expected = RECORD_BYTES..6 * RECORD_BYTES;
-        assert!(expected.contains(&bytes), "{bytes} bytes are on their way");
+        assert!(expected.contains(&bytes), "{bytes} bytes are in flight");
         show(&worker, 2, &[NodeIndex::ME, THERE], false);
         finish(&mut giver).await;
         assert!(!worker.node.keyspace.handoff.is_empty());
@@ -415,7 +415,7 @@ fn what_was_missed_leaves_room_for_writes() {
 
 /// One peer's full window must not block deliveries to the others.
 #[test]
-fn a_node_that_takes_its_time_holds_up_no_other() {
+fn a_slow_peer_delays_no_other() {
     const BESIDE: NodeIndex = NodeIndex(2);
     const KEYS: u64 = 8;
     run(|worker| async move {
@@ -439,7 +439,7 @@ fn a_node_that_takes_its_time_holds_up_no_other() {
 
 /// Otherwise each remaining key would time out in turn, and schedule a partition sync.
 #[test]
-fn a_node_that_says_nothing_is_sent_no_more_of_a_batch() {
+fn a_batch_stops_when_the_peer_times_out() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], true);
@@ -455,7 +455,7 @@ fn a_node_that_says_nothing_is_sent_no_more_of_a_batch() {
 /// A sync that outlived its peer's removal would keep this node from releasing partitions or
 /// leaving.
 #[test]
-fn an_exchange_with_a_node_that_is_down_ends() {
+fn a_sync_with_a_node_that_is_down_ends() {
     run(|worker| async move {
         show(&worker, 1, &[NodeIndex::ME, THERE], false);
         miss(&worker, &"k".repeat(NOTED_KEY_MAX + 1));

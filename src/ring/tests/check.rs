@@ -16,7 +16,7 @@ fn damaged(plant: impl FnOnce(&mut Layout)) -> Vec<Violation> {
 }
 
 #[test]
-fn a_node_twice_on_a_list_is_seen() {
+fn a_repeated_owner_is_detected() {
     let found = damaged(|layout| layout.owners[16] = layout.owners[15]);
     let seen =
         |v: &Violation| matches!(v, Violation::Repeated { partition, .. } if partition.0 == 5);
@@ -24,7 +24,7 @@ fn a_node_twice_on_a_list_is_seen() {
 }
 
 #[test]
-fn a_list_of_another_length_is_seen() {
+fn a_wrong_list_length_is_detected() {
     let found = damaged(|layout| layout.replicas = 2);
     let short = Violation::Replicas {
         partition: PartitionId(0),
@@ -47,7 +47,7 @@ fn a_list_of_another_length_is_seen() {
 }
 
 #[test]
-fn an_unknown_owner_is_seen() {
+fn an_unknown_owner_is_detected() {
     let found = damaged(|layout| layout.owners[0] = 9);
     let unknown = Violation::Unknown {
         partition: PartitionId(0),
@@ -57,7 +57,7 @@ fn an_unknown_owner_is_seen() {
 }
 
 #[test]
-fn a_zone_with_two_replicas_is_seen() {
+fn a_zone_with_two_replicas_is_detected() {
     // Indexes in one zone differ by three, so this puts the first owner in the second owner's zone.
     let found = damaged(|layout| layout.owners[3] = (layout.owners[4] + 3) % 9);
     let zones: Vec<_> = found
@@ -73,7 +73,7 @@ fn a_zone_with_two_replicas_is_seen() {
 }
 
 #[test]
-fn a_load_beyond_the_quota_is_seen() {
+fn a_load_beyond_the_quota_is_detected() {
     // Move replicas between two nodes of one zone, so that only the loads are wrong.
     let mut before = [0; 2];
     let found = damaged(|layout| {
@@ -103,7 +103,7 @@ fn a_load_beyond_the_quota_is_seen() {
 }
 
 #[test]
-fn too_many_first_places_are_seen() {
+fn too_many_first_positions_are_detected() {
     let found = damaged(|layout| {
         let favourite = layout.owners[0];
         for list in layout.owners.chunks_mut(3) {
@@ -117,7 +117,7 @@ fn too_many_first_places_are_seen() {
 }
 
 #[test]
-fn members_out_of_order_and_twice_are_seen() {
+fn unsorted_and_repeated_members_are_detected() {
     let found = damaged(|layout| layout.members.swap(0, 3));
     assert!(found.contains(&Violation::Members), "{found:?}");
     let found = damaged(|layout| layout.members[1].id = layout.members[0].id);
@@ -125,7 +125,7 @@ fn members_out_of_order_and_twice_are_seen() {
 }
 
 #[test]
-fn a_shape_that_no_ring_has_is_seen() {
+fn an_invalid_partition_count_or_n_is_detected() {
     let found = damaged(|layout| layout.partitions = 63);
     assert!(found.contains(&Violation::Shape), "{found:?}");
     let found = damaged(|layout| layout.n = 0);
@@ -133,7 +133,7 @@ fn a_shape_that_no_ring_has_is_seen() {
 }
 
 #[test]
-fn a_plan_warns_of_what_cannot_be() {
+fn a_plan_warns_of_unmet_placement_goals() {
     assert_eq!(grown(&equals(5), 64, 3).warnings(), []);
     let few = grown(&equals(2), 64, 3).warnings();
     assert_eq!(few, [Warning::FewNodes { members: 2, n: 3 }]);

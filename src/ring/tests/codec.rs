@@ -36,7 +36,7 @@ fn five() -> Layout {
 /// Checks that a version 1 fixture decodes to `layout` and encodes to the same bytes.
 fn assert_frozen(hex: &str, layout: &Layout) {
     let bytes = fixture(hex);
-    let opened = decode(&bytes).expect("a fixture opens for ever");
+    let opened = decode(&bytes).expect("a fixture must always decode");
     assert_eq!(encoded(&opened), bytes);
     assert_eq!(&opened, layout, "this layout's encoding has changed");
     assert_eq!(opened.hash(), layout.hash());
@@ -59,7 +59,7 @@ fn fixture_a_layout_of_five_opens() {
 }
 
 #[test]
-fn what_is_no_layout_is_refused() {
+fn malformed_layouts_are_rejected() {
     let good = encoded(&five());
     let members_from = 1 + 8 + 16 + 1 + 2 + 2;
     let plant = |at: usize, bytes: &[u8]| {
@@ -96,7 +96,7 @@ fn what_is_no_layout_is_refused() {
 }
 
 #[test]
-fn the_hash_covers_the_past() {
+fn the_hash_covers_the_ancestry() {
     let layout = five();
     let members = layout.members().to_vec();
     let here = claim(&layout, &members, 3).unwrap();
@@ -107,7 +107,7 @@ fn the_hash_covers_the_past() {
 
 proptest! {
     #[test]
-    fn any_layout_survives_the_way_there_and_back(count in 1u128..40, n in 1u8..6) {
+    fn layouts_round_trip(count in 1u128..40, n in 1u8..6) {
         let members: Vec<_> = (0..count)
             .map(|id| member(id * id, &"z".repeat(id as usize % 9), 1 + id as u32))
             .collect();
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_open_are_written_again(
+    fn only_canonical_encodings_decode(
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
         cut in any::<prop::sample::Index>(),

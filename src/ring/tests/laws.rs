@@ -204,7 +204,7 @@ proptest! {
                     let stayed = moves(&layout, &next)
                         .into_iter()
                         .filter(|change| old.iter().any(|m| m.id == change.to));
-                    prop_assert_eq!(stayed.count(), 0, "a join moves to who joins only");
+                    prop_assert_eq!(stayed.count(), 0, "a join moves replicas only to the new node");
                 }
             }
             // The result is deterministic, whatever the order of the members.

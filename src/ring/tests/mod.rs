@@ -18,7 +18,7 @@ fn member(id: u128, zone: &str, thousandths: u32) -> Member {
     Member {
         id: NodeId(id),
         zone: zone.into(),
-        capacity: Capacity::new(thousandths).expect("a capacity of a test is legal"),
+        capacity: Capacity::new(thousandths).expect("a valid capacity"),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::ring::{Dropped, Layout, Move, claim, drops, moves};
 use crate::types::{NodeId, PartitionId};
 
 #[test]
-fn a_second_node_gets_every_partition_from_nobodys_loss() {
+fn a_second_node_gains_every_partition_without_drops() {
     let one = Layout::found(equals(1)[0].clone(), 64, 3).unwrap();
     let two = claim(&one, &equals(2), 3).unwrap();
     let expected: Vec<Move> = (0..64)

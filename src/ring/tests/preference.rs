@@ -42,7 +42,7 @@ fn a_dead_nodes_load_falls_on_all_others() {
 }
 
 #[test]
-fn a_larger_node_stands_in_more_often() {
+fn a_larger_node_is_the_first_fallback_more_often() {
     let mut members = equals(10);
     members[9] = member(10, "z", 3000);
     let layout = grown(&members, 1024, 3);
@@ -83,14 +83,14 @@ fn fallbacks_cover_zones_that_owners_do_not() {
 }
 
 #[test]
-fn everybody_up_means_the_owners() {
+fn the_targets_are_the_owners_when_all_are_up() {
     let list: Vec<NodeId> = (1..=5).map(NodeId).collect();
     let owners = [target(1, None), target(2, None), target(3, None)];
     assert_eq!(reachable(&list, 3, |_| true).as_slice(), owners);
 }
 
 #[test]
-fn a_fallback_stands_in_for_one_owner() {
+fn each_fallback_replaces_one_owner() {
     let list: Vec<NodeId> = (1..=6).map(NodeId).collect();
     let up = |down: &'static [u128]| move |node: NodeId| !down.contains(&node.0);
     assert_eq!(

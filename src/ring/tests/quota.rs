@@ -24,7 +24,7 @@ fn no_node_holds_a_partition_twice_however_large_it_is() {
 }
 
 #[test]
-fn zones_go_before_capacity() {
+fn zones_take_priority_over_capacity() {
     // Zone b has one node: it holds one replica of each partition.
     let members: Vec<_> = [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c"), (6, "c")]
         .map(|(id, zone)| member(id, zone, 1000))

@@ -20,7 +20,7 @@ fn floors(entries: &[(PartitionId, u32, u64)]) -> Floors {
 }
 
 #[test]
-fn what_is_learned_ripens_is_kept_and_then_holds() {
+fn a_learned_floor_waits_is_logged_and_then_takes_effect() {
     let (mut rising, none) = (Rising::default(), Floors::new());
     rising.told(B, floors(&[(P, 1, 10), (Q, 1, 10)]));
     rising.compared(B, &[P]);
@@ -36,7 +36,7 @@ fn what_is_learned_ripens_is_kept_and_then_holds() {
 }
 
 #[test]
-fn what_differed_counts_once_it_is_repaired() {
+fn the_floor_of_a_differing_partition_needs_a_successful_sync() {
     let none = Floors::new();
     for done in [true, false] {
         let mut rising = Rising::default();

@@ -622,7 +622,10 @@ impl World {
                 // Skip deletes: a collected tombstone looks dead although nothing superseded it.
                 let is_claimed = covered && !live(record).contains(&write.dot) && !write.deletes;
                 if is_claimed && !self.superseded.contains(&write.dot) {
-                    return Err(format!("node {at} takes {:?} for superseded", write.dot));
+                    return Err(format!(
+                        "node {at} wrongly considers {:?} superseded",
+                        write.dot
+                    ));
                 }
             }
         }
@@ -674,7 +677,7 @@ impl World {
             let mut seen_by = self.writes.iter().filter(seen);
             let is_shown = shown.contains(&write.dot);
             if is_shown && seen_by.clone().any(&counts) {
-                return Err(format!("{:?} is back", write.dot));
+                return Err(format!("{:?} was resurrected", write.dot));
             }
             let must_be = counts(write) && !write.deletes;
             if must_be && !is_shown && seen_by.next().is_none() {
@@ -710,7 +713,7 @@ fn nothing_is_lost_nothing_comes_back_and_owners_agree() {
     // Check that GC actually ran.
     assert!(
         forgotten > SEEDS as usize / 2,
-        "{forgotten} dead records were forgotten"
+        "only {forgotten} tombstones were collected"
     );
 }
 
@@ -728,7 +731,7 @@ const CAUGHT: [(Wrong, u64); 9] = [
 ];
 
 #[test]
-fn every_wrong_rule_is_caught() {
+fn the_model_catches_injected_bugs() {
     for (wrong, first) in CAUGHT {
         let mut seeds = first..first + 20 * SEEDS;
         let caught = seeds.find(|seed| World::new(*seed, wrong).run().is_err());
@@ -739,7 +742,7 @@ fn every_wrong_rule_is_caught() {
 
 /// A recipient that lacks the floor needs the covered dots in the record's own history.
 #[test]
-fn a_record_spells_out_what_its_floor_says() {
+fn a_record_materializes_its_floor_into_its_history() {
     let (a, b) = (ActorIndex(0), ActorIndex(1));
     let old = Dot::new(a, Hlc(4));
     let floor: Floor = [(a, Hlc(9))].into_iter().collect();

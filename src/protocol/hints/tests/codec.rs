@@ -107,7 +107,7 @@ fn fixture_a_removed_hint_opens() {
 }
 
 #[test]
-fn what_is_not_an_entry_is_told_apart() {
+fn malformed_entries_are_rejected() {
     for entry in [kept(), kept_delta(), added(), removed()] {
         let bytes = encoded(&entry);
         for end in 0..bytes.len() {
@@ -123,7 +123,7 @@ fn what_is_not_an_entry_is_told_apart() {
 
 proptest! {
     #[test]
-    fn any_bytes_decode_to_one_spelling_or_not_at_all(
+    fn only_canonical_encodings_decode(
         bytes in prop::collection::vec(any::<u8>(), 0..80),
         at in any::<prop::sample::Index>(),
         to in any::<u8>(),

@@ -358,7 +358,7 @@ fn is_caught(faults: HintFaults) -> bool {
 }
 
 #[test]
-fn the_planted_bugs_are_caught() {
+fn the_model_catches_injected_bugs() {
     let none = HintFaults::default();
     assert!(!is_caught(none));
     let delete_unconditionally = HintFaults {

@@ -7,7 +7,7 @@ use crate::version::Floor;
 fn kept_of(entry: &Entry) -> (u64, &Hint) {
     match entry {
         Entry::Kept { version, hint } | Entry::Added { version, hint } => (*version, hint),
-        Entry::Removed(_) => panic!("a taken hint is kept"),
+        Entry::Removed(_) => panic!("expected a stored hint"),
     }
 }
 
@@ -58,7 +58,7 @@ fn a_hint_updated_between_send_and_acknowledgement_is_sent_again() {
 }
 
 #[test]
-fn a_hint_that_brings_nothing_new_keeps_its_version_and_is_logged_again() {
+fn a_duplicate_hint_keeps_its_version_and_is_logged_again() {
     let mut book = book();
     let first = stored(book.take(hint(C, "k", 5)));
     step(&mut book, 0, Input::BelievedUp(C));
@@ -68,7 +68,7 @@ fn a_hint_that_brings_nothing_new_keeps_its_version_and_is_logged_again() {
 }
 
 #[test]
-fn a_full_book_refuses_and_keeps_what_it_has() {
+fn a_full_store_refuses_new_hints_and_keeps_old_ones() {
     let one = hint(C, "k", 5);
     let bytes = one.key.len() as u64 + one.record.len() as u64 + HINT_OVERHEAD_BYTES;
     let tight = HintLimits {
@@ -101,7 +101,7 @@ fn a_record_that_does_not_decode_is_refused() {
 /// Counterexample G8: with B and C down, a write's only copies are A's and the hint, so the hint
 /// must not expire.
 #[test]
-fn age_only_alarms_once_in_a_span() {
+fn an_old_hint_is_kept_and_raises_one_alarm_per_interval() {
     let mut book = book();
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
@@ -150,7 +150,7 @@ fn after_a_change_of_layout_every_current_owner_must_acknowledge() {
 }
 
 #[test]
-fn an_owner_that_left_and_came_back_is_asked_again() {
+fn a_hint_is_resent_to_an_owner_that_left_and_came_back() {
     let mut book = HintBook::new(limits(), owners(LAYOUT + 1, &[A, B]));
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
@@ -164,13 +164,13 @@ fn an_owner_that_left_and_came_back_is_asked_again() {
     assert_eq!(
         step(&mut book, 3, delivered(1, A)),
         [],
-        "an answer of before"
+        "a stale acknowledgement"
     );
     assert_eq!(step(&mut book, 4, delivered(2, A)), [remove(&kept, 1)]);
 }
 
 #[test]
-fn a_change_that_drops_the_last_one_missing_settles_the_hint() {
+fn a_hint_is_removed_when_its_last_pending_recipient_leaves() {
     let mut book = HintBook::new(limits(), owners(LAYOUT + 1, &[A, B]));
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
@@ -190,7 +190,7 @@ fn a_partition_without_owners_keeps_its_hints() {
 }
 
 #[test]
-fn a_hint_of_a_layout_not_heard_of_waits_for_it() {
+fn a_hint_from_an_unknown_layout_waits_for_that_layout() {
     let mut book = HintBook::new(limits(), owners(LAYOUT - 1, &[A, B, D]));
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
@@ -211,7 +211,7 @@ fn a_holder_that_became_an_owner_delivers_to_itself() {
 }
 
 #[test]
-fn a_window_bounds_what_is_on_its_way_and_acknowledgements_open_it() {
+fn the_window_limits_bytes_in_flight() {
     let hints: Vec<Hint> = (0..4).map(|n| hint(C, &format!("k{n}"), 5)).collect();
     let one = hints[0].key.len() as u64 + hints[0].record.len() as u64 + HINT_OVERHEAD_BYTES;
     let narrow = HintLimits {
@@ -251,7 +251,7 @@ fn a_hint_longer_than_the_window_goes_alone() {
 }
 
 #[test]
-fn a_look_tries_one_and_goes_on_behind_a_hint_that_is_refused() {
+fn a_retry_probes_with_the_hint_after_the_refused_one() {
     let mut book = book();
     let hints: Vec<Hint> = (0..3).map(|n| hint(C, &format!("k{n}"), 5)).collect();
     for hint in &hints {
@@ -276,7 +276,7 @@ fn a_look_tries_one_and_goes_on_behind_a_hint_that_is_refused() {
 
 /// With a timeout, a slow link would resend a hint forever and ignore each late acknowledgement.
 #[test]
-fn a_delivery_may_take_its_time() {
+fn a_delivery_has_no_timeout() {
     let mut book = book();
     let kept = hint(C, "k", 5);
     let _ = book.take(kept.clone());
@@ -289,13 +289,13 @@ fn a_delivery_may_take_its_time() {
     }
     let now = 7 * LOOK_PERIOD_MS;
     let wrong = step(&mut book, now, delivered(1, B));
-    assert_eq!(wrong, [], "an answer by somebody else");
+    assert_eq!(wrong, [], "an acknowledgement from the wrong node");
     assert_eq!(step(&mut book, now, delivered(1, C)), [remove(&kept, 1)]);
 }
 
 /// Otherwise every new routing table would scan all hints under the lock that writes need.
 #[test]
-fn owners_that_are_the_same_change_nothing() {
+fn unchanged_owners_trigger_no_delivery() {
     let mut book = book();
     let _ = book.take(hint(C, "k", 5));
     step(&mut book, 0, Input::BelievedUp(C));
@@ -303,7 +303,7 @@ fn owners_that_are_the_same_change_nothing() {
     let waits = hint(C, "l", 6);
     let _ = book.take(waits.clone());
     let same = Input::OwnersChanged(owners(LAYOUT, &[A, B, C]));
-    assert_eq!(step(&mut book, 2, same), [], "it waits for the next look");
+    assert_eq!(step(&mut book, 2, same), [], "it waits for the timer");
     let other = Input::OwnersChanged(owners(LAYOUT + 1, &[C]));
     assert_eq!(step(&mut book, 3, other), [deliver(2, C, &waits)]);
 }
@@ -330,7 +330,7 @@ fn hints_are_found_after_a_restart_without_any_traffic() {
 
 /// If each write merged and logged the full hint, 12,000 additions would make 1.8 GB of log.
 #[test]
-fn a_write_costs_what_it_brings_however_much_is_kept() {
+fn log_size_is_proportional_to_the_deltas() {
     let mut book = book();
     let (mut log, mut brought, mut logged) = (Vec::new(), 0, 0);
     for hlc in 1..=5_000 {
@@ -370,7 +370,7 @@ fn a_write_costs_what_it_brings_however_much_is_kept() {
 }
 
 #[test]
-fn a_removal_takes_no_later_version_with_it_and_versions_go_on() {
+fn a_removal_spares_later_versions_and_versions_are_not_reused() {
     let mut book = book();
     let first = stored(book.take(hint(C, "k", 5)));
     step(&mut book, 0, Input::BelievedUp(C));
@@ -392,7 +392,7 @@ fn a_removal_takes_no_later_version_with_it_and_versions_go_on() {
 }
 
 #[test]
-fn replay_keeps_what_was_acknowledged_beyond_the_bound() {
+fn replay_keeps_acknowledged_hints_above_the_limit() {
     let mut book = book();
     let entry = stored(book.take(hint(C, "k", 5)));
     let mut replay = Replay::default();

@@ -267,7 +267,7 @@ impl World {
             let has = self.has.get(&(*owner, *number)).copied().unwrap_or(0);
             let is_noted = self.list.is_noted(*owner, place(*number), &name(*number));
             if has < *write && !is_noted {
-                return Err(format!("{owner:?} lacks key {number}, and nothing stands"));
+                return Err(format!("{owner:?} lacks key {number}, which has no note"));
             }
         }
         let metrics = self.list.metrics();
@@ -309,7 +309,7 @@ fn run(me: NodeId, ops: &[Op], faults: MissedFaults) -> Result<(), String> {
 proptest! {
     #![proptest_config(Config { cases: 1_000, failure_persistence: None, ..Config::default() })]
     #[test]
-    fn what_an_owner_lacks_stands(ops in prop::collection::vec(op(), 1..150)) {
+    fn every_missed_write_has_a_note(ops in prop::collection::vec(op(), 1..150)) {
         for me in [A, NodeId(9)] {
             prop_assert_eq!(run(me, &ops, MissedFaults::default()), Ok(()));
         }
@@ -319,7 +319,7 @@ proptest! {
 /// An owner loses and regains a partition during a sync, which then fails. The requeued note also
 /// covers later missed writes, so it must still be in the log.
 #[test]
-fn a_note_that_stands_again_is_in_the_log() {
+fn a_requeued_partition_note_survives_a_restart() {
     let miss = |owner, number| Op::Miss { owner, number };
     let ops = [
         miss(1, 8),
@@ -377,14 +377,14 @@ fn is_caught(faults: MissedFaults) -> bool {
     TestRunner::new_with_rng(config, rng)
         .run(&prop::collection::vec(op(), 1..150), |ops| {
             let found = run(A, &ops, faults).err().unwrap_or_default();
-            prop_assert!(!found.contains("nothing stands"));
+            prop_assert!(!found.contains("has no note"));
             Ok(())
         })
         .is_err()
 }
 
 #[test]
-fn the_planted_bugs_are_caught() {
+fn the_model_catches_injected_bugs() {
     let none = MissedFaults::default();
     assert!(!is_caught(none));
     let ignore_while_sent = MissedFaults {

@@ -6,7 +6,7 @@ use super::*;
 use crate::protocol::missed_keys::queue::{NoteQueue, Standing};
 
 #[test]
-fn a_million_notes_cost_what_is_said() {
+fn a_million_notes_fit_their_accounted_size() {
     let mut queue = NoteQueue::default();
     let key = |number: u64| format!("user:{number:011}");
     let hash = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
@@ -24,10 +24,7 @@ fn a_million_notes_cost_what_is_said() {
         queue.bytes()
     );
     assert_eq!(queue.forget(999_999), 999_999);
-    assert!(
-        queue.allocated() < 12 << 20,
-        "blocks go when their notes do"
-    );
+    assert!(queue.allocated() < 12 << 20, "empty blocks are freed");
     let last = queue.find(place(999_999), key(999_999).as_bytes());
     assert_eq!(last, Some(Standing::Waiting));
     queue.forget(1_000_000);
@@ -74,7 +71,7 @@ fn long_name(number: u16) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn the_queue_is_a_list(ops in prop::collection::vec(op(), 1..300)) {
+    fn the_queue_behaves_like_a_plain_list(ops in prop::collection::vec(op(), 1..300)) {
         let (mut queue, mut plain) = (NoteQueue::default(), Plain::default());
         let (mut sequence, mut looks) = (0, Vec::new());
         for op in ops {

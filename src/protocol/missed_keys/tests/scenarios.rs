@@ -12,10 +12,10 @@ fn replayed(log: &[Entry<'static>]) -> MissedList {
 
 /// Counterexample G7: three nodes with N = 3 have no fallback, and so no hints.
 #[test]
-fn a_missed_key_is_sent_on_the_owners_return_and_forgotten_by_its_acknowledgement() {
+fn a_missed_key_is_sent_when_the_owner_returns_and_removed_when_acknowledged() {
     let mut list = list();
     assert_eq!(note(&mut list, C, 5), [noted(C, 1, 5)]);
-    assert_eq!(note(&mut list, C, 5), [], "stands once");
+    assert_eq!(note(&mut list, C, 5), [], "already queued");
     assert_eq!(note(&mut list, C, 6), [noted(C, 2, 6)]);
     assert_eq!(note(&mut list, B, 5), [noted(B, 1, 5)]);
     let up = step(&mut list, 0, Input::BelievedUp(C));
@@ -28,7 +28,7 @@ fn a_missed_key_is_sent_on_the_owners_return_and_forgotten_by_its_acknowledgemen
 }
 
 #[test]
-fn a_key_noted_again_while_it_is_on_its_way_stands_once_more() {
+fn a_key_noted_while_in_flight_is_queued_again() {
     let mut list = list();
     note(&mut list, C, 5);
     note(&mut list, C, 6);
@@ -42,7 +42,7 @@ fn a_key_noted_again_while_it_is_on_its_way_stands_once_more() {
 }
 
 #[test]
-fn a_key_that_stands_twice_after_a_failure_is_sent_once() {
+fn a_key_queued_twice_after_a_failure_is_sent_once() {
     let mut list = list();
     note(&mut list, C, 5);
     note(&mut list, C, 6);
@@ -55,7 +55,7 @@ fn a_key_that_stands_twice_after_a_failure_is_sent_once() {
 }
 
 #[test]
-fn batches_are_bounded_and_forgotten_in_order() {
+fn batches_are_bounded_and_retired_in_order() {
     let mut list = list();
     let keys = BATCH_KEYS as u16;
     for number in 0..keys * 6 {
@@ -99,7 +99,7 @@ fn long_keys_end_a_batch_early() {
 }
 
 #[test]
-fn beyond_the_bound_keys_become_partitions() {
+fn keys_collapse_into_partition_syncs_at_the_limit() {
     let mut list = list_for(3);
     let mut log = Vec::new();
     for number in [1, 2, 5] {
@@ -123,7 +123,7 @@ fn beyond_the_bound_keys_become_partitions() {
     assert_eq!(
         note(&mut list, C, 1),
         [],
-        "its partition is to be exchanged"
+        "its partition has a pending sync"
     );
     log.extend(note(&mut list, C, 4));
     let metrics = list.metrics();
@@ -132,7 +132,7 @@ fn beyond_the_bound_keys_become_partitions() {
         (1, 3, 1)
     );
 
-    assert_eq!(step(&mut list, 1, delivered(1, C)), [], "given up");
+    assert_eq!(step(&mut list, 1, delivered(1, C)), [], "abandoned batch");
     let up = step(&mut list, 2, Input::BelievedUp(C));
     assert_eq!(up, [send(2, C, [4]), exchange(C, 1)]);
     // The exchange may have passed this key already.
@@ -147,7 +147,7 @@ fn beyond_the_bound_keys_become_partitions() {
 }
 
 #[test]
-fn a_broken_exchange_is_begun_again() {
+fn a_failed_sync_is_retried() {
     let mut list = list_for(0);
     note(&mut list, C, 1);
     let up = step(&mut list, 0, Input::BelievedUp(C));
@@ -166,7 +166,7 @@ fn a_broken_exchange_is_begun_again() {
 
 /// Otherwise, after one failed batch, a sync that never ends would block all keys.
 #[test]
-fn keys_do_not_wait_for_an_exchange() {
+fn keys_do_not_wait_for_a_sync() {
     let mut list = list();
     let long = [7; NOTED_KEY_MAX + 1];
     assert_eq!(list.note(C, place(6), &long).len(), 1);
@@ -180,7 +180,7 @@ fn keys_do_not_wait_for_an_exchange() {
 }
 
 #[test]
-fn a_partition_noted_while_it_is_exchanged_is_exchanged_again() {
+fn a_partition_noted_during_its_sync_is_synced_again() {
     let mut list = list_for(0);
     note(&mut list, C, 1);
     step(&mut list, 0, Input::BelievedUp(C));
@@ -194,7 +194,7 @@ fn a_partition_noted_while_it_is_exchanged_is_exchanged_again() {
 }
 
 #[test]
-fn a_key_too_long_to_note_is_its_partition() {
+fn an_oversized_key_schedules_a_partition_sync() {
     let mut list = list();
     let key = vec![7; NOTED_KEY_MAX + 1];
     let entries = list.note(C, place(6), &key);
@@ -209,7 +209,7 @@ fn a_key_too_long_to_note_is_its_partition() {
 
 /// With a timeout, a slow link would resend a batch forever and ignore each late acknowledgement.
 #[test]
-fn a_look_tries_whoever_was_held_and_a_batch_may_take_its_time() {
+fn a_paused_owner_is_probed_and_a_batch_has_no_timeout() {
     let mut list = list();
     note(&mut list, C, 5);
     note(&mut list, C, 6);
@@ -223,13 +223,13 @@ fn a_look_tries_whoever_was_held_and_a_batch_may_take_its_time() {
     }
     let now = 7 * LOOK_PERIOD_MS;
     let wrong = step(&mut list, now, delivered(1, B));
-    assert_eq!(wrong, [], "an answer by somebody else");
+    assert_eq!(wrong, [], "an acknowledgement from the wrong node");
     let flowing = step(&mut list, now, delivered(1, C));
     assert_eq!(flowing, [forget(C, 1), send(2, C, [6])]);
 }
 
 #[test]
-fn what_is_owned_no_more_is_forgotten() {
+fn notes_are_dropped_when_their_owner_loses_the_partition() {
     let mut list = list();
     for number in [1, 2] {
         note(&mut list, B, number);
@@ -249,7 +249,7 @@ fn what_is_owned_no_more_is_forgotten() {
 
 /// A coordinator that is not an owner may hold the last copy of an acknowledged write.
 #[test]
-fn what_a_stand_in_owes_passes_to_the_present_owners() {
+fn key_notes_of_a_fallback_pass_to_the_current_owners() {
     let (stand_in, d) = (NodeId(8), NodeId(9));
     let change = |lists: [Vec<NodeId>; 4]| Input::OwnersChanged {
         owners: Owners::new(2, lists),
@@ -276,7 +276,7 @@ fn what_a_stand_in_owes_passes_to_the_present_owners() {
 }
 
 #[test]
-fn a_partition_that_a_stand_in_owes_passes_too() {
+fn partition_notes_of_a_fallback_pass_to_the_current_owners() {
     let mut list = list_for(0);
     note(&mut list, C, 1);
     let owners = Owners::new(2, (0..4).map(|_| vec![B]));
@@ -291,7 +291,7 @@ fn a_partition_that_a_stand_in_owes_passes_too() {
 }
 
 #[test]
-fn the_log_gives_the_list_back_in_any_order() {
+fn replay_accepts_entries_in_any_order() {
     let mut list = list();
     let mut log = Vec::new();
     for number in [5, 6, 7] {

@@ -103,7 +103,7 @@ fn settle(ticket: u64) -> Effect {
 
 /// Counterexample F11: the order in which one node becomes two.
 #[test]
-fn a_founder_takes_in_a_second_node_step_by_step() {
+fn a_single_node_adds_a_second_step_by_step() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
     let mut known = Known::of(1, &[&one]);
@@ -150,14 +150,14 @@ fn a_founder_takes_in_a_second_node_step_by_step() {
 }
 
 #[test]
-fn a_newcomer_exchanges_all_it_owns_once_everybody_writes_to_it() {
+fn a_new_node_syncs_its_partitions_once_all_members_acknowledge() {
     let one = layout(None, &[1]);
     let three = layout(Some(&one), &[1, 2, 3]);
     let mut known = Known::of(2, &[&three]);
     assert_eq!(
         known.step(Input::Looked),
         [],
-        "what was before is not known"
+        "the previous layout is unknown"
     );
     known.layouts.insert(0, Arc::clone(&one));
     assert_eq!(known.step(Input::Looked), [Effect::Publish, settle(1)]);
@@ -180,7 +180,7 @@ fn a_newcomer_exchanges_all_it_owns_once_everybody_writes_to_it() {
 }
 
 #[test]
-fn a_silent_member_stops_the_change_and_is_named() {
+fn an_unreachable_member_stalls_the_change_and_is_reported() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
     let mut known = Known::of(1, &[&one, &two]);
@@ -206,11 +206,11 @@ fn a_silent_member_stops_the_change_and_is_named() {
 /// A non-owner must not report a finished change as stalled, or operators would remove healthy
 /// members.
 #[test]
-fn who_owns_nothing_sees_a_change_begin_and_end() {
+fn a_non_owner_reports_the_start_and_end_of_a_change() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[1, 2]);
     let mut known = Known::of(9, &[&one]);
-    assert_eq!(known.step(Input::Looked), [], "nobody has said yet");
+    assert_eq!(known.step(Input::Looked), [], "no progress is announced");
     assert_eq!(known.hear(1, Progress::at(one.id())), [Effect::Publish]);
     assert_eq!(known.report(), None);
     known.layouts.push(Arc::clone(&two));
@@ -236,7 +236,7 @@ fn who_owns_nothing_sees_a_change_begin_and_end() {
 /// Node 3's last announcement names a layout that is no longer kept. A non-owner must still find
 /// the live layout.
 #[test]
-fn who_was_switched_off_while_it_left_is_not_asked_what_is_read() {
+fn stale_progress_of_a_departed_node_is_ignored() {
     let mut all = vec![layout(None, &[1])];
     for members in [&[1, 3][..], &[1, 2], &[1, 2, 4], &[1, 2], &[1, 2, 4]] {
         all.push(layout(all.last(), members));
@@ -282,7 +282,7 @@ fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
         ..Progress::at(three.id())
     };
     for node in [1, 2] {
-        assert_eq!(known.hear(node, ready), [], "the dead one has not said it");
+        assert_eq!(known.hear(node, ready), [], "node 3 has not acknowledged");
     }
     known.members.merge_entry(lost(3));
     let effects = known.step(Input::Looked);
@@ -300,7 +300,7 @@ fn a_change_goes_on_without_an_old_owner_that_is_declared_lost() {
 
 /// The node is removed before the failure detector notices, so its syncs never report a result.
 #[test]
-fn an_exchange_with_a_node_that_is_declared_lost_is_not_waited_for() {
+fn a_sync_with_a_lost_node_is_not_awaited() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let four = layout(Some(&three), &[1, 2, 3, 4]);
     let mut known = Known::of(4, &[&three, &four]);
@@ -323,7 +323,7 @@ fn an_exchange_with_a_node_that_is_declared_lost_is_not_waited_for() {
             }
         )
     });
-    assert!(effects.len() < asked, "it was asked for nothing");
+    assert!(effects.len() < asked, "no sync with node 3 was requested");
     known.members.merge_entry(lost(3));
     effects.extend(known.step(Input::Looked));
     let (_, rest) = known.exchange(effects);
@@ -337,7 +337,7 @@ fn an_exchange_with_a_node_that_is_declared_lost_is_not_waited_for() {
 /// A transfer without recipients must not count as done, or the only copy would leave with its
 /// owner.
 #[test]
-fn a_layout_that_leaves_partitions_to_nobody_is_taken_back() {
+fn a_layout_that_orphans_partitions_is_rolled_back() {
     let one = layout(None, &[1]);
     let two = layout(Some(&one), &[2]);
     let mut known = Known::of(1, &[&one, &two]);
@@ -369,7 +369,7 @@ fn a_layout_that_leaves_partitions_to_nobody_is_taken_back() {
 
 /// Otherwise, writes that node 3 missed would be lost when nodes 1 and 2 leave.
 #[test]
-fn who_leaves_gives_what_it_has_to_those_who_are_left() {
+fn a_leaving_node_sends_its_data_to_the_surviving_owners() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let next = layout(Some(&three), &[3, 4, 5]);
     let mut known = Known::of(1, &[&three, &next]);
@@ -408,7 +408,7 @@ fn who_leaves_gives_what_it_has_to_those_who_are_left() {
 /// The new owners die after the transfer and before reads switch, so the data is again only on the
 /// old owners.
 #[test]
-fn what_a_lost_node_was_given_is_given_to_those_who_are_left() {
+fn data_sent_to_a_lost_node_is_resent_to_the_surviving_owners() {
     let three = layout(Some(&layout(None, &[1])), &[1, 2, 3]);
     let next = layout(Some(&three), &[3, 4, 5]);
     let mut known = Known::of(1, &[&three, &next]);
@@ -441,7 +441,7 @@ fn what_a_lost_node_was_given_is_given_to_those_who_are_left() {
 }
 
 #[test]
-fn a_start_in_the_middle_takes_back_what_a_lost_disk_would_belie() {
+fn a_restart_during_a_change_withdraws_synced() {
     let one = layout(None, &[1]);
     let three = layout(Some(&one), &[1, 2, 3]);
     let mut known = Known::of(2, &[&one, &three]);
@@ -456,7 +456,7 @@ fn a_start_in_the_middle_takes_back_what_a_lost_disk_would_belie() {
     let effects = known.step(Input::Looked);
     assert_eq!(effects[..2], [Effect::Publish, settle(1)]);
     let (count, _) = known.exchange(effects);
-    assert_eq!(count, 0, "what others rest on is said first");
+    assert_eq!(count, 0, "the withdrawal is announced first");
     assert_eq!(known.machine.live().len(), 2);
     let taken_back = Progress {
         synced: one.id(),
@@ -469,7 +469,7 @@ fn a_start_in_the_middle_takes_back_what_a_lost_disk_would_belie() {
 }
 
 #[test]
-fn who_stays_exchanges_only_where_a_write_could_be_on_too_few() {
+fn a_remaining_owner_syncs_only_if_a_write_could_have_too_few_copies() {
     let one = layout(None, &[1]);
     let three = layout(Some(&one), &[1, 2, 3]);
     let four = layout(Some(&three), &[1, 2, 3, 4]);

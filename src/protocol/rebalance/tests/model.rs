@@ -477,14 +477,14 @@ fn run(seed: u64, fault: Fault, fills_disks: bool) -> (Option<String>, u64) {
 }
 
 #[test]
-fn what_was_acknowledged_is_read_throughout_changes() {
+fn reads_see_acknowledged_writes_throughout_changes() {
     let mut changes = 0;
     for seed in 1..=12 {
         let (wrong, count) = run(seed, Fault::None, false);
         assert_eq!(wrong, None, "seed {seed}");
         changes += count;
     }
-    assert!(changes > 20, "{changes} changes are too few to tell");
+    assert!(changes > 20, "only {changes} changes were tested");
 }
 
 /// A read-only member stalls a change only if it must store more.
@@ -497,7 +497,7 @@ fn a_full_disk_hides_nothing_and_stops_no_change() {
 }
 
 #[test]
-fn wrong_rules_are_caught() {
+fn the_model_catches_injected_bugs() {
     for fault in [
         Fault::SyncBeforeAll,
         Fault::RetireEarly,

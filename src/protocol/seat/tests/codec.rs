@@ -58,12 +58,12 @@ fn message() -> impl Strategy<Value = Message> {
 
 proptest! {
     #[test]
-    fn a_message_comes_back(message in message()) {
+    fn messages_round_trip(message in message()) {
         prop_assert_eq!(decode(&bytes(&message)), Ok(message));
     }
 
     #[test]
-    fn any_bytes_are_one_message_or_none(
+    fn only_canonical_encodings_decode(
         kind in 0..6u8, rest in proptest::collection::vec(prop_oneof![0..4u8, any::<u8>()], 0..40),
     ) {
         let mut input = vec![1, kind];
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_message_is_none(message in message(), at in any::<prop::sample::Index>()) {
+    fn truncated_messages_are_rejected(message in message(), at in any::<prop::sample::Index>()) {
         let whole = bytes(&message);
         let cut = at.index(whole.len());
         prop_assert!(decode(&whole[..cut]).is_err());
@@ -122,7 +122,7 @@ fn version_1_is_frozen() {
 }
 
 #[test]
-fn what_is_refused_says_why() {
+fn decode_errors_name_the_cause() {
     assert_eq!(decode(&[2, 1, 0, 1, 0, 0]), Err(BadMessage::Version(2)));
     assert_eq!(decode(&[1, 9, 0]), Err(BadMessage::Kind(9)));
     let malformed: &[&[u8]] = &[

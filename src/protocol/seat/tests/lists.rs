@@ -113,7 +113,7 @@ fn a_node_alone_is_seated_at_once() {
 }
 
 #[test]
-fn a_first_owner_asks_waits_exchanges_and_is_seated() {
+fn the_first_owner_is_seated_after_claim_yield_and_sync() {
     let mut seats = Seats::new(node(1));
     let effects = step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     let asked = [Effect::Publish, send(2, claim(10)), send(3, claim(10))];
@@ -136,7 +136,7 @@ fn a_first_owner_asks_waits_exchanges_and_is_seated() {
 
 /// A drained seat keeps serving until the new first owner claims. No claim is renewed.
 #[test]
-fn another_order_of_the_same_owners_leaves_claims_as_they_are() {
+fn reordering_the_owners_keeps_the_claim() {
     let mut seats = seat_of_three();
     let order = |ids: [u8; 3]| Input::LayoutsChanged {
         live: vec![vec![ids.map(node).to_vec()]],
@@ -159,7 +159,7 @@ fn another_order_of_the_same_owners_leaves_claims_as_they_are() {
 }
 
 #[test]
-fn a_claimant_that_lacks_data_counts_the_others_alone() {
+fn a_rebuilding_claimant_does_not_count_its_own_copy() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     assert_eq!(step(&mut seats, 0, 11, Input::Lacks(one())), []);
@@ -218,7 +218,7 @@ fn a_dead_seat_costs_one_detection_time() {
 }
 
 #[test]
-fn a_claimant_that_has_forgotten_waits_for_whoever_served() {
+fn a_restarted_claimant_waits_only_for_the_serving_node() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     step(&mut seats, 1, 11, heard(3, give(10, true)));
@@ -242,7 +242,7 @@ fn an_earlier_claim_is_refused_with_the_later_epoch() {
 
 /// The notice names an unreachable node, so the hold limits seat swaps to one a second.
 #[test]
-fn a_notice_unseats_and_the_seat_is_asked_for_again_later() {
+fn a_notice_unseats_and_the_node_reclaims_after_the_hold() {
     let mut seats = seat_of_three();
     step(&mut seats, 90, 40, Input::BelievedDown(node(2)));
     let notice = Notice {
@@ -273,7 +273,7 @@ fn a_notice_unseats_and_the_seat_is_asked_for_again_later() {
 /// Node 1 learns of the claim much later, from its next write. With a hold, nodes 1 and 2 would
 /// forward to each other for a second and run no write.
 #[test]
-fn a_seat_that_hears_of_a_dropped_claim_takes_its_partition_back_at_once() {
+fn a_seat_that_learns_of_an_abandoned_claim_reclaims_at_once() {
     let mut seats = seat_of_three();
     let notice = Notice {
         partition: P,
@@ -301,7 +301,7 @@ fn a_seat_that_hears_of_a_dropped_claim_takes_its_partition_back_at_once() {
 }
 
 #[test]
-fn a_replica_that_has_forgotten_makes_the_seat_claim_anew_while_it_serves() {
+fn a_restarted_replica_makes_the_seat_reclaim_while_it_serves() {
     let mut seats = seat_of_three();
     let notice = Notice {
         partition: P,
@@ -333,7 +333,7 @@ fn unanswered_claims_are_sent_again() {
 }
 
 #[test]
-fn a_seat_without_w_owners_is_unseated_and_asks_when_they_return() {
+fn a_seat_without_w_owners_is_unseated_and_reclaims_when_they_return() {
     let mut seats = seat_of_three();
     step(&mut seats, 1, 13, Input::BelievedDown(node(2)));
     let effects = step(&mut seats, 2, 14, Input::BelievedDown(node(3)));
@@ -371,7 +371,7 @@ fn a_foreign_write_is_fetched_before_the_seat_trusts_its_copy_again() {
 }
 
 #[test]
-fn a_replica_tells_the_writer_and_the_seat() {
+fn a_replica_reports_a_foreign_write_to_the_writer_and_the_seat() {
     let mut seats = Seats::new(node(3));
     step(&mut seats, 0, 5, layout(1, 3, 3, 2));
     step(&mut seats, 0, 11, heard(2, claim(10)));
@@ -411,7 +411,7 @@ fn a_write_needs_no_epoch_once_its_replica_has_yielded() {
 }
 
 #[test]
-fn commands_go_to_the_seat_else_to_another_owner_else_nowhere() {
+fn routing_prefers_the_seat_then_another_owner_then_this_node() {
     let mut seats = Seats::new(node(4));
     step(&mut seats, 0, 5, layout(1, 5, 3, 2));
     let map = seats.map();
@@ -472,7 +472,7 @@ fn a_clock_that_went_back_claims_nothing() {
 
 /// A node may stop right after it renews its claim. Its successor must not wait for the hold.
 #[test]
-fn whoever_follows_one_that_stops_takes_over_at_once() {
+fn the_successor_of_a_stopping_node_claims_at_once() {
     let mut seats = Seats::new(node(2));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     step(&mut seats, 100, 50, heard(1, claim(40)));
@@ -484,7 +484,7 @@ fn whoever_follows_one_that_stops_takes_over_at_once() {
 }
 
 #[test]
-fn whoever_was_cut_off_hears_of_all_before_it_claims() {
+fn a_reconnected_node_waits_for_higher_ranked_owners_before_it_claims() {
     let cut_off = || {
         let mut seats = Seats::new(node(2));
         step(&mut seats, 0, 10, layout(1, 3, 3, 2));
@@ -498,7 +498,7 @@ fn whoever_was_cut_off_hears_of_all_before_it_claims() {
     // The seat is back as well, a moment later.
     let mut seats = cut_off();
     step(&mut seats, 5_001, 21, Input::BelievedUp(node(1)));
-    let due = seats.deadline().expect("it holds back").0;
+    let due = seats.deadline().expect("the claim is delayed").0;
     let effects = step(&mut seats, due, 22, Input::Ticked);
     assert_eq!((effects, seats.deadline()), (Vec::new(), None));
     // The seat stays down.

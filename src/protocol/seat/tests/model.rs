@@ -70,7 +70,7 @@ fn run(setting: Setting, seed: u64) -> Result<Tally, String> {
     sim.run_until(sim.now + 1000);
     sim.verdict()?;
     if let Some(op) = sim.ops[before..].iter().find(|op| !op.clean) {
-        return Err(format!("after the calm: {op:?}"));
+        return Err(format!("unserialized write after healing: {op:?}"));
     }
     Ok(Tally { acked, clean })
 }
@@ -103,23 +103,23 @@ fn runs(setting: Setting, seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn three_nodes_keep_the_order_of_clean_writes() {
+fn serialized_writes_are_ordered_with_three_nodes() {
     runs(rough(3, 3, 2), 0..60);
 }
 
 #[test]
-fn five_nodes_of_which_three_own_a_partition_do_too() {
+fn serialized_writes_are_ordered_with_three_owners_of_five_nodes() {
     runs(rough(5, 3, 2), 100..140);
 }
 
 #[test]
-fn five_owners_do_too() {
+fn serialized_writes_are_ordered_with_five_owners() {
     runs(rough(5, 5, 3), 200..230);
     runs(rough(5, 5, 4), 230..250);
 }
 
 #[test]
-fn the_extreme_quorums_do_too() {
+fn serialized_writes_are_ordered_with_extreme_quorums() {
     runs(rough(3, 3, 3), 300..320);
     for seed in 320..340 {
         // With W = 1 a claimant needs all owners. Few writes are serialized, so check only their
@@ -131,7 +131,7 @@ fn the_extreme_quorums_do_too() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 0, ..ProptestConfig::default() })]
     #[test]
-    fn any_seed_and_network(
+    fn serialized_writes_are_ordered_on_any_network(
         seed in any::<u64>(), loss in 0..30u64, duplicates in 0..40u64, delay_ms in 1..200u64,
         (nodes, n, w) in prop_oneof![Just((3, 3, 2)), Just((5, 3, 2)), Just((5, 5, 3))],
     ) {
@@ -147,7 +147,7 @@ fn found(setting: Setting, seeds: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_seat_that_serves_after_it_yielded_is_found() {
+fn the_model_catches_serving_after_a_yield() {
     let fault = Fault::ServeAfterYield;
     assert!(
         found(
@@ -162,7 +162,7 @@ fn a_seat_that_serves_after_it_yielded_is_found() {
 }
 
 #[test]
-fn a_start_that_trusts_what_it_hears_is_found() {
+fn the_model_catches_promises_broken_by_a_restart() {
     let fault = Fault::TrustAfterRestart;
     assert!(
         found(
@@ -177,7 +177,7 @@ fn a_start_that_trusts_what_it_hears_is_found() {
 }
 
 #[test]
-fn an_owner_that_served_others_meanwhile_and_is_not_asked_is_found() {
+fn the_model_catches_reuse_of_an_outdated_sync() {
     let fault = Fault::CountWhoForgot;
     let setting = Setting {
         fault,
@@ -187,7 +187,7 @@ fn an_owner_that_served_others_meanwhile_and_is_not_asked_is_found() {
 }
 
 #[test]
-fn an_exchange_that_did_not_happen_is_found() {
+fn the_model_catches_a_skipped_sync() {
     let bug = Bug::NoExchange;
     assert!(
         found(
@@ -202,7 +202,7 @@ fn an_exchange_that_did_not_happen_is_found() {
 }
 
 #[test]
-fn replicas_that_do_not_look_are_found() {
+fn the_model_catches_replicas_that_send_no_notice() {
     let bug = Bug::NoNotice;
     assert!(
         found(
@@ -217,7 +217,7 @@ fn replicas_that_do_not_look_are_found() {
 }
 
 #[test]
-fn an_unseated_claimant_that_does_not_read_is_found() {
+fn the_model_catches_an_unseated_claimant_that_does_not_read() {
     let bug = Bug::NoReads;
     assert!(
         found(

@@ -45,7 +45,7 @@ fn f9_a_first_owner_that_returns_does_not_answer_from_its_old_copy() {
 }
 
 #[test]
-fn g4_a_killed_seat_whose_last_write_the_next_owner_has_not_seen() {
+fn g4_the_successor_sees_the_last_write_of_a_killed_seat() {
     let mut sim = three();
     // Node 1's frames to node 2 do not arrive; node 3 acknowledges.
     sim.cut_one_way(0, 1);
@@ -102,7 +102,7 @@ fn f11_a_join_without_a_fault_coordinates_nothing_twice() {
 }
 
 #[test]
-fn nodes_that_see_each_other_differently_swap_the_seat_once_a_second_at_most() {
+fn disconnected_owners_swap_the_seat_at_most_once_a_second() {
     let mut sim = three();
     // Nodes 1 and 2 consider each other down. Node 3 reaches both.
     sim.cut(0, 1);

@@ -856,7 +856,7 @@ impl Sim {
             ));
         }
         if first.acked < second.began && !forth || second.acked < first.began && !back {
-            return Err(format!("{a} and {b} saw each other against the clock"));
+            return Err(format!("the order of {a} and {b} contradicts real time"));
         }
         Ok(())
     }
