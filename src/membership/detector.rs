@@ -141,7 +141,7 @@ struct Peer {
     /// How often it has gone down, minus the relapses that uptime has cancelled.
     relapses: u32,
     /// Silence after which it is down.
-    patience_ms: u64,
+    timeout_ms: u64,
 }
 
 /// One node's failure detector for all its peers.
@@ -171,7 +171,7 @@ impl Detector {
 
     /// Lets a node be silent this much longer than one on a LAN.
     pub(crate) fn set_grace(&mut self, node: NodeId, grace_ms: u64) {
-        self.with(node, |peer| peer.patience_ms = DOWN_AFTER_MS + grace_ms);
+        self.with(node, |peer| peer.timeout_ms = DOWN_AFTER_MS + grace_ms);
     }
 
     /// When to step with [`Input::ProbeDue`].
@@ -183,7 +183,7 @@ impl Detector {
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::PeersSet(peers) => self.set_peers(now, &peers),
-            Input::ProbeDue => self.look(now, effects),
+            Input::ProbeDue => self.check(now, effects),
             Input::Heard(node) => self.with(node, |peer| peer.heard(now)),
             Input::Contacted(node) => self.with(node, |peer| peer.contacted(now)),
             Input::Restarted(node) => self.with(node, |peer| peer.restarted(now)),
@@ -212,20 +212,20 @@ impl Detector {
                 due: now,
                 up_since: now,
                 relapses: 0,
-                patience_ms: DOWN_AFTER_MS,
+                timeout_ms: DOWN_AFTER_MS,
             });
         }
         self.next = self.peers.values().map(|peer| peer.due).min();
     }
 
-    fn look(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
+    fn check(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
         let stalled = self.next.is_some_and(|next| now.0 > next.0 + STALL_MS);
         for (node, peer) in &mut self.peers {
             if stalled && peer.asked.is_some() {
                 peer.asked = Some(now);
             }
             if peer.due <= now {
-                peer.look(*node, now, effects);
+                peer.check(*node, now, effects);
             }
         }
         self.next = self.peers.values().map(|peer| peer.due).min();
@@ -305,11 +305,11 @@ impl Peer {
     }
 
     /// Runs the check that is due.
-    fn look(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
+    fn check(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
         let silent = self.asked.map_or(0, |asked| now.0.saturating_sub(asked.0));
-        let gave_up = self.asked.is_some() && silent >= self.patience_ms;
+        let timed_out = self.asked.is_some() && silent >= self.timeout_ms;
         match &mut self.phase {
-            Phase::Up | Phase::Suspect if gave_up => self.down(node, now, effects),
+            Phase::Up | Phase::Suspect if timed_out => self.down(node, now, effects),
             Phase::Up if silent >= SUSPECT_AFTER_MS => self.suspect(node, now, effects),
             // A recent request or probe is still outstanding.
             Phase::Up if self.asked.is_some() => {
@@ -331,11 +331,11 @@ impl Peer {
             Phase::Down {
                 answers, back_off, ..
             } => {
-                if self.asked.is_some() && !gave_up {
-                    self.due = MonoMs(now.0 + self.patience_ms - silent);
+                if self.asked.is_some() && !timed_out {
+                    self.due = MonoMs(now.0 + self.timeout_ms - silent);
                     return;
                 }
-                if gave_up {
+                if timed_out {
                     // The probe timed out. Reset the count of replies and back off.
                     self.asked = None;
                     if std::mem::take(answers) > 0 {
@@ -346,7 +346,7 @@ impl Peer {
                     return;
                 }
                 self.probe(node, now, effects);
-                self.due = MonoMs(now.0 + self.patience_ms);
+                self.due = MonoMs(now.0 + self.timeout_ms);
             }
         }
     }
@@ -363,7 +363,7 @@ impl Peer {
     }
 
     fn wait_for_suspect(&mut self, now: MonoMs) {
-        let down = self.asked.map_or(now.0, |asked| asked.0) + self.patience_ms;
+        let down = self.asked.map_or(now.0, |asked| asked.0) + self.timeout_ms;
         self.due = MonoMs(down.min(now.0 + SUSPECT_PROBE_MS));
     }
 

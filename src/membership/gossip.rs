@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use self::chance::Chance;
+use self::chance::StepRng;
 use super::facts::Layout;
 use super::member::{MemberEntry, Status};
 use super::message::Message;
@@ -183,7 +183,7 @@ pub struct Gossip {
     rounds: u64,
     next_round: MonoMs,
     /// The changed keys that are waiting to be pushed.
-    news: BTreeSet<Key>,
+    unpushed: BTreeSet<Key>,
     push_from: MonoMs,
     /// The losing layouts that have already been reported.
     reported: BTreeSet<(u64, [u8; 16])>,
@@ -206,13 +206,13 @@ impl Gossip {
             retired: false,
             rounds: 0,
             next_round: now,
-            news: BTreeSet::new(),
+            unpushed: BTreeSet::new(),
             push_from: now,
             reported: BTreeSet::new(),
         };
         // Randomize the first round, so that nodes that start together do not gossip in step.
         gossip.next_round.0 += bits % ROUND_MS;
-        let mut chance = Chance(bits);
+        let mut chance = StepRng(bits);
         match gossip.state.members().get(me.id).map(|entry| entry.status) {
             Some(status) if status.is_removed() => {
                 gossip.retired = true;
@@ -244,7 +244,7 @@ impl Gossip {
     pub fn deadline(&self) -> Option<MonoMs> {
         if self.retired {
             None
-        } else if self.news.is_empty() {
+        } else if self.unpushed.is_empty() {
             Some(self.next_round)
         } else {
             Some(self.next_round.min(self.push_from))
@@ -256,7 +256,7 @@ impl Gossip {
         if self.retired {
             return;
         }
-        let mut chance = Chance(bits);
+        let mut chance = StepRng(bits);
         match input {
             Input::Ticked => self.tick(now, &mut chance, effects),
             Input::Received { from, message } => {
@@ -266,7 +266,7 @@ impl Gossip {
         }
     }
 
-    fn tick(&mut self, now: MonoMs, chance: &mut Chance, effects: &mut Vec<Effect>) {
+    fn tick(&mut self, now: MonoMs, chance: &mut StepRng, effects: &mut Vec<Effect>) {
         if now >= self.next_round {
             self.round(chance, effects);
             // After a pause, skip the missed rounds.
@@ -278,7 +278,7 @@ impl Gossip {
         self.push(now, chance, effects);
     }
 
-    fn round(&mut self, chance: &mut Chance, effects: &mut Vec<Effect>) {
+    fn round(&mut self, chance: &mut StepRng, effects: &mut Vec<Effect>) {
         let message = Message::Summary(self.state.summary());
         let peers = self.peers();
         let peer = chance.pick(peers.len()).and_then(|at| peers.get(at));
@@ -310,7 +310,7 @@ impl Gossip {
     fn receive(
         &mut self,
         now: MonoMs,
-        chance: &mut Chance,
+        chance: &mut StepRng,
         from: NodeId,
         message: Message,
         effects: &mut Vec<Effect>,

@@ -31,7 +31,7 @@ pub use admit::held_up;
 
 use std::collections::BTreeSet;
 
-use self::waiting::Heard;
+use self::waiting::SeedReplies;
 
 use super::member::{MemberEntry, Members, Status};
 use super::message::{JoinAnswer, Refusal};
@@ -44,7 +44,7 @@ const ASK_MS: u64 = 1000;
 const ASK_REFUSED_MS: u64 = 10_000;
 
 /// The time between log messages of a waiting node.
-const SAY_MS: u64 = 10_000;
+const LOG_MS: u64 = 10_000;
 
 /// The delay between the last arrival and the commit by `auto_join`.
 const CLAIM_MS: u64 = 1000;
@@ -206,16 +206,16 @@ pub struct Lifecycle {
     /// When seeds are asked next.
     ask_at: MonoMs,
     /// When the node next logs what it is waiting for.
-    say_at: MonoMs,
+    log_at: MonoMs,
     /// With `--found`, when to create a cluster if no seed has one.
     found_at: Option<MonoMs>,
-    heard: Heard,
+    heard: SeedReplies,
     /// The nodes waiting to enter or leave the layout at the last check. A change restarts the
     /// commit delay.
     arrivals: BTreeSet<NodeId>,
     claim_at: Option<MonoMs>,
     /// The unreachable members last reported as blocking the commit.
-    held_by: BTreeSet<NodeId>,
+    blocked_by: BTreeSet<NodeId>,
 }
 
 impl Lifecycle {
@@ -230,18 +230,18 @@ impl Lifecycle {
             auto_join: setup.auto_join,
             cluster: setup.saved.map(|saved| saved.cluster),
             ask_at: now,
-            say_at: MonoMs(now.0 + SAY_MS),
+            log_at: MonoMs(now.0 + LOG_MS),
             found_at: None,
-            heard: Heard::default(),
+            heard: SeedReplies::default(),
             arrivals: BTreeSet::new(),
             claim_at: None,
-            held_by: BTreeSet::new(),
+            blocked_by: BTreeSet::new(),
         };
         match setup.saved {
             Some(saved) if saved.status.is_removed() => {
                 machine.stop(Refusal::Removed.text(), effects);
             }
-            Some(_) => machine.look(now, view, effects),
+            Some(_) => machine.refresh(now, view, effects),
             None if machine.seeds.is_empty() => machine.found(now, view, effects),
             None => {
                 machine.found_at = setup.found.then_some(MonoMs(now.0 + FOUND_MS));
@@ -261,10 +261,10 @@ impl Lifecycle {
         match self.phase {
             Phase::Stopped => None,
             Phase::Waiting => {
-                let next = self.ask_at.min(self.say_at);
+                let next = self.ask_at.min(self.log_at);
                 Some(self.found_at.map_or(next, |found| found.min(next)))
             }
-            Phase::Joining => Some(self.say_at),
+            Phase::Joining => Some(self.log_at),
             Phase::Alone | Phase::Serving => self.claim_at,
         }
     }
@@ -277,12 +277,12 @@ impl Lifecycle {
         match input {
             Input::Ticked => self.tick(now, view, effects),
             Input::SeedAnswered { from, answer } => self.answered(now, from, answer, effects),
-            Input::SeedMet => self.met(),
-            Input::JoinAsked { entry } => self.asked(view, *entry, effects),
-            Input::MembersChanged => self.look(now, view, effects),
+            Input::SeedMet => self.cluster_seen(),
+            Input::JoinAsked { entry } => self.handle_join_request(view, *entry, effects),
+            Input::MembersChanged => self.refresh(now, view, effects),
             Input::AutoJoinSet(on) => {
                 self.auto_join = on;
-                self.look(now, view, effects);
+                self.refresh(now, view, effects);
             }
         }
     }
@@ -294,19 +294,19 @@ impl Lifecycle {
                     self.found(now, view, effects);
                     return;
                 }
-                if now >= self.say_at {
+                if now >= self.log_at {
                     effects.push(Effect::Say(self.waiting_for()));
-                    self.heard = Heard::default();
-                    self.say_at = MonoMs(now.0 + SAY_MS);
+                    self.heard = SeedReplies::default();
+                    self.log_at = MonoMs(now.0 + LOG_MS);
                 }
                 if now >= self.ask_at {
                     self.ask(now, effects);
                 }
             }
-            Phase::Joining if now >= self.say_at => {
+            Phase::Joining if now >= self.log_at => {
                 let text = "admitted; waiting for a member to commit a layout with this node";
                 effects.push(Effect::Say(text.to_owned()));
-                self.say_at = MonoMs(now.0 + SAY_MS);
+                self.log_at = MonoMs(now.0 + LOG_MS);
             }
             Phase::Alone | Phase::Serving if self.claim_at.is_some_and(|at| now >= at) => {
                 self.claim(now, view, effects);
@@ -325,7 +325,7 @@ impl Lifecycle {
         self.me.first_seen = view.hlc;
         self.found_at = None;
         self.phase = Phase::Alone;
-        self.say_at = MonoMs(now.0 + SAY_MS);
+        self.log_at = MonoMs(now.0 + LOG_MS);
         effects.push(Effect::Found {
             entry: Box::new(self.me.clone()),
         });
@@ -370,7 +370,7 @@ impl Lifecycle {
                 self.cluster = Some(cluster);
                 self.phase = Phase::Joining;
                 self.found_at = None;
-                self.say_at = MonoMs(now.0 + SAY_MS);
+                self.log_at = MonoMs(now.0 + LOG_MS);
                 effects.push(Effect::Join { cluster, entry });
             }
             JoinAnswer::Refused(refusal) => {
@@ -383,7 +383,7 @@ impl Lifecycle {
                 }
                 if self.heard.refused.as_ref() != Some(&refusal) {
                     effects.push(Effect::Say(reason));
-                    self.say_at = MonoMs(now.0 + SAY_MS);
+                    self.log_at = MonoMs(now.0 + LOG_MS);
                 }
                 self.heard.refused = Some(refusal);
                 self.ask_at = MonoMs(now.0 + ASK_REFUSED_MS);

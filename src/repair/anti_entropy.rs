@@ -23,26 +23,26 @@ use crate::types::{Database, MonoMs, NodeId, PartitionId, Token};
 const PAGES: usize = 32;
 
 /// The interval between checks once all trees are built. FLUSHDB resets them.
-const REST_MS: u64 = 500;
+const IDLE_MS: u64 = 500;
 
 /// The state of the anti-entropy driver.
 #[derive(Default)]
-pub(crate) struct Comparing {
+pub(crate) struct AntiEntropyState {
     machine: RefCell<Comparer>,
     /// The routing table from which the machine's shared partitions were last computed.
     view: RefCell<Arc<View>>,
     /// The partition being hashed, and the number of complete partitions found in this pass.
-    growing: Cell<(u16, u64)>,
+    build_cursor: Cell<(u16, u64)>,
     /// When the next pass starts, or 0 during a pass.
-    rests_until: Cell<MonoMs>,
+    idle_until: Cell<MonoMs>,
     /// The disk is being read for a tree.
     reading: Cell<bool>,
 }
 
-impl Comparing {
+impl AntiEntropyState {
     /// Whether tree building is idle.
-    pub(crate) fn rests(&self) -> bool {
-        self.rests_until.get() > MonoMs(0)
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle_until.get() > MonoMs(0)
     }
 }
 
@@ -54,17 +54,17 @@ impl Exchanger {
         if view.alone {
             return;
         }
-        self.grow(&view);
+        self.build_trees(&view);
         let repairing = self.machine.borrow().count(Purpose::Repair);
         node.repairs.running.store(repairing as u64, Relaxed);
-        let before = self.comparing.view.replace(Arc::clone(&view));
+        let before = self.anti_entropy.view.replace(Arc::clone(&view));
         if !Arc::ptr_eq(&before, &view) {
             self.compare(Input::Shared(shared(&view)));
         }
         for demand in node.repairs.demands() {
             self.repair(&view, demand);
         }
-        let deadline = self.comparing.machine.borrow().deadline();
+        let deadline = self.anti_entropy.machine.borrow().deadline();
         if deadline.is_some_and(|at| at.0 <= node.mono_ms()) {
             let rests = repairing > 0 || !may_compare(node);
             self.compare(Input::Ticked { rests });
@@ -79,13 +79,13 @@ impl Exchanger {
             interval_ms: node.config.load().repair.interval_ms,
         };
         let mut effects = Vec::new();
-        let machine = &self.comparing.machine;
+        let machine = &self.anti_entropy.machine;
         machine.borrow_mut().includes_internal = node.view.load().has_transactions();
         machine.borrow_mut().step(at, input, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Look { look, with, rows } => {
-                    task::local("compare", Rc::clone(self).look(look, with, rows));
+                    task::local("compare", Rc::clone(self).request_hashes(look, with, rows));
                 }
                 Effect::Repair {
                     with,
@@ -97,7 +97,7 @@ impl Exchanger {
                     node.repairs
                         .partitions_compared(&[partition], node.clock.wall());
                     if all {
-                        self.knowing.rising.borrow_mut().repairs(with, partition);
+                        self.gc.rising.borrow_mut().repairs(with, partition);
                     }
                     self.step(partition_sync::Input::Differs {
                         with,
@@ -111,7 +111,7 @@ impl Exchanger {
                     unready,
                     equal,
                 } => {
-                    self.knowing.rising.borrow_mut().compared(with, &equal);
+                    self.gc.rising.borrow_mut().compared(with, &equal);
                     node.repairs.comparisons.fetch_add(1, Relaxed);
                     let differences = &node.repairs.differences;
                     differences.fetch_add(leaves as u64, Relaxed);
@@ -138,7 +138,7 @@ impl Exchanger {
         }
     }
 
-    async fn look(self: Rc<Self>, look: u64, with: NodeId, rows: Vec<Row>) {
+    async fn request_hashes(self: Rc<Self>, look: u64, with: NodeId, rows: Vec<Row>) {
         if rows.iter().all(|row| matches!(row, Row::Partitions(..))) {
             self.ask_floors(with, &rows).await;
         }
@@ -156,7 +156,9 @@ impl Exchanger {
     fn repair(self: &Rc<Self>, view: &View, demand: Demand) {
         let (partition, stretch) = match demand {
             Demand::Partition(partition) => (partition, Stretch::ALL),
-            Demand::Key(database, place) => (place.partition, one(database, place.token)),
+            Demand::Key(database, place) => {
+                (place.partition, single_token_range(database, place.token))
+            }
         };
         for with in others(view, partition) {
             self.step(partition_sync::Input::Differs {
@@ -168,47 +170,50 @@ impl Exchanger {
     }
 
     /// Adds the next few pages to the Merkle trees.
-    fn grow(self: &Rc<Self>, view: &View) {
-        let Comparing {
-            growing,
-            rests_until,
+    fn build_trees(self: &Rc<Self>, view: &View) {
+        let AntiEntropyState {
+            build_cursor,
+            idle_until,
             reading,
             ..
-        } = &self.comparing;
+        } = &self.anti_entropy;
         let node = &self.worker.node;
         if node.is_early(Work::Trees) {
             return;
         }
-        if rests_until.get() > MonoMs(node.mono_ms()) {
+        if idle_until.get() > MonoMs(node.mono_ms()) {
             return;
         }
-        rests_until.set(MonoMs(0));
+        idle_until.set(MonoMs(0));
         let databases = node.config.load().client.databases;
         let partitions = node.keyspace.partition_count();
         let mut pages = 0;
         while pages < PAGES {
-            let (id, built) = growing.get();
+            let (id, built) = build_cursor.get();
             if id >= partitions {
                 node.repairs.hashed.store(built, Relaxed);
-                growing.set((0, 0));
-                return rests_until.set(MonoMs(node.mono_ms() + REST_MS));
+                build_cursor.set((0, 0));
+                return idle_until.set(MonoMs(node.mono_ms() + IDLE_MS));
             }
             let partition = PartitionId(id);
             let hashing = if view.route(partition).mine {
                 node.keyspace.hash_page(partition, databases)
             } else {
-                growing.set((id + 1, built));
+                build_cursor.set((id + 1, built));
                 continue;
             };
             match hashing {
-                Hashing::Built => growing.set((id + 1, built + 1)),
+                Hashing::Built => build_cursor.set((id + 1, built + 1)),
                 Hashing::Going => pages += 1,
                 Hashing::Cold => {
                     if !reading.replace(true) {
-                        task::local("hash", Rc::clone(self).grow_cold(partition, databases));
+                        task::local(
+                            "hash",
+                            Rc::clone(self).build_cold_trees(partition, databases),
+                        );
                     }
                     // Continue with other partitions, which may be in memory.
-                    growing.set((id + 1, built));
+                    build_cursor.set((id + 1, built));
                 }
             }
         }
@@ -216,16 +221,16 @@ impl Exchanger {
     }
 
     /// Adds the next few pages of a partition that is partly on disk.
-    async fn grow_cold(self: Rc<Self>, partition: PartitionId, databases: u8) {
+    async fn build_cold_trees(self: Rc<Self>, partition: PartitionId, databases: u8) {
         let node = &self.worker.node;
         node.turn(Work::Trees).await;
         let began = node.mono_us();
         // Start the next pass at once, unless the disk read failed.
         if self.hash_cold(partition, databases, PAGES).await != Hashing::Cold {
-            self.comparing.rests_until.set(MonoMs(0));
+            self.anti_entropy.idle_until.set(MonoMs(0));
         }
         node.took_since(Work::Trees, began);
-        self.comparing.reading.set(false);
+        self.anti_entropy.reading.set(false);
     }
 }
 
@@ -266,7 +271,7 @@ fn shared(view: &View) -> BTreeMap<NodeId, Vec<Row>> {
 }
 
 /// The range that holds a single token.
-fn one(database: Database, token: Token) -> Stretch {
+fn single_token_range(database: Database, token: Token) -> Stretch {
     let next = match token.0.checked_add(1) {
         Some(next) => Some(Place {
             database,
@@ -315,13 +320,13 @@ mod tests {
 
     #[test]
     fn a_key_is_a_range_of_one_token() {
-        let stretch = one(Database(1), Token(7));
+        let stretch = single_token_range(Database(1), Token(7));
         let inside = Place {
             database: Database(1),
             token: Token(7),
         };
         assert!(stretch.from == inside && stretch.to > Some(inside));
-        let last = one(Database(1), Token(u64::MAX));
+        let last = single_token_range(Database(1), Token(u64::MAX));
         assert_eq!(last.to.map(|to| to.database), Some(Database(2)));
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
         token: key.token,
     };
     let to: NodeId = node.view.load().node(to)?.id;
-    let known = shown(worker, key, |locked| {
+    let known = with_loaded_key(worker, key, |locked| {
         let heard = locked.heard(place, &key.key);
         (heard, locked.news(place, &key.key))
     });
@@ -37,7 +37,7 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
     loop {
         let actors = node.keyspace.actors.lock().entries().to_vec();
         let answered = answer.take();
-        let step = shown(worker, key, |locked| {
+        let step = with_loaded_key(worker, key, |locked| {
             let heard = locked.heard(place, &key.key);
             let ours = locked.cells(place, &key.key);
             sender.step((&heard, &ours), &actors, answered)
@@ -61,7 +61,7 @@ pub(super) async fn send_cells(worker: &Worker, to: NodeIndex, key: &MissedKey) 
 
 /// Loads a key if it is cold, and calls the closure under the partition lock. Returns `None` if the
 /// key is unreadable.
-async fn shown<T>(
+async fn with_loaded_key<T>(
     worker: &Worker,
     key: &MissedKey,
     look: impl FnOnce(&Locked<'_>) -> T,

@@ -22,7 +22,7 @@ use crate::types::{NodeId, PartitionId};
 pub(crate) const PERIODS: u64 = 6;
 
 /// The periods skipped between updates while there are no tombstones. They last a few minutes.
-const RESTS: u32 = 30;
+const IDLE_PERIODS: u32 = 30;
 
 /// The length of a GC period.
 pub(crate) fn period_ms(config: &Config) -> u64 {
@@ -31,20 +31,20 @@ pub(crate) fn period_ms(config: &Config) -> u64 {
 
 /// The state of the GC driver.
 #[derive(Default)]
-pub(crate) struct Knowing {
+pub(crate) struct GcState {
     pub(super) rising: RefCell<Rising>,
     /// The count of floor losses at the start of the current period.
     lost: Cell<u64>,
     /// When the next period is due.
     due_ms: Cell<u64>,
-    rested: Cell<u32>,
+    skipped_periods: Cell<u32>,
     /// When the present period began.
     begun: RefCell<Moment>,
     /// The commit group that holds the most recently logged floors.
     kept: Cell<u64>,
 }
 
-impl Knowing {
+impl GcState {
     /// Whether the current period may end. A floor may be logged only after the writes that it
     /// covers, and used only once it is on disk. A period is extended until both hold.
     fn is_settled(&self, node: &Node) -> bool {
@@ -62,26 +62,26 @@ impl Exchanger {
         let wanted = rpc::bitmap(ids, node.keyspace.partition_count());
         let reply = self.worker.ask_inner(with, &[rpc::FLOORS, &wanted]).await;
         let floors = reply.and_then(|bytes| rpc::take_floors(node, &bytes).ok());
-        let mut rising = self.knowing.rising.borrow_mut();
+        let mut rising = self.gc.rising.borrow_mut();
         rising.told(with, floors.unwrap_or_default());
     }
 
     /// Runs on each tick, and ends the current period if it is due.
-    pub(super) fn know_step(&self, view: &View) {
+    pub(super) fn gc_step(&self, view: &View) {
         let node = &self.worker.node;
-        let (knowing, keyspace) = (&self.knowing, &node.keyspace);
+        let (gc, keyspace) = (&self.gc, &node.keyspace);
         let now = node.mono_ms();
-        if view.alone || now < knowing.due_ms.get() || !knowing.is_settled(node) {
+        if view.alone || now < gc.due_ms.get() || !gc.is_settled(node) {
             return;
         }
-        knowing.due_ms.set(now + period_ms(&node.config.load()));
-        if keyspace.sums.dead.load(Relaxed) == 0 && knowing.rested.get() < RESTS {
-            return knowing.rested.set(knowing.rested.get() + 1);
+        gc.due_ms.set(now + period_ms(&node.config.load()));
+        if keyspace.sums.dead.load(Relaxed) == 0 && gc.skipped_periods.get() < IDLE_PERIODS {
+            return gc.skipped_periods.set(gc.skipped_periods.get() + 1);
         }
-        knowing.rested.set(0);
+        gc.skipped_periods.set(0);
         let lost = keyspace.floors.lost();
-        let mut rising = knowing.rising.borrow_mut();
-        if knowing.lost.replace(lost) != lost {
+        let mut rising = gc.rising.borrow_mut();
+        if gc.lost.replace(lost) != lost {
             // The pending floors may cover records that this node has since dropped.
             *rising = Rising::default();
         }
@@ -94,11 +94,11 @@ impl Exchanger {
         keyspace.tick(node.clock.wall());
         let moment = keyspace.moment();
         let own = keyspace.begin_period(&moment, keyspace.partition_ids().filter(is_kept));
-        knowing.begun.replace(moment);
+        gc.begun.replace(moment);
         let due = rising.period(&own);
         if let Some(durable) = node.durable.as_ref().filter(|_| !due.keep.is_empty()) {
             match durable.log_floors(&due.keep) {
-                Ok(group) => knowing.kept.set(group),
+                Ok(group) => gc.kept.set(group),
                 Err(error) => {
                     return tracing::error!(%error, "failed to write GC watermarks to the commit log");
                 }

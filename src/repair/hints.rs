@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 
 use super::Repair;
-use super::sender::{LOADS, Operations, send_current};
+use super::sender::{LOAD_ATTEMPTS, Operations, send_current};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::throttle::Work;
@@ -38,45 +38,45 @@ const IDLE_STEP: Duration = Duration::from_millis(250);
 /// A delivery in progress.
 #[derive(Debug)]
 struct Sent {
-    what: What,
+    what: DeliveryKind,
     to: NodeId,
-    how: How,
+    state: DeliveryState,
 }
 
 impl Sent {
     /// The current state, after polling the background task if there is one.
-    fn how(&mut self) -> &How {
-        if let How::Aside(ends) = &mut self.how
-            && let Ok(how) = ends.try_recv()
+    fn state(&mut self) -> &DeliveryState {
+        if let DeliveryState::InBackground(ends) = &mut self.state
+            && let Ok(state) = ends.try_recv()
         {
-            self.how = how;
+            self.state = state;
         }
-        &self.how
+        &self.state
     }
 }
 
 /// The state of a delivery.
 #[derive(Debug)]
-enum How {
+enum DeliveryState {
     /// A background task is reading or sending, and will report the next state.
-    Aside(oneshot::Receiver<How>),
+    InBackground(oneshot::Receiver<DeliveryState>),
     /// This peer must acknowledge all of these.
     Awaited(NodeIndex, Operations),
     /// Merged on this node, and waiting for an fsync.
     Merged,
     /// Finished; true on success.
-    Over(bool),
+    Finished(bool),
 }
 
 #[derive(Debug)]
-enum What {
+enum DeliveryKind {
     Hint(hints::Delivery),
     Batch(Batch),
     /// A partition sync that replaces a list of missed keys.
     Exchange(PartitionId),
 }
 
-struct Giver {
+struct HandoffDriver {
     worker: Rc<Worker>,
     repair: Rc<Repair>,
     sent: Vec<Sent>,
@@ -87,14 +87,14 @@ struct Giver {
 
 /// The delivery loop. Runs for the lifetime of the worker.
 pub(crate) async fn give_back(repair: Rc<Repair>) {
-    let mut giver = Giver {
+    let mut driver = HandoffDriver {
         worker: Rc::clone(&repair.worker),
         repair,
         sent: Vec::new(),
         up: BTreeMap::new(),
         turns: BTreeMap::new(),
     };
-    let node = Rc::clone(&giver.worker).node.clone();
+    let node = Rc::clone(&driver.worker).node.clone();
     loop {
         // Subscribe before the check, so that no new routing table is missed.
         let viewed = node.viewed.notified();
@@ -102,24 +102,24 @@ pub(crate) async fn give_back(repair: Rc<Repair>) {
             viewed.await;
         }
         let is_idle = node.keyspace.handoff.is_empty();
-        let step = match (is_idle, giver.sent.is_empty()) {
+        let step = match (is_idle, driver.sent.is_empty()) {
             (true, true) => IDLE_STEP,
             (false, true) => STEP,
             (_, false) => SENT_STEP,
         };
         sleep(step).await;
         // The throttle also delays acknowledgements, because handling one sends more.
-        if giver.worker.node.is_early(Work::Handoff) {
+        if driver.worker.node.is_early(Work::Handoff) {
             continue;
         }
-        giver.step().await;
-        if !giver.sent.is_empty() {
-            giver.worker.node.stepped(Work::Handoff, SENT_STEP);
+        driver.step().await;
+        if !driver.sent.is_empty() {
+            driver.worker.node.stepped(Work::Handoff, SENT_STEP);
         }
     }
 }
 
-impl Giver {
+impl HandoffDriver {
     async fn step(&mut self) {
         let node = Rc::clone(&self.worker).node.clone();
         let view = node.view.load_full();
@@ -130,7 +130,7 @@ impl Giver {
         let up = self.newly_up(&view);
         let hlc = node.keyspace.clock.last();
         let mut due = node.keyspace.handoff.step(now, hlc, &view, &up);
-        self.look_at_sent(now, &mut due.hints, &mut due.missed);
+        self.poll_deliveries(now, &mut due.hints, &mut due.missed);
         if due.hints.is_empty() && due.missed.is_empty() {
             return;
         }
@@ -156,9 +156,9 @@ impl Giver {
         for effect in due.missed {
             match effect {
                 missed_keys::Effect::SendCurrent { batch, to, keys } => {
-                    let how = self.send_missed(to, keys);
-                    let what = What::Batch(batch);
-                    self.sent.push(Sent { what, to, how });
+                    let state = self.send_missed(to, keys);
+                    let what = DeliveryKind::Batch(batch);
+                    self.sent.push(Sent { what, to, state });
                 }
                 missed_keys::Effect::ExchangePartition { to, partition } => {
                     self.exchange(to, partition);
@@ -170,7 +170,7 @@ impl Giver {
                 }
             }
         }
-        self.keep_merged().await;
+        self.persist_merged().await;
         self.worker.want_fan_out();
     }
 
@@ -196,7 +196,7 @@ impl Giver {
     }
 
     /// Reports finished and failed deliveries to the state machines, and collects their effects.
-    fn look_at_sent(
+    fn poll_deliveries(
         &mut self,
         now: MonoMs,
         hints: &mut Vec<hints::Effect>,
@@ -205,25 +205,27 @@ impl Giver {
         let handoff = &self.worker.node.keyspace.handoff;
         let exchanged = self.repair.exchanger().take_ended().into_iter();
         let exchanged = exchanged.map(|(to, partition, done)| Sent {
-            what: What::Exchange(partition),
+            what: DeliveryKind::Exchange(partition),
             to,
-            how: How::Over(done),
+            state: DeliveryState::Finished(done),
         });
         self.sent.extend(exchanged);
         let plane = self.worker.plane.borrow();
         let view = self.worker.node.view.load();
         self.sent.retain_mut(|sent| {
-            let done = match sent.how() {
-                How::Aside(_) | How::Merged => return true,
-                How::Over(done) => *done,
-                How::Awaited(index, operations) => match operations.fate(&plane, *index) {
-                    Fate::OnTheirWay if view.is_reachable(*index) => return true,
-                    fate => fate == Fate::Committed,
-                },
+            let done = match sent.state() {
+                DeliveryState::InBackground(_) | DeliveryState::Merged => return true,
+                DeliveryState::Finished(done) => *done,
+                DeliveryState::Awaited(index, operations) => {
+                    match operations.fate(&plane, *index) {
+                        Fate::OnTheirWay if view.is_reachable(*index) => return true,
+                        fate => fate == Fate::Committed,
+                    }
+                }
             };
             let to = sent.to;
             match sent.what {
-                What::Hint(delivery) => {
+                DeliveryKind::Hint(delivery) => {
                     let input = if done {
                         hints::Input::Delivered { delivery, to }
                     } else {
@@ -231,7 +233,7 @@ impl Giver {
                     };
                     hints.extend(handoff.hint_ended(now, input));
                 }
-                What::Batch(batch) => {
+                DeliveryKind::Batch(batch) => {
                     let input = if done {
                         missed_keys::Input::Delivered { batch, to }
                     } else {
@@ -239,7 +241,7 @@ impl Giver {
                     };
                     missed.extend(handoff.missed_ended(now, input));
                 }
-                What::Exchange(partition) => {
+                DeliveryKind::Exchange(partition) => {
                     let input = if done {
                         missed_keys::Input::Exchanged { partition, to }
                     } else {
@@ -253,18 +255,18 @@ impl Giver {
     }
 
     async fn deliver(&mut self, delivery: hints::Delivery, to: NodeId, hint: &Hint) {
-        let how = if to == self.worker.node.id {
+        let state = if to == self.worker.node.id {
             self.merge_here(hint).await
         } else {
             self.send_hint(to, hint)
         };
-        let what = What::Hint(delivery);
-        self.sent.push(Sent { what, to, how });
+        let what = DeliveryKind::Hint(delivery);
+        self.sent.push(Sent { what, to, state });
     }
 
-    fn send_hint(&self, to: NodeId, hint: &Hint) -> How {
+    fn send_hint(&self, to: NodeId, hint: &Hint) -> DeliveryState {
         let Some(index) = self.worker.node.view.load().index_of(to) else {
-            return How::Over(false);
+            return DeliveryState::Finished(false);
         };
         let named = Named {
             partition: hint.partition,
@@ -275,31 +277,35 @@ impl Giver {
         if !hint.is_delta && self.worker.hands_on(hint.record.len()) {
             let long = Long::new(to, named, hint.record.clone());
             let worker = Rc::clone(&self.worker);
-            return aside(async move { How::Over(worker.hand_on(long).await) });
+            return in_background(
+                async move { DeliveryState::Finished(worker.hand_on(long).await) },
+            );
         }
         let operations = self.push(index, named, hint);
-        operations.map_or(How::Over(false), |all| How::Awaited(index, all))
+        operations.map_or(DeliveryState::Finished(false), |all| {
+            DeliveryState::Awaited(index, all)
+        })
     }
 
     /// Merges a hint locally, because this node has become an owner of its key.
-    async fn merge_here(&self, hint: &Hint) -> How {
-        for _ in 0..LOADS {
+    async fn merge_here(&self, hint: &Hint) -> DeliveryState {
+        for _ in 0..LOAD_ATTEMPTS {
             match self.absorb(hint) {
                 Ok(Absorbed::Cold) => self.worker.node.load(hint.database, &hint.key).await,
-                Ok(Absorbed::Known | Absorbed::Changed { .. }) => return How::Merged,
+                Ok(Absorbed::Known | Absorbed::Changed { .. }) => return DeliveryState::Merged,
                 Err(error) => {
                     tracing::error!(%error, "a hint could not be merged");
                     break;
                 }
             }
         }
-        How::Over(false)
+        DeliveryState::Finished(false)
     }
 
     /// Completes all local merges with one fsync. A hint may be the last copy of an acknowledged
     /// write, so it must not be removed from disk before the merged record is durable.
-    async fn keep_merged(&mut self) {
-        let is_merged = |sent: &Sent| matches!(sent.how, How::Merged);
+    async fn persist_merged(&mut self) {
+        let is_merged = |sent: &Sent| matches!(sent.state, DeliveryState::Merged);
         if !self.sent.iter().any(is_merged) {
             return;
         }
@@ -307,7 +313,7 @@ impl Giver {
         let is_kept =
             worker.commit(worker.group()).await && (!node.is_logged() || node.fsynced(None).await);
         let merged = self.sent.iter_mut().filter(|sent| is_merged(sent));
-        merged.for_each(|sent| sent.how = How::Over(is_kept));
+        merged.for_each(|sent| sent.state = DeliveryState::Finished(is_kept));
     }
 
     fn absorb(&self, hint: &Hint) -> Result<Absorbed, NotAbsorbed> {
@@ -348,13 +354,15 @@ impl Giver {
         Some(operations)
     }
 
-    fn send_missed(&mut self, to: NodeId, keys: Vec<MissedKey>) -> How {
+    fn send_missed(&mut self, to: NodeId, keys: Vec<MissedKey>) -> DeliveryState {
         let worker = Rc::clone(&self.worker);
         let turn = Rc::clone(self.turns.entry(to).or_default());
-        aside(async move {
+        in_background(async move {
             let _turn = turn.lock().await;
             let sent = send_current(&worker, to, &keys).await;
-            sent.map_or(How::Over(false), |(to, all)| How::Awaited(to, all))
+            sent.map_or(DeliveryState::Finished(false), |(to, all)| {
+                DeliveryState::Awaited(to, all)
+            })
         })
     }
 
@@ -369,19 +377,22 @@ impl Giver {
         }
         // Fail at once. A sync is abandoned only when its peer *goes* down, so one with a peer that
         // is already down might never end.
-        let (what, how) = (What::Exchange(partition), How::Over(false));
-        self.sent.push(Sent { what, to, how });
+        let (what, state) = (
+            DeliveryKind::Exchange(partition),
+            DeliveryState::Finished(false),
+        );
+        self.sent.push(Sent { what, to, state });
     }
 }
 
 /// Runs a delivery in its own task, so that a slow peer delays no other.
-fn aside(sending: impl Future<Output = How> + 'static) -> How {
-    let (done, how) = oneshot::channel();
+fn in_background(sending: impl Future<Output = DeliveryState> + 'static) -> DeliveryState {
+    let (done, state) = oneshot::channel();
     task::local("handoff", async move {
         // The receiver is gone if the worker is stopping.
         let _ = done.send(sending.await);
     });
-    How::Aside(how)
+    DeliveryState::InBackground(state)
 }
 
 #[cfg(test)]

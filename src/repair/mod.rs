@@ -22,13 +22,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::worker::Worker;
-use partition_sync::{Exchanger, Told};
+use partition_sync::{Exchanger, PageId};
 
 /// The repair state of one worker. Never leaves the worker's thread.
 pub(crate) struct Repair {
     pub(crate) worker: Rc<Worker>,
     /// Pages of partition syncs whose records are being sent.
-    telling: RefCell<BTreeSet<Told>>,
+    sending_pages: RefCell<BTreeSet<PageId>>,
     /// Started on first use, and only on worker 0.
     exchanger: OnceCell<Rc<Exchanger>>,
 }
@@ -37,7 +37,7 @@ impl Repair {
     pub(crate) fn new(worker: Rc<Worker>) -> Rc<Self> {
         Rc::new(Self {
             worker,
-            telling: RefCell::default(),
+            sending_pages: RefCell::default(),
             exchanger: OnceCell::new(),
         })
     }

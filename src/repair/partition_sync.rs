@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::pages::Page;
-pub(crate) use self::records::Told;
+pub(crate) use self::records::PageId;
 use super::Repair;
-use super::anti_entropy::Comparing;
-use super::gc::Knowing;
+use super::anti_entropy::AntiEntropyState;
+use super::gc::GcState;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::protocol::partition_sync::{Effect, Exchanges, Input, JobId, Purpose};
@@ -40,15 +40,15 @@ pub(crate) struct Exchanger {
     pub(crate) worker: Rc<Worker>,
     repair: Rc<Repair>,
     pub(crate) machine: RefCell<Exchanges>,
-    pub(super) comparing: Comparing,
-    pub(super) knowing: Knowing,
+    pub(super) anti_entropy: AntiEntropyState,
+    pub(super) gc: GcState,
     /// The syncs in progress for this node's rebuild.
-    pub(super) regaining: RefCell<BTreeSet<(PartitionId, NodeId)>>,
+    pub(super) rebuild_syncs: RefCell<BTreeSet<(PartitionId, NodeId)>>,
     /// The current page of each sync.
     pages: RefCell<BTreeMap<JobId, Page>>,
     /// The peer's floor at the start of each sync, with the local count of floor losses at that
     /// time.
-    told: RefCell<BTreeMap<JobId, (Floor, u64)>>,
+    peer_floors: RefCell<BTreeMap<JobId, (Floor, u64)>>,
     /// The ended syncs for missed lists, each with whether it succeeded.
     ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
 }
@@ -60,11 +60,11 @@ impl Exchanger {
             worker: Rc::clone(&repair.worker),
             repair,
             machine: RefCell::default(),
-            comparing: Comparing::default(),
-            knowing: Knowing::default(),
-            regaining: RefCell::default(),
+            anti_entropy: AntiEntropyState::default(),
+            gc: GcState::default(),
+            rebuild_syncs: RefCell::default(),
             pages: RefCell::default(),
-            told: RefCell::default(),
+            peer_floors: RefCell::default(),
             ended: RefCell::default(),
         });
         task::local("exchanges", Rc::clone(&exchanger).run());
@@ -75,7 +75,7 @@ impl Exchanger {
         let mut up: BTreeMap<NodeId, bool> = BTreeMap::new();
         loop {
             let alone = self.worker.node.view.load().alone;
-            let is_idle = self.machine.borrow().load() == (0, 0) && self.comparing.rests();
+            let is_idle = self.machine.borrow().load() == (0, 0) && self.anti_entropy.is_idle();
             sleep(match (alone, is_idle) {
                 (true, _) => ALONE_STEP,
                 (false, true) => IDLE_STEP,
@@ -93,8 +93,8 @@ impl Exchanger {
             if due.is_some_and(|at| at.0 <= self.worker.node.mono_ms()) {
                 self.step(Input::Ticked);
             }
-            self.regain(&view);
-            self.know_step(&view);
+            self.rebuild_step(&view);
+            self.gc_step(&view);
             self.compare_step();
         }
     }
@@ -161,8 +161,8 @@ impl Exchanger {
             self.execute(effect, job);
         }
         let machine = self.machine.borrow();
-        let mut told = self.told.borrow_mut();
-        told.retain(|job, _| machine.is_running(*job));
+        let mut peer_floors = self.peer_floors.borrow_mut();
+        peer_floors.retain(|job, _| machine.is_running(*job));
     }
 
     /// Executes one effect. `job` is the sync that the last input advanced, and may have finished.
@@ -174,7 +174,7 @@ impl Exchanger {
                 with,
                 partition,
             } => {
-                task::local("exchange", this.look_first(job, with, partition));
+                task::local("exchange", this.compare_trees(job, with, partition));
             }
             Effect::Read {
                 job,
@@ -203,10 +203,10 @@ impl Exchanger {
                     // peer's floor.
                     return self.done(partition, with, purpose);
                 }
-                let told = job.and_then(|job| self.told.borrow_mut().remove(&job));
+                let peer_floor = job.and_then(|job| self.peer_floors.borrow_mut().remove(&job));
                 task::local("exchanged", async move {
                     // Adopt the floor before this copy counts as synced.
-                    this.know(partition, told).await;
+                    this.adopt_floor(partition, peer_floor).await;
                     this.done(partition, with, purpose);
                     this.exchanged(partition, with);
                 });
@@ -238,7 +238,7 @@ impl Exchanger {
             } => match purpose {
                 Purpose::Missed => self.ended.borrow_mut().push((with, partition, false)),
                 Purpose::Move { ticket, .. } => self.move_ended(ticket, partition, with, false),
-                Purpose::Whole => self.not_regained(partition, with),
+                Purpose::Whole => self.end_rebuild_sync(partition, with),
                 // The seat machine requests the sync again when the peer returns.
                 Purpose::Claim(_) => {}
                 Purpose::Repair => self.repaired(with, partition, false),
@@ -248,8 +248,8 @@ impl Exchanger {
 
     /// After a full sync, persists and adopts the peer's initial floor. It accounts for the
     /// tombstones that the peer has collected.
-    async fn know(&self, partition: PartitionId, told: Option<(Floor, u64)>) {
-        let Some((floor, lost)) = told.filter(|(floor, _)| !floor.is_empty()) else {
+    async fn adopt_floor(&self, partition: PartitionId, peer_floor: Option<(Floor, u64)>) {
+        let Some((floor, lost)) = peer_floor.filter(|(floor, _)| !floor.is_empty()) else {
             return;
         };
         let node = &self.worker.node;
@@ -275,7 +275,7 @@ impl Exchanger {
     }
 
     fn repaired(&self, with: NodeId, partition: PartitionId, done: bool) {
-        let mut rising = self.knowing.rising.borrow_mut();
+        let mut rising = self.gc.rising.borrow_mut();
         rising.repaired(with, partition, done);
     }
 

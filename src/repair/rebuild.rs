@@ -9,7 +9,7 @@ use crate::types::{NodeId, PartitionId};
 
 impl Exchanger {
     /// Starts the next syncs of a rebuild, if one is in progress.
-    pub(crate) fn regain(self: &Rc<Self>, view: &View) {
+    pub(crate) fn rebuild_step(self: &Rc<Self>, view: &View) {
         let wholeness = &self.worker.node.wholeness;
         if !wholeness.is_partial() {
             return;
@@ -19,7 +19,7 @@ impl Exchanger {
             Vec::new()
         });
         for (partition, with) in wanted {
-            if self.regaining.borrow_mut().insert((partition, with)) {
+            if self.rebuild_syncs.borrow_mut().insert((partition, with)) {
                 let purpose = Purpose::Whole;
                 self.step(Input::Wanted {
                     with,
@@ -34,11 +34,11 @@ impl Exchanger {
     pub(crate) fn exchanged(&self, partition: PartitionId, with: NodeId) {
         let wholeness = &self.worker.node.wholeness;
         wholeness.exchanged(partition, with);
-        self.not_regained(partition, with);
+        self.end_rebuild_sync(partition, with);
     }
 
     /// Marks a rebuild sync as no longer running, so that it can be requested again.
-    pub(super) fn not_regained(&self, partition: PartitionId, with: NodeId) {
-        self.regaining.borrow_mut().remove(&(partition, with));
+    pub(super) fn end_rebuild_sync(&self, partition: PartitionId, with: NodeId) {
+        self.rebuild_syncs.borrow_mut().remove(&(partition, with));
     }
 }

@@ -20,7 +20,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 
 /// The attempts to load a cold key. It can be evicted again before it is used, but rarely this
 /// often.
-pub(super) const LOADS: usize = 8;
+pub(super) const LOAD_ATTEMPTS: usize = 8;
 
 /// The sequence numbers of a transfer's operations, as inclusive runs. The gaps hold other
 /// operations, mostly client writes, whose refusal does not affect the transfer.
@@ -104,7 +104,7 @@ impl<'w> Sending<'w> {
             partition: key.partition,
             token: key.token,
         };
-        for _ in 0..LOADS {
+        for _ in 0..LOAD_ATTEMPTS {
             let record = {
                 let stage = &mut *worker.stage.borrow_mut();
                 let now = worker.node.clock.wall();

@@ -168,17 +168,17 @@ impl Layout {
         }
         let zones = Zones::new(&self.members, self.replicas() as u16);
         for partition in self.every_partition() {
-            self.walk(partition, &zones, &mut found);
+            self.check_partition(partition, &zones, &mut found);
         }
         // Loads are meaningful only if the owner lists are valid.
         if found.is_empty() {
-            self.weigh(&zones, &mut found);
+            self.check_loads(&zones, &mut found);
         }
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 
-    fn walk(&self, partition: PartitionId, zones: &Zones, found: &mut Vec<Violation>) {
-        let places = self.places(partition);
+    fn check_partition(&self, partition: PartitionId, zones: &Zones, found: &mut Vec<Violation>) {
+        let places = self.owner_indexes(partition);
         if places.len() != self.replicas() {
             found.push(Violation::Replicas {
                 partition,
@@ -226,7 +226,7 @@ impl Layout {
         let mut held = vec![0u32; self.members.len()];
         let mut first = held.clone();
         for partition in self.every_partition() {
-            let places = self.places(partition);
+            let places = self.owner_indexes(partition);
             for place in places {
                 if let Some(count) = held.get_mut(usize::from(*place)) {
                     *count += 1;
@@ -241,7 +241,7 @@ impl Layout {
         (held, first)
     }
 
-    fn weigh(&self, zones: &Zones, found: &mut Vec<Violation>) {
+    fn check_loads(&self, zones: &Zones, found: &mut Vec<Violation>) {
         let (held, first) = self.loads();
         // Ties favour the current loads, so proportional loads equal their quotas.
         let quotas = quotas(&self.members, zones, self.partitions, self.replicas, &held);

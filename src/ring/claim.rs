@@ -70,7 +70,7 @@ pub enum ClaimError {
 pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, ClaimError> {
     let members = checked(members, n)?;
     let replicas = members.len().min(n.into()) as u16;
-    let kept = kept_places(previous, &members);
+    let kept = previous_owners(previous, &members);
     let mut held = vec![0u32; members.len()];
     for place in kept.iter().flatten().flatten() {
         if let Some(count) = held.get_mut(usize::from(*place)) {
@@ -139,7 +139,7 @@ fn checked(members: &[Member], n: u8) -> Result<Vec<Member>, ClaimError> {
 }
 
 /// Each partition's previous owners, as indexes into `members`. An owner that leaves is `None`.
-fn kept_places(previous: &Layout, members: &[Member]) -> Vec<Vec<Option<u16>>> {
+fn previous_owners(previous: &Layout, members: &[Member]) -> Vec<Vec<Option<u16>>> {
     let place = |id: NodeId| {
         let place = members.binary_search_by_key(&id, |member| member.id);
         place.ok().map(|place| place as u16)
@@ -148,7 +148,7 @@ fn kept_places(previous: &Layout, members: &[Member]) -> Vec<Vec<Option<u16>>> {
     previous
         .every_partition()
         .map(|partition| {
-            let before = previous.places(partition).iter();
+            let before = previous.owner_indexes(partition).iter();
             before
                 .map(|old| now.get(usize::from(*old)).copied().flatten())
                 .collect()

@@ -110,7 +110,7 @@ impl Network {
         cost + self.prices[tail as usize] - self.prices[self.to[edge as usize] as usize]
     }
 
-    fn around(&self, vertex: u32) -> std::ops::Range<u32> {
+    fn edges_from(&self, vertex: u32) -> std::ops::Range<u32> {
         self.starts[vertex as usize]..self.starts[vertex as usize + 1]
     }
 
@@ -126,7 +126,7 @@ impl Network {
                 if distances[vertex as usize] != distance as u32 {
                     continue;
                 }
-                for place in self.around(vertex) {
+                for place in self.edges_from(vertex) {
                     let edge = self.edges[place as usize];
                     let head = self.to[edge as usize];
                     if self.room[edge as usize] == 0 {
@@ -168,7 +168,7 @@ impl Network {
         while at < queue.len() && self.levels[sink as usize] == UNREACHED {
             let vertex = queue[at];
             at += 1;
-            for place in self.around(vertex) {
+            for place in self.edges_from(vertex) {
                 let edge = self.edges[place as usize];
                 let head = self.to[edge as usize];
                 if self.levels[head as usize] == UNREACHED && self.is_open(vertex, edge) {
@@ -195,7 +195,7 @@ impl Network {
                 let full = full.unwrap_or_default();
                 vertex = self.to[(path[full] ^ 1) as usize];
                 path.truncate(full);
-            } else if let Some(edge) = self.onward(vertex) {
+            } else if let Some(edge) = self.next_open_edge(vertex) {
                 path.push(edge);
                 vertex = self.to[edge as usize];
             } else if let Some(edge) = path.pop() {
@@ -210,7 +210,7 @@ impl Network {
     }
 
     /// The first untried open edge to the next level.
-    fn onward(&mut self, vertex: u32) -> Option<u32> {
+    fn next_open_edge(&mut self, vertex: u32) -> Option<u32> {
         let deeper = self.levels[vertex as usize].checked_add(1)?;
         while self.next[vertex as usize] < self.starts[vertex as usize + 1] {
             let edge = self.edges[self.next[vertex as usize] as usize];
@@ -307,11 +307,13 @@ mod tests {
         let mut network = Network::new(3);
         network.edge(0, 2, 1, 0);
         let cheap = network.edge(2, 1, 1, 0);
-        let dear = network.edge(2, 1, 1, 2);
+        let expensive = network.edge(2, 1, 1, 2);
         network.run(0, 1);
         assert!(network.is_cheapest());
-        network.room.swap(cheap as usize, dear as usize);
-        network.room.swap(cheap as usize ^ 1, dear as usize ^ 1);
+        network.room.swap(cheap as usize, expensive as usize);
+        network
+            .room
+            .swap(cheap as usize ^ 1, expensive as usize ^ 1);
         assert!(!network.is_cheapest());
     }
 

@@ -153,21 +153,21 @@ impl Layout {
 
     /// The owners of a partition, first owner first. None if there is no such partition.
     pub fn owners(&self, partition: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
-        let places = self.places(partition).iter();
+        let places = self.owner_indexes(partition).iter();
         places.filter_map(|place| self.members.get(usize::from(*place)).map(|m| m.id))
     }
 
     /// Whether `node` owns the partition.
     pub fn owns(&self, node: NodeId, partition: PartitionId) -> bool {
         self.place(node)
-            .is_some_and(|place| self.places(partition).contains(&place))
+            .is_some_and(|place| self.owner_indexes(partition).contains(&place))
     }
 
     /// The partitions that a node owns, ascending.
     pub fn partitions_of(&self, node: NodeId) -> impl Iterator<Item = PartitionId> + '_ {
         let place = self.place(node);
         self.every_partition()
-            .filter(move |p| place.is_some_and(|place| self.places(*p).contains(&place)))
+            .filter(move |p| place.is_some_and(|place| self.owner_indexes(*p).contains(&place)))
     }
 
     /// Partitions 0 to Q - 1.
@@ -176,7 +176,7 @@ impl Layout {
     }
 
     /// The owners of a partition, as indexes into the member list.
-    pub(super) fn places(&self, partition: PartitionId) -> &[u16] {
+    pub(super) fn owner_indexes(&self, partition: PartitionId) -> &[u16] {
         let width = usize::from(self.replicas);
         let from = usize::from(partition.0) * width;
         self.owners.get(from..from + width).unwrap_or_default()

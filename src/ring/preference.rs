@@ -9,7 +9,7 @@
 use smallvec::SmallVec;
 
 use super::Layout;
-use super::spread::{draw, rarity};
+use super::spread::{draw, rendezvous_score};
 use super::zones::Zones;
 use crate::types::{NodeId, PartitionId};
 
@@ -31,7 +31,7 @@ impl Layout {
     /// This sorts all members. Use it when an owner is down, or to build a table of fallbacks.
     /// Otherwise [`Layout::owners`] is enough.
     pub fn preference(&self, partition: PartitionId) -> Vec<NodeId> {
-        let owners = self.places(partition);
+        let owners = self.owner_indexes(partition);
         let zones = Zones::new(&self.members, self.replicas);
         let mut before: Vec<u16> = vec![0; zones.all.len()];
         for owner in owners {
@@ -45,7 +45,7 @@ impl Layout {
                 fallbacks.push(Fallback {
                     round: 0,
                     zone: zones.of(place),
-                    rarity: rarity(draw(partition, member.id)),
+                    rendezvous_score: rendezvous_score(draw(partition, member.id)),
                     capacity: member.capacity.thousandths(),
                     id: member.id,
                 });
@@ -68,7 +68,7 @@ struct Fallback {
     /// The number of nodes of its zone that precede it in the list.
     round: u16,
     zone: u16,
-    rarity: u64,
+    rendezvous_score: u64,
     capacity: u32,
     id: NodeId,
 }
@@ -76,8 +76,8 @@ struct Fallback {
 impl Fallback {
     fn by_draw(&self, other: &Self) -> std::cmp::Ordering {
         // rarity / capacity, without the division.
-        let ours = u128::from(self.rarity) * u128::from(other.capacity);
-        let theirs = u128::from(other.rarity) * u128::from(self.capacity);
+        let ours = u128::from(self.rendezvous_score) * u128::from(other.capacity);
+        let theirs = u128::from(other.rendezvous_score) * u128::from(self.capacity);
         ours.cmp(&theirs).then(self.id.cmp(&other.id))
     }
 }

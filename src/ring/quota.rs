@@ -15,7 +15,7 @@ use super::zones::Zones;
 
 /// A member in the queue for its next replica.
 #[derive(PartialEq, Eq)]
-struct Hand {
+struct Candidate {
     capacity: u32,
     dealt: u32,
     /// Whether it already holds more than it was dealt. It then wins ties, so that ties move no
@@ -24,7 +24,7 @@ struct Hand {
     member: u16,
 }
 
-impl Ord for Hand {
+impl Ord for Candidate {
     /// Greater is served first.
     fn cmp(&self, other: &Self) -> Ordering {
         let ours = u64::from(self.capacity) * u64::from(2 * other.dealt + 1);
@@ -35,7 +35,7 @@ impl Ord for Hand {
     }
 }
 
-impl PartialOrd for Hand {
+impl PartialOrd for Candidate {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -89,10 +89,10 @@ struct Deal<'a> {
 }
 
 impl Deal<'_> {
-    fn hand(&self, member: u16) -> Option<Hand> {
+    fn candidate(&self, member: u16) -> Option<Candidate> {
         let place = usize::from(member);
         let dealt = *self.dealt.get(place)?;
-        (dealt < self.partitions).then_some(Hand {
+        (dealt < self.partitions).then_some(Candidate {
             capacity: self.members.get(place)?.capacity.thousandths(),
             dealt,
             holds_more: self.held.get(place).is_some_and(|held| *held > dealt),
@@ -102,10 +102,11 @@ impl Deal<'_> {
 
     /// Deals up to `count` replicas among these members, and returns how many it dealt.
     fn run(&mut self, among: &[u16], count: u32) -> u32 {
-        let mut queue: BinaryHeap<Hand> = among.iter().filter_map(|m| self.hand(*m)).collect();
+        let mut queue: BinaryHeap<Candidate> =
+            among.iter().filter_map(|m| self.candidate(*m)).collect();
         let mut done = 0;
         while done < count {
-            let Some(Hand { member, .. }) = queue.pop() else {
+            let Some(Candidate { member, .. }) = queue.pop() else {
                 break;
             };
             let Some(room) = self.room.get_mut(usize::from(self.zones.of(member))) else {
@@ -120,7 +121,7 @@ impl Deal<'_> {
             if let Some(dealt) = self.dealt.get_mut(usize::from(member)) {
                 *dealt += 1;
             }
-            queue.extend(self.hand(member));
+            queue.extend(self.candidate(member));
         }
         done
     }

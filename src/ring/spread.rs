@@ -31,7 +31,7 @@ pub(super) const fn draw(partition: PartitionId, node: NodeId) -> u64 {
 /// This is the score of weighted rendezvous hashing: divided by its weight, a node's score is the
 /// lowest with a probability proportional to that weight. It uses integers because floating-point
 /// logarithms differ between machines.
-pub(super) const fn rarity(draw: u64) -> u64 {
+pub(super) const fn rendezvous_score(draw: u64) -> u64 {
     let draw = draw | 1;
     let whole = draw.ilog2();
     let fraction = (draw << (63 - whole)) << 1 >> 32;

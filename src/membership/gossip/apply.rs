@@ -9,7 +9,7 @@ use super::super::facts::Fact;
 use super::super::member::default_name;
 use super::super::message::Message;
 use super::super::state::{Item, Key, Outcome};
-use super::{Chance, Change, Effect, Gossip, PUSH_GAP_MS, PUSH_TO, Reason};
+use super::{Change, Effect, Gossip, PUSH_GAP_MS, PUSH_TO, Reason, StepRng};
 use crate::types::{Actor, MonoMs};
 
 /// How many reported losing layouts are remembered. They are rare, since each takes a commit by an
@@ -21,7 +21,7 @@ const REPORTED_MAX: usize = 64;
 struct Learned {
     changed: BTreeSet<Key>,
     /// The effects to emit after `Persist`.
-    told: Vec<Effect>,
+    deferred: Vec<Effect>,
 }
 
 impl Gossip {
@@ -29,7 +29,7 @@ impl Gossip {
     pub(super) fn change(
         &mut self,
         now: MonoMs,
-        chance: &mut Chance,
+        chance: &mut StepRng,
         change: Change,
         effects: &mut Vec<Effect>,
     ) {
@@ -93,7 +93,7 @@ impl Gossip {
     pub(super) fn learn(
         &mut self,
         now: MonoMs,
-        chance: &mut Chance,
+        chance: &mut StepRng,
         items: Vec<Item>,
         effects: &mut Vec<Effect>,
     ) {
@@ -103,21 +103,24 @@ impl Gossip {
         }
         // Report the unknown incarnation first, because persisting replaces it with the current
         // one.
-        let since = self.defend(&mut learned);
+        let since = self.correct_own_entry(&mut learned);
         effects.extend(since.map(Effect::LivedSince));
-        let Learned { changed, mut told } = learned;
+        let Learned {
+            changed,
+            mut deferred,
+        } = learned;
         let own = self.state.members().get(self.me.id);
         if let Some(status) = own.map(|own| own.status)
             && status.is_removed()
         {
             self.retired = true;
-            told.push(Effect::Retire(status));
+            deferred.push(Effect::Retire(status));
         }
         if !changed.is_empty() {
-            self.tell(&changed, effects);
+            self.persist_and_notify(&changed, effects);
         }
-        effects.append(&mut told);
-        self.news.extend(changed);
+        effects.append(&mut deferred);
+        self.unpushed.extend(changed);
         self.push(now, chance, effects);
     }
 
@@ -128,7 +131,7 @@ impl Gossip {
             Outcome::Changed => {
                 learned.changed.insert(key);
             }
-            Outcome::Full => learned.told.push(Effect::Refuse {
+            Outcome::Full => learned.deferred.push(Effect::Refuse {
                 key,
                 reason: Reason::Full,
             }),
@@ -149,7 +152,7 @@ impl Gossip {
                     self.reported.clear();
                 }
                 if self.reported.insert((lost.number, lost.hash)) {
-                    learned.told.push(Effect::LayoutDisputed { kept, lost });
+                    learned.deferred.push(Effect::LayoutDisputed { kept, lost });
                 }
             }
         }
@@ -157,7 +160,7 @@ impl Gossip {
 
     /// Overrides a differing description of this node, and resolves a name conflict. Returns the
     /// actor that the merged entry had, if it is not the current one.
-    fn defend(&mut self, learned: &mut Learned) -> Option<Actor> {
+    fn correct_own_entry(&mut self, learned: &mut Learned) -> Option<Actor> {
         let known = self.state.members().get(self.me.id)?;
         let contested = !known.same_description(&self.me);
         let since = Some(known.actor).filter(|life| *life != self.me.actor);
@@ -176,7 +179,7 @@ impl Gossip {
             if name == self.me.name {
                 self.me.name = last_resort;
             }
-            learned.told.push(Effect::LoseName { name, keeper });
+            learned.deferred.push(Effect::LoseName { name, keeper });
         }
         if contested || lost_to.is_some() {
             self.me.incarnation = self.me.incarnation.max(heard) + 1;
@@ -186,7 +189,7 @@ impl Gossip {
     }
 
     /// Emits `Persist`, followed by the change notifications.
-    fn tell(&self, changed: &BTreeSet<Key>, effects: &mut Vec<Effect>) {
+    fn persist_and_notify(&self, changed: &BTreeSet<Key>, effects: &mut Vec<Effect>) {
         let items = changed.iter().filter_map(|key| self.state.item(key));
         effects.push(Effect::Persist(items.collect()));
         let (mut members, mut facts, mut layouts) = (Vec::new(), Vec::new(), Vec::new());
@@ -208,13 +211,13 @@ impl Gossip {
 
     /// Pushes one message of pending changes, unless the last push was too recent. A removed node
     /// pushes regardless, because it gets no later chance.
-    pub(super) fn push(&mut self, now: MonoMs, chance: &mut Chance, effects: &mut Vec<Effect>) {
+    pub(super) fn push(&mut self, now: MonoMs, chance: &mut StepRng, effects: &mut Vec<Effect>) {
         let waits = now < self.push_from && !self.retired;
-        if self.news.is_empty() || waits {
+        if self.unpushed.is_empty() || waits {
             return;
         }
-        let news = std::mem::take(&mut self.news);
-        let mut keys = news.iter();
+        let unpushed = std::mem::take(&mut self.unpushed);
+        let mut keys = unpushed.iter();
         let items = self.gather(&mut keys);
         let rest: BTreeSet<Key> = keys.cloned().collect();
         let mut peers = self.peers();
@@ -226,7 +229,7 @@ impl Gossip {
             let message = Message::Items(items.clone());
             effects.push(Effect::Send { to, message });
         }
-        self.news = rest;
+        self.unpushed = rest;
         self.push_from = MonoMs(now.0 + PUSH_GAP_MS);
     }
 

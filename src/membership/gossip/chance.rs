@@ -1,9 +1,9 @@
 //! Derives several random numbers from the 64 random bits of one gossip step.
 
 /// A splitmix64 generator.
-pub(in crate::membership) struct Chance(pub(super) u64);
+pub(in crate::membership) struct StepRng(pub(super) u64);
 
-impl Chance {
+impl StepRng {
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

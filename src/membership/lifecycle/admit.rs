@@ -10,7 +10,12 @@ use crate::types::{MonoMs, NodeId};
 
 impl Lifecycle {
     /// Handles a join request.
-    pub(super) fn asked(&self, view: View<'_>, entry: MemberEntry, effects: &mut Vec<Effect>) {
+    pub(super) fn handle_join_request(
+        &self,
+        view: View<'_>,
+        entry: MemberEntry,
+        effects: &mut Vec<Effect>,
+    ) {
         let to = entry.id;
         if to == self.me.id {
             // This node is its own seed. The link reports that.
@@ -34,11 +39,11 @@ impl Lifecycle {
             return;
         }
         let refusal = match refusal(view, &entry) {
-            Some(taken @ Refusal::NameTaken { .. }) => match self.heritage(view, &entry) {
-                Heritage::Open => Some(taken),
+            Some(taken @ Refusal::NameTaken { .. }) => match self.replacement(view, &entry) {
+                Replacement::Refused => Some(taken),
                 // The node asks again.
-                Heritage::Later => return,
-                Heritage::Of(node) => {
+                Replacement::Later => return,
+                Replacement::Of(node) => {
                     let who = format!(
                         "{} has returned with an empty disk; declaring its old ID lost and copying the data from \
                          the other owners",
@@ -71,30 +76,30 @@ impl Lifecycle {
     /// Decides whether a node with a member's name and address replaces that member, which can no
     /// longer be running. An operator must decide if the lost disk may have held the only copy of
     /// any data.
-    fn heritage(&self, view: View<'_>, entry: &MemberEntry) -> Heritage {
+    fn replacement(&self, view: View<'_>, entry: &MemberEntry) -> Replacement {
         let keeper = view.members.keeper_of(&entry.name);
         let former = keeper.and_then(|id| view.members.get(id));
         let Some(former) = former.filter(|it| it.peer_address == entry.peer_address) else {
-            return Heritage::Open;
+            return Replacement::Refused;
         };
         if !self.auto_join || !view.has_copies || former.id == self.me.id {
-            return Heritage::Open;
+            return Replacement::Refused;
         }
         let others_answer = silent(view, self.me.id).iter().all(|id| *id == former.id);
         if view.is_changing || view.reachable.contains(&former.id) || !others_answer {
-            return Heritage::Later;
+            return Replacement::Later;
         }
         // A write may have been only on this disk and on another member that lacks data. Waiting
         // may not help, because that member's rebuild may be waiting for this disk.
         let lacks = |id: &NodeId| view.resting.contains(id) || view.members.is_removed(*id);
         if view.placed.iter().any(|id| *id != former.id && lacks(id)) {
-            return Heritage::Open;
+            return Replacement::Refused;
         }
-        Heritage::Of(former.id)
+        Replacement::Of(former.id)
     }
 
     /// Updates the phase and the commit timer after a change of members or reachability.
-    pub(super) fn look(&mut self, now: MonoMs, view: View<'_>, effects: &mut Vec<Effect>) {
+    pub(super) fn refresh(&mut self, now: MonoMs, view: View<'_>, effects: &mut Vec<Effect>) {
         let Some(me) = view.members.get(self.me.id) else {
             return;
         };
@@ -117,7 +122,7 @@ impl Lifecycle {
         let arrivals = self.due(view);
         if arrivals.is_empty() {
             self.claim_at = None;
-            self.held_by.clear();
+            self.blocked_by.clear();
         } else if arrivals != self.arrivals || self.claim_at.is_none() {
             self.claim_at = Some(MonoMs(now.0 + CLAIM_MS));
         }
@@ -135,13 +140,13 @@ impl Lifecycle {
         }
         // A member outside the layout cannot commit, so choosing it would block the change.
         let has_place = |id: &NodeId| view.placed.is_empty() || view.placed.contains(id);
-        let mut voters = view.members.present().filter(|member| {
+        let mut candidates = view.members.present().filter(|member| {
             matches!(member.status, Status::Member | Status::Leaving)
                 && has_place(&member.id)
                 && (member.id == self.me.id || view.reachable.contains(&member.id))
         });
         // Entries are sorted by id: the first is the smallest.
-        if voters.next().is_none_or(|first| first.id != self.me.id) {
+        if candidates.next().is_none_or(|first| first.id != self.me.id) {
             return;
         }
         if view.is_changing {
@@ -151,13 +156,13 @@ impl Lifecycle {
         if !silent.is_empty() {
             // Every member must acknowledge a layout. This one would stall, and block the operator
             // from replacing the unreachable member.
-            if self.held_by != silent {
-                effects.push(Effect::Say(held(view, &silent)));
-                self.held_by = silent;
+            if self.blocked_by != silent {
+                effects.push(Effect::Say(blocked_message(view, &silent)));
+                self.blocked_by = silent;
             }
             return;
         }
-        self.held_by.clear();
+        self.blocked_by.clear();
         // Keep all members of the current layout, even one that a discarded layout had marked as
         // leaving.
         let members = view.members.present();
@@ -178,9 +183,9 @@ impl Lifecycle {
 }
 
 /// Whether a joining node replaces the member that has its name.
-enum Heritage {
+enum Replacement {
     /// Not automatically. It is refused, because the name is taken.
-    Open,
+    Refused,
     /// Possibly, once that member is down, all others are reachable and no layout change is in
     /// progress.
     Later,
@@ -218,7 +223,7 @@ fn silent(view: View<'_>, me: NodeId) -> BTreeSet<NodeId> {
         .collect()
 }
 
-fn held(view: View<'_>, silent: &BTreeSet<NodeId>) -> String {
+fn blocked_message(view: View<'_>, silent: &BTreeSet<NodeId>) -> String {
     let name = |id: &NodeId| view.members.get(*id).map(|entry| entry.name.clone());
     let names: Vec<String> = silent.iter().filter_map(name).collect();
     let names = names.join(", ");

@@ -8,7 +8,7 @@ use crate::types::{MonoMs, NodeId};
 
 /// The seeds' answers since the last log message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct SeedReplies {
     pub(super) itself: bool,
     /// Some seed belongs to a cluster.
     pub(super) cluster: bool,
@@ -19,7 +19,7 @@ pub(super) struct Heard {
 impl Lifecycle {
     /// Records that a cluster exists. This node then never creates one, however long its admission
     /// takes.
-    pub(super) fn met(&mut self) {
+    pub(super) fn cluster_seen(&mut self) {
         self.heard.cluster = true;
         // Postpone forever but keep it `Some`, so that a refusal still stops a node with `--found`.
         self.found_at = self.found_at.map(|_| MonoMs(u64::MAX));

@@ -147,7 +147,8 @@ impl World {
             return Reply::Silent;
         }
         if let Some(cluster) = self.hosts[to].cluster.clone() {
-            // As in `Lifecycle::asked`: only owners admit, and others only once a second owner has the cluster.
+            // As in `Lifecycle::handle_join_request`: only owners admit, and outsiders join only
+            // once a second owner has the cluster.
             let is_owner = |host: &Host| {
                 host.cluster.as_ref() == Some(&cluster) && cluster.1.contains(&host.me.id)
             };

@@ -147,7 +147,7 @@ fn a_quiet_cluster_sends_ten_bytes_a_round() {
 /// the merged state.
 fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), String> {
     let mut network = Network::settled(nodes, seed, options);
-    network.partition(|place| u8::from(place >= nodes / 2));
+    network.partition(|index| u8::from(index >= nodes / 2));
     network.input(0, set(b"3", 100));
     network.input(nodes - 1, set(b"5", 200));
     network.input(1, commit(2, 9));
@@ -171,8 +171,8 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
     network
         .rounds_to_converge(30)
         .ok_or("the sides did not converge")?;
-    for (place, node) in network.nodes.iter().enumerate() {
-        if place == 1 {
+    for (index, node) in network.nodes.iter().enumerate() {
+        if index == 1 {
             // The other side declared this node lost. It must have learned that and retired.
             if node.deadline().is_some() {
                 return Err("a node that was declared lost is still gossiping".to_owned());
@@ -180,25 +180,25 @@ fn check_partition(nodes: usize, seed: u64, options: Options) -> Result<(), Stri
             continue;
         }
         let state = node.state();
-        let status = |place| {
+        let status = |index| {
             state
                 .members()
-                .get(node_id(place))
+                .get(node_id(index))
                 .map(|entry| entry.status)
         };
         if state.facts().get(&N) != Some(&Bytes::from_static(b"5")) {
-            return Err(format!("node {place} lacks the latest fact"));
+            return Err(format!("node {index} lacks the latest fact"));
         }
         if state.layouts().newest() != Some(&layout(2, 4)) {
-            return Err(format!("node {place} has the layout with the greater hash"));
+            return Err(format!("node {index} has the layout with the greater hash"));
         }
         if status(0) != Some(Status::Leaving) || status(1) != Some(Status::Lost) {
-            return Err(format!("node {place} has lost a status"));
+            return Err(format!("node {index} has lost a status"));
         }
         // Each node that held the losing layout reports it once.
-        let told = &network.disputes[place];
-        if place < nodes / 2 && told.len() != 1 {
-            return Err(format!("node {place} reported {} disputes", told.len()));
+        let told = &network.disputes[index];
+        if index < nodes / 2 && told.len() != 1 {
+            return Err(format!("node {index} reported {} disputes", told.len()));
         }
     }
     Ok(())
@@ -219,12 +219,12 @@ fn both_sides_of_a_partition_change_things_and_end_equal() {
 
 #[test]
 fn a_merge_that_takes_the_last_writer_is_caught() {
-    let planted = Options {
+    let buggy = Options {
         last_writer: true,
         ..Options::default()
     };
     let caught = (0..5)
-        .filter(|seed| check_partition(5, *seed, planted).is_err())
+        .filter(|seed| check_partition(5, *seed, buggy).is_err())
         .count();
     assert_eq!(caught, 5, "the check missed the injected bug");
 }
@@ -232,14 +232,14 @@ fn a_merge_that_takes_the_last_writer_is_caught() {
 #[test]
 fn halves_that_never_heard_of_each_other_meet_through_a_seed() {
     // Two sides of three, of which only the second names a node of the first as its seed.
-    let mut network = Network::new(6, 3, Options::default(), |place| {
+    let mut network = Network::new(6, 3, Options::default(), |index| {
         let mut state = State::default();
         for other in 0..6 {
-            if (other < 3) == (place < 3) {
+            if (other < 3) == (index < 3) {
                 state.merge_item(Item::Member(node_entry(other)));
             }
         }
-        let seed = if place < 3 { 0 } else { 2 };
+        let seed = if index < 3 { 0 } else { 2 };
         (state, vec![node_entry(seed).peer_address])
     });
     let rounds = network.rounds_to_converge(30).expect("they meet");
@@ -286,8 +286,8 @@ fn a_change_is_found_in_a_state_larger_than_one_digest() {
     let name = |number: u64| Bytes::from(format!("policy/{number:040}:"));
     let mut network = Network::new(2, 7, rounds_only, |_| {
         let mut state = State::default();
-        for place in 0..2 {
-            state.merge_item(Item::Member(node_entry(place)));
+        for index in 0..2 {
+            state.merge_item(Item::Member(node_entry(index)));
         }
         for number in 0..600 {
             let stamp = (Hlc(number), node_id(0));
@@ -318,16 +318,16 @@ fn a_large_state_travels_in_bounded_messages_and_resumes() {
         loss_percent: 20,
         ..Options::default()
     };
-    let mut network = Network::new(2, 6, lossy, |place| {
+    let mut network = Network::new(2, 6, lossy, |index| {
         let mut state = State::default();
         for other in 0..2 {
             state.merge_item(Item::Member(node_entry(other)));
         }
         for number in 0..2000u64 {
-            if number % 2 == place as u64 {
+            if number % 2 == index as u64 {
                 let name = Bytes::from(format!("policy/{number:05}:"));
                 let value = Bytes::from(vec![b'x'; 200]);
-                let stamp = (Hlc(number), node_id(place));
+                let stamp = (Hlc(number), node_id(index));
                 state.merge_item(Item::Fact(name, Fact { stamp, value }));
             }
         }

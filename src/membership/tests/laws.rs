@@ -125,7 +125,7 @@ proptest! {
 }
 
 /// The configuration for finding an injected bug. It saves no failing cases.
-fn planted() -> Config {
+fn bug_search_config() -> Config {
     Config {
         cases: 256,
         failure_persistence: None,
@@ -141,7 +141,7 @@ fn the_law_check_catches_a_merge_that_takes_the_last_writer() {
         items.extend(right.items());
         state_of(&items)
     };
-    let mut runner = TestRunner::new(planted());
+    let mut runner = TestRunner::new(bug_search_config());
     let caught = runner.run(&(any_items(), any_items(), any_items()), |(a, b, c)| {
         check_laws(last_writer, &state_of(&a), &state_of(&b), &state_of(&c))
     });
@@ -159,7 +159,7 @@ fn the_law_check_catches_a_status_that_goes_back() {
         };
         newer.clone()
     };
-    let mut runner = TestRunner::new(planted());
+    let mut runner = TestRunner::new(bug_search_config());
     let caught = runner.run(&(any_entry(), any_entry(), any_entry()), |(a, b, c)| {
         check_laws(revive, &same_node(a), &same_node(b), &same_node(c))
     });

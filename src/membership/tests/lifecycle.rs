@@ -150,14 +150,14 @@ fn ask(number: u8, address: &str) -> Effect {
     }
 }
 
-fn said(trace: &[(u64, Effect)]) -> Vec<(u64, &str)> {
-    let mut said = Vec::new();
+fn logged(trace: &[(u64, Effect)]) -> Vec<(u64, &str)> {
+    let mut logged = Vec::new();
     for (at, effect) in trace {
         if let Effect::Say(text) = effect {
-            said.push((*at, text.as_str()));
+            logged.push((*at, text.as_str()));
         }
     }
-    said
+    logged
 }
 
 fn claim(numbers: &[u8]) -> Effect {
@@ -201,7 +201,7 @@ fn a_node_with_unreachable_seeds_waits_and_logs_why() {
     assert_eq!(world.phase(), Phase::Waiting);
     let text = "waiting: no seed answers (a:1, b:1); if there is no cluster yet, start one node with --found";
     let expected: Vec<(u64, &str)> = (1..=6).map(|time| (time * 10_000, text)).collect();
-    assert_eq!(said(&trace), expected);
+    assert_eq!(logged(&trace), expected);
     let asked = trace
         .iter()
         .filter(|(_, effect)| *effect == ask(1, "a:1"))
@@ -216,7 +216,7 @@ fn a_node_that_is_its_own_seed_waits() {
     assert_eq!(world.answered(1, JoinAnswer::Waiting), []);
     let trace = world.run(10_000);
     assert_eq!(
-        said(&trace),
+        logged(&trace),
         [(
             10_000,
             "waiting: this node is the only reachable seed (a:1); add another seed, \
@@ -229,11 +229,11 @@ fn a_node_that_is_its_own_seed_waits() {
 fn two_nodes_that_seed_each_other_both_wait() {
     let (mut a, _) = World::start(setup(1, &["b:1"]), &[]);
     let (mut b, _) = World::start(setup(2, &["a:1"]), &[]);
-    let mut said_by = [0, 0];
+    let mut logged_by = [0, 0];
     for second in 1..=30 {
         let both = [a.run(second * 1000), b.run(second * 1000)];
-        for (trace, count) in both.iter().zip(&mut said_by) {
-            for (_, text) in said(trace) {
+        for (trace, count) in both.iter().zip(&mut logged_by) {
+            for (_, text) in logged(trace) {
                 assert!(text.contains("belong to no cluster either"), "{text}");
                 *count += 1;
             }
@@ -258,7 +258,7 @@ fn two_nodes_that_seed_each_other_both_wait() {
         assert_eq!(b.answered(1, JoinAnswer::Waiting), []);
     }
     assert_eq!((a.phase(), b.phase()), (Phase::Waiting, Phase::Waiting));
-    assert_eq!(said_by, [3, 3]);
+    assert_eq!(logged_by, [3, 3]);
 }
 
 #[test]
@@ -318,9 +318,9 @@ fn a_node_that_has_reached_a_cluster_never_creates_one() {
     let trace = world.run(10_000);
     let founds = |(_, effect): &(u64, Effect)| matches!(effect, Effect::Found { .. });
     assert!(!trace.iter().any(founds), "{trace:?}");
-    let said = said(&trace);
-    assert_eq!(said.len(), 1);
-    assert!(said[0].1.contains("RING LOST n1"), "{said:?}");
+    let logged = logged(&trace);
+    assert_eq!(logged.len(), 1);
+    assert!(logged[0].1.contains("RING LOST n1"), "{logged:?}");
     // The answer finally arrives, and is a refusal.
     let refusal = Refusal::NameTaken {
         name: "n1".to_owned(),
@@ -356,7 +356,7 @@ fn an_admitted_node_joins_and_serves_once_it_is_a_member() {
     world.members.merge_entry(entry.clone());
     assert_eq!(world.step(Input::MembersChanged), []);
     let waiting = "admitted; waiting for a member to commit a layout with this node";
-    assert_eq!(said(&world.run(10_000)), [(10_000, waiting)]);
+    assert_eq!(logged(&world.run(10_000)), [(10_000, waiting)]);
     world.members.merge_entry(MemberEntry {
         status: Status::Member,
         ..entry
@@ -443,11 +443,14 @@ fn joins_are_refused_with_their_reason() {
     };
     assert_eq!(world.asked(far), [refused(2, Refusal::Malformed)]);
     // The name of a removed node is free.
-    let heir = MemberEntry {
+    let replacement = MemberEntry {
         name: "n3".to_owned(),
         ..entry(4)
     };
-    assert!(matches!(&world.asked(heir)[..], [Effect::Admit { .. }]));
+    assert!(matches!(
+        &world.asked(replacement)[..],
+        [Effect::Admit { .. }]
+    ));
 }
 
 #[test]
@@ -475,9 +478,9 @@ fn the_smallest_reachable_member_commits() {
     world.reachable.remove(&id(1));
     world.step(Input::MembersChanged);
     let trace = world.run(9000);
-    let said = said(&trace);
-    assert!(said.len() == 1 && trace.len() == 1, "once: {trace:?}");
-    assert!(said[0].1.contains("unreachable: n1; "), "{said:?}");
+    let logged = logged(&trace);
+    assert!(logged.len() == 1 && trace.len() == 1, "once: {trace:?}");
+    assert!(logged[0].1.contains("unreachable: n1; "), "{logged:?}");
     let held = held_up(world.view(), id(2));
     assert_eq!(held, Some((vec![id(3)], vec![id(1)])));
     // An operator declares it lost.
@@ -610,7 +613,7 @@ fn a_removed_node_does_not_start() {
 }
 
 /// A new node at the address of another one, and with its name.
-fn heir_of(number: u8) -> MemberEntry {
+fn replacement_of(number: u8) -> MemberEntry {
     MemberEntry {
         name: format!("n{number}"),
         peer_address: entry(number).peer_address,
@@ -621,27 +624,30 @@ fn heir_of(number: u8) -> MemberEntry {
 /// A machine with an empty disk rejoins under its name without an operator.
 #[test]
 fn a_node_with_an_empty_disk_replaces_its_old_id() {
-    let heir = heir_of(3);
+    let replacement = replacement_of(3);
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.reachable = [2, 3].map(|n| entry(n).id).into();
     assert_eq!(
-        world.asked(heir.clone()),
+        world.asked(replacement.clone()),
         [],
         "the old ID is not marked down yet"
     );
     world.reachable = [entry(2).id].into();
-    let effects = world.asked(heir.clone());
+    let effects = world.asked(replacement.clone());
     let [Effect::Say(_), given_up, Effect::Admit { entry: admitted }] = &*effects else {
         panic!("{effects:?}");
     };
     assert_eq!(*given_up, Effect::GiveUp { node: entry(3).id });
-    assert_eq!((admitted.id, admitted.status), (heir.id, Status::Joining));
+    assert_eq!(
+        (admitted.id, admitted.status),
+        (replacement.id, Status::Joining)
+    );
     // Another member is unreachable, and may hold the only other copies.
     world.reachable.clear();
-    assert_eq!(world.asked(heir.clone()), []);
+    assert_eq!(world.asked(replacement.clone()), []);
     world.reachable = [entry(2).id].into();
     world.is_changing = true;
-    assert_eq!(world.asked(heir), []);
+    assert_eq!(world.asked(replacement), []);
 }
 
 /// With N = 3 and W = 2, a write may have been only on the two lost disks. An operator must decide.
@@ -652,7 +658,7 @@ fn a_second_lost_disk_is_not_replaced_automatically() {
     world.reachable = [id(2)].into();
     assert!(
         world
-            .asked(heir_of(3))
+            .asked(replacement_of(3))
             .contains(&Effect::GiveUp { node: id(3) })
     );
     // The layout without the first has yet to be committed when the second comes back.
@@ -666,18 +672,18 @@ fn a_second_lost_disk_is_not_replaced_automatically() {
         let name = "n2".to_owned();
         [refused(8, Refusal::NameTaken { name })]
     };
-    assert_eq!(world.asked(heir_of(2)), taken());
+    assert_eq!(world.asked(replacement_of(2)), taken());
     // Or the first node has kept its ID, and is still rebuilding.
     let mut world = World::member(1, &[entry(1), entry(2), entry(3)]);
     world.placed = [1, 2, 3].map(id).into();
     world.reachable = [id(3)].into();
     world.resting = [id(3)].into();
-    assert_eq!(world.asked(heir_of(2)), taken());
+    assert_eq!(world.asked(replacement_of(2)), taken());
     // The replaced node's own rebuild does not block its replacement.
     world.resting = [id(2)].into();
     assert!(
         world
-            .asked(heir_of(2))
+            .asked(replacement_of(2))
             .contains(&Effect::GiveUp { node: id(2) })
     );
 }
@@ -691,7 +697,10 @@ fn a_removed_node_replaces_no_member() {
     };
     let mut world = World::member(1, &[entry(1), entry(2), entry(3), left]);
     world.reachable = [id(2)].into();
-    assert_eq!(world.asked(heir_of(3)), [refused(9, Refusal::Removed)]);
+    assert_eq!(
+        world.asked(replacement_of(3)),
+        [refused(9, Refusal::Removed)]
+    );
 }
 
 /// After two concurrent commits, the winning layout has a member that the loser marked as leaving.
@@ -708,7 +717,7 @@ fn a_member_whose_leave_was_discarded_stays_in_the_layout() {
     world.arrive(4);
     let trace = world.run(5000);
     assert_eq!(
-        said(&trace).len(),
+        logged(&trace).len(),
         trace.len(),
         "nothing is claimed: {trace:?}"
     );

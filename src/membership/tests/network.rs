@@ -54,22 +54,22 @@ pub(super) struct Network {
     /// Each node's side of the network partition. Only nodes on the same side communicate.
     sides: Vec<u8>,
     queue: BTreeMap<(u64, u64), Packet>,
-    chance: u64,
+    rng_state: u64,
 }
 
 /// The ID of the node with this index, up to 65,535.
-pub(super) fn node_id(place: usize) -> NodeId {
+pub(super) fn node_id(index: usize) -> NodeId {
     // Hash the index, so that ID order differs from index order.
-    NodeId(u128::from(mix(place as u64 + 1)) << 64 | place as u128)
+    NodeId(u128::from(mix(index as u64 + 1)) << 64 | index as u128)
 }
 
-pub(super) fn node_entry(place: usize) -> MemberEntry {
+pub(super) fn node_entry(index: usize) -> MemberEntry {
     MemberEntry {
-        id: node_id(place),
-        first_seen: Hlc(place as u64 + 1),
-        name: format!("n{place}"),
-        peer_address: format!("host-{place}:16379"),
-        actor: Actor(place as u64),
+        id: node_id(index),
+        first_seen: Hlc(index as u64 + 1),
+        name: format!("n{index}"),
+        peer_address: format!("host-{index}:16379"),
+        actor: Actor(index as u64),
         ..entry(0)
     }
 }
@@ -99,12 +99,12 @@ impl Network {
             options,
             sides: vec![0; count],
             queue: BTreeMap::new(),
-            chance: seed,
+            rng_state: seed,
         };
-        for place in 0..count {
-            let (state, seeds) = knows(place);
+        for index in 0..count {
+            let (state, seeds) = knows(index);
             let start = Start {
-                me: node_entry(place),
+                me: node_entry(index),
                 state: state.clone(),
                 seeds,
             };
@@ -113,7 +113,7 @@ impl Network {
             let bits = network.draw();
             let node = Gossip::start(network.now, bits, start, &mut effects);
             network.nodes.push(node);
-            network.carry_out(place, None, effects);
+            network.execute(index, None, effects);
         }
         network
     }
@@ -121,8 +121,8 @@ impl Network {
     /// A converged cluster in which every node knows all members.
     pub(super) fn settled(count: usize, seed: u64, options: Options) -> Self {
         let mut all = State::default();
-        for place in 0..count {
-            all.merge_item(Item::Member(node_entry(place)));
+        for index in 0..count {
+            all.merge_item(Item::Member(node_entry(index)));
         }
         let mut network = Self::new(count, seed, options, |_| {
             (all.clone(), vec![node_entry(0).peer_address])
@@ -132,14 +132,14 @@ impl Network {
     }
 
     fn draw(&mut self) -> u64 {
-        self.chance = self.chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.chance)
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mix(self.rng_state)
     }
 
     /// Splits the network by assigning each node to a side.
     pub(super) fn partition(&mut self, side_of: impl Fn(usize) -> u8) {
-        for (place, side) in self.sides.iter_mut().enumerate() {
-            *side = side_of(place);
+        for (index, side) in self.sides.iter_mut().enumerate() {
+            *side = side_of(index);
         }
     }
 
@@ -148,20 +148,20 @@ impl Network {
     }
 
     /// The process of a node dies and starts again from its disk.
-    pub(super) fn restart(&mut self, place: usize) {
-        let state = self.disks[place].clone();
+    pub(super) fn restart(&mut self, index: usize) {
+        let state = self.disks[index].clone();
         let start = Start {
-            me: node_entry(place),
+            me: node_entry(index),
             state,
             seeds: vec![node_entry(0).peer_address],
         };
         let mut effects = Vec::new();
         let bits = self.draw();
-        self.nodes[place] = Gossip::start(self.now, bits, start, &mut effects);
-        self.carry_out(place, None, effects);
+        self.nodes[index] = Gossip::start(self.now, bits, start, &mut effects);
+        self.execute(index, None, effects);
     }
 
-    pub(super) fn input(&mut self, place: usize, input: Input) {
+    pub(super) fn input(&mut self, index: usize, input: Input) {
         let answered = match &input {
             Input::Received {
                 from,
@@ -171,37 +171,37 @@ impl Network {
         };
         let bits = self.draw();
         let mut effects = Vec::new();
-        self.nodes[place].step(self.now, bits, input, &mut effects);
-        self.carry_out(place, answered, effects);
+        self.nodes[index].step(self.now, bits, input, &mut effects);
+        self.execute(index, answered, effects);
     }
 
     /// Executes effects. `answered` is the sender of a delta just handled: items for it are a
     /// reply, not a push.
-    fn carry_out(&mut self, place: usize, answered: Option<NodeId>, effects: Vec<Effect>) {
+    fn execute(&mut self, index: usize, answered: Option<NodeId>, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Persist(items) => {
                     for item in items {
-                        self.disks[place].merge_item(item);
+                        self.disks[index].merge_item(item);
                     }
                 }
                 Effect::Send { to, message } => {
-                    self.check_durable(place, &message);
+                    self.check_durable(index, &message);
                     let news = matches!(message, Message::Items(_)) && answered != Some(to);
                     let to = (0..self.nodes.len().max(self.sides.len()))
                         .find(|other| node_id(*other) == to)
                         .expect("a node of this network");
                     if self.options.push || !news {
-                        self.send(place, to, &message);
+                        self.send(index, to, &message);
                     }
                 }
                 Effect::SendSeed { address, message } => {
                     let to = (0..self.sides.len())
                         .find(|other| node_entry(*other).peer_address == address)
                         .expect("a node of this network");
-                    self.send(place, to, &message);
+                    self.send(index, to, &message);
                 }
-                Effect::LayoutDisputed { kept, lost } => self.disputes[place].push((kept, lost)),
+                Effect::LayoutDisputed { kept, lost } => self.disputes[index].push((kept, lost)),
                 Effect::MembersChanged(_)
                 | Effect::LivedSince(_)
                 | Effect::FactsChanged(_)
@@ -211,18 +211,18 @@ impl Network {
                 | Effect::Refuse { .. } => {}
             }
         }
-        if let Some(node) = self.nodes.get(place)
+        if let Some(node) = self.nodes.get(index)
             && !self.options.last_writer
         {
             assert_eq!(
                 node.state().summary(),
-                self.disks[place].summary(),
+                self.disks[index].summary(),
                 "the node's state is persisted"
             );
         }
     }
 
-    fn check_durable(&self, place: usize, message: &Message) {
+    fn check_durable(&self, index: usize, message: &Message) {
         let items = match message {
             Message::Items(items) => items,
             Message::Delta(delta) => &delta.items,
@@ -232,7 +232,7 @@ impl Network {
             return;
         }
         for item in items {
-            let durable = self.disks[place].item(&item.key());
+            let durable = self.disks[index].item(&item.key());
             assert_eq!(durable.as_ref(), Some(item), "sent before it was durable");
         }
     }
@@ -258,7 +258,7 @@ impl Network {
                 .nodes
                 .iter()
                 .enumerate()
-                .filter_map(|(place, node)| Some((node.deadline()?.0, place)))
+                .filter_map(|(index, node)| Some((node.deadline()?.0, index)))
                 .min();
             let packet = self.queue.keys().next().map(|(at, _)| *at);
             let next = timer.map(|(at, _)| at).into_iter().chain(packet).min();
@@ -270,8 +270,8 @@ impl Network {
             if packet == Some(next) {
                 let (_, packet) = self.queue.pop_first().expect("the queue is not empty");
                 self.deliver(&packet);
-            } else if let Some((_, place)) = timer {
-                self.input(place, Input::Ticked);
+            } else if let Some((_, index)) = timer {
+                self.input(index, Input::Ticked);
             }
         }
     }
@@ -293,21 +293,21 @@ impl Network {
     }
 
     /// The injected last-writer-wins merge.
-    fn overwrite(&mut self, place: usize, message: &Message) {
+    fn overwrite(&mut self, index: usize, message: &Message) {
         let items = match message {
             Message::Items(items) => items,
             Message::Delta(delta) => &delta.items,
             _ => return,
         };
         let mut state = State::default();
-        let old: Vec<Item> = self.nodes[place].state.items().collect();
+        let old: Vec<Item> = self.nodes[index].state.items().collect();
         let kept = old
             .iter()
             .filter(|old| items.iter().all(|new| new.key() != old.key()));
         for item in items.iter().chain(kept) {
             state.merge_item(item.clone());
         }
-        self.nodes[place].state = state;
+        self.nodes[index].state = state;
     }
 
     /// Whether all nodes that take part have the same state.

@@ -43,7 +43,7 @@ fn begin(bytes: &[u8]) -> Result<Reader<'_>, BadHashes> {
     }
 }
 
-fn ended<T>(reader: &Reader<'_>, value: T) -> Result<T, BadHashes> {
+fn expect_end<T>(reader: &Reader<'_>, value: T) -> Result<T, BadHashes> {
     if reader.is_empty() {
         Ok(value)
     } else {
@@ -100,7 +100,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Row>, BadHashes> {
         }
         rows.push(row);
     }
-    ended(&reader, rows)
+    expect_end(&reader, rows)
 }
 
 fn database(reader: &mut Reader<'_>) -> Result<Database, BadHashes> {
@@ -128,5 +128,5 @@ pub fn decode_hashes(bytes: &[u8]) -> Result<Vec<u64>, BadHashes> {
     for _ in 0..reader.varint()? {
         hashes.push(reader.fixed_u64()?);
     }
-    ended(&reader, hashes)
+    expect_end(&reader, hashes)
 }

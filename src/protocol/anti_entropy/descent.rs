@@ -3,7 +3,7 @@
 //! Such a sync must miss nothing, so differences are not rechecked. A write in flight counts as a
 //! difference, which only costs comparing a few more keys.
 
-use super::row::{Below, Row, take_some};
+use super::row::{Below, Row, take_request_rows};
 use super::tree::{FAN, UNREADY};
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, PartitionId};
@@ -31,7 +31,7 @@ impl Descent {
 
     /// The next rows to compare. Empty when the comparison is complete.
     pub fn rows(&mut self) -> Vec<Row> {
-        take_some(&mut self.todo)
+        take_request_rows(&mut self.todo)
     }
 
     /// Compares both sides' hashes for `rows`. Returns false if either side has no tree, or the

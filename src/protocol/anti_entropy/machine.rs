@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::row::{Below, Leaf, Row, by_partition, take_some};
+use super::row::{Below, Leaf, Row, by_partition, take_request_rows};
 use super::tree::UNREADY;
 use crate::protocol::partition_sync::Leaves;
 use crate::types::{Database, MonoMs, NodeId, PartitionId};
@@ -16,14 +16,14 @@ pub const LOOK_AGAIN_MS: u64 = 500;
 
 /// A leaf whose difference keeps changing for this many checks has a hot key. It is synced anyway,
 /// because that key could mask a real difference.
-const LOOKS_MAX: u8 = 4;
+const CHECKS_MAX: u8 = 4;
 
 /// Leaves that one comparison repairs; the next one finds the rest.
 const SUSPECTS_MAX: usize = 1 << 16;
 
 /// A newly reachable peer is compared after one to two times this delay, so that the writes that it
 /// missed can arrive first.
-const SOON_MS: u64 = 1000;
+const FIRST_COMPARISON_MS: u64 = 1000;
 
 /// The time, randomness and settings for one step.
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +118,7 @@ struct Round {
     /// The number of completed checks of the leaves.
     looks: u8,
     /// When the next check is due.
-    again_at: Option<MonoMs>,
+    recheck_at: Option<MonoMs>,
     /// The leaves to recheck, each with the XOR of both sides' hashes.
     suspects: BTreeMap<Leaf, u64>,
     confirmed: Vec<Leaf>,
@@ -141,7 +141,7 @@ impl Comparer {
     /// When [`Input::Ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
         match &self.round {
-            Some(round) => round.again_at,
+            Some(round) => round.recheck_at,
             None => self.peers.values().map(|peer| peer.next).min(),
         }
     }
@@ -163,7 +163,7 @@ impl Comparer {
     fn shared(&mut self, at: Moment, shared: BTreeMap<NodeId, Vec<Row>>) {
         let before = std::mem::take(&mut self.peers);
         for (id, shared) in shared {
-            let soon = MonoMs(at.now.0 + SOON_MS + at.bits % SOON_MS);
+            let soon = MonoMs(at.now.0 + FIRST_COMPARISON_MS + at.bits % FIRST_COMPARISON_MS);
             let next = before.get(&id).map_or(soon, |peer| peer.next);
             self.peers.insert(id, Peer { shared, next });
         }
@@ -173,11 +173,11 @@ impl Comparer {
 
     fn tick(&mut self, at: Moment, rests: bool, effects: &mut Vec<Effect>) {
         if let Some(round) = &mut self.round {
-            if round.again_at.is_some_and(|due| due <= at.now) {
-                round.again_at = None;
+            if round.recheck_at.is_some_and(|due| due <= at.now) {
+                round.recheck_at = None;
                 round.todo = round.suspects.keys().map(|leaf| leaf.row()).collect();
                 round.todo.dedup();
-                self.go_on(at, effects);
+                self.advance(at, effects);
             }
             return;
         }
@@ -189,22 +189,22 @@ impl Comparer {
                 todo: peer.shared.clone(),
                 asked: Vec::new(),
                 looks: 0,
-                again_at: None,
+                recheck_at: None,
                 suspects: BTreeMap::new(),
                 confirmed: Vec::new(),
                 unready: 0,
                 open: BTreeSet::new(),
             });
-            self.go_on(at, effects);
+            self.advance(at, effects);
         }
     }
 
     /// Requests the next rows. If none remain, schedules a recheck or reports the result.
-    fn go_on(&mut self, at: Moment, effects: &mut Vec<Effect>) {
+    fn advance(&mut self, at: Moment, effects: &mut Vec<Effect>) {
         let Some(round) = &mut self.round else {
             return;
         };
-        round.asked = take_some(&mut round.todo);
+        round.asked = take_request_rows(&mut round.todo);
         if !round.asked.is_empty() {
             self.look += 1;
             return effects.push(Effect::Look {
@@ -214,8 +214,8 @@ impl Comparer {
             });
         }
         round.looks += 1;
-        if !round.suspects.is_empty() && round.looks < LOOKS_MAX {
-            round.again_at = Some(MonoMs(at.now.0 + LOOK_AGAIN_MS));
+        if !round.suspects.is_empty() && round.looks < CHECKS_MAX {
+            round.recheck_at = Some(MonoMs(at.now.0 + LOOK_AGAIN_MS));
             return;
         }
         let mut leaves = std::mem::take(&mut round.confirmed);
@@ -261,7 +261,7 @@ impl Comparer {
             let ready = *ours != UNREADY && *theirs != UNREADY;
             round.take(below, (ours ^ theirs, ready), self.includes_internal);
         }
-        self.go_on(at, effects);
+        self.advance(at, effects);
     }
 
     fn end(&mut self, at: Moment) {

@@ -112,7 +112,7 @@ impl Leaf {
 }
 
 /// Pops as many rows as fit in one request.
-pub(super) fn take_some(todo: &mut Vec<Row>) -> Vec<Row> {
+pub(super) fn take_request_rows(todo: &mut Vec<Row>) -> Vec<Row> {
     let (mut some, mut hashes) = (Vec::new(), 0);
     while let Some(row) = todo.pop_if(|row| hashes + row.width() <= HASHES_MAX) {
         hashes += row.width();

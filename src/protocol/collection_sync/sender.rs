@@ -12,9 +12,9 @@ use crate::version::{Dot, History};
 /// either side.
 const STEP_CELLS: usize = 32_768;
 
-/// A `Take` request ends at this many elements, or once their names and values reach `TOLD_BYTES`.
-const TOLD_CELLS: usize = 1_024;
-const TOLD_BYTES: usize = 64 << 10;
+/// A `Take` request ends at this many elements, or once their names and values reach `TAKE_BYTES`.
+const TAKE_CELLS: usize = 1_024;
+const TAKE_BYTES: usize = 64 << 10;
 
 /// How many missing elements are queued, oldest first. They take a few megabytes. Another scan
 /// finds the rest.
@@ -34,16 +34,16 @@ pub enum Step {
 }
 
 /// A scan position, or `None` at the end.
-type At = Option<(Kind, u64)>;
+type Position = Option<(Kind, u64)>;
 
-const FIRST: At = Some((Kind::String, 0));
+const FIRST: Position = Some((Kind::String, 0));
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     Looking,
-    Comparing(At),
-    Gathering(At),
-    Telling,
+    Comparing(Position),
+    Gathering(Position),
+    Sending,
 }
 
 /// An element that the receiver lacks. It sorts by its oldest dot that the receiver has not seen.
@@ -62,21 +62,21 @@ pub struct Sender {
     /// The part of that history that the receiver must end up with.
     upto: History,
     /// The part that the receiver has so far.
-    told: History,
+    receiver_history: History,
     phase: Phase,
     /// The ranges of the outstanding `Compare` request.
     stretches: Vec<Stretch>,
     /// Sorted, the oldest last.
     lacking: Vec<Lacking>,
     /// Whether `lacking` was truncated.
-    is_cut: bool,
+    is_truncated: bool,
     /// Whether a queued element also carries a removal of one of the receiver's versions.
-    waits: bool,
+    has_queued_removals: bool,
     /// Whether truncation may have dropped such an element. If it is then deleted here, only
     /// another comparison can find it.
-    compares: bool,
+    must_compare_again: bool,
     /// The receiver's history once it accepts the outstanding `Take` request.
-    telling: Option<History>,
+    pending_history: Option<History>,
 }
 
 impl Sender {
@@ -87,14 +87,14 @@ impl Sender {
         Self {
             heard,
             upto,
-            told: History::default(),
+            receiver_history: History::default(),
             phase: Phase::Looking,
             stretches: Vec::new(),
             lacking: Vec::new(),
-            is_cut: false,
-            waits: false,
-            compares: false,
-            telling: None,
+            is_truncated: false,
+            has_queued_removals: false,
+            must_compare_again: false,
+            pending_history: None,
         }
     }
 
@@ -113,7 +113,7 @@ impl Sender {
         match answer {
             None => {}
             Some(Answer::Heard(theirs)) => {
-                self.told = self.heard.common(&theirs);
+                self.receiver_history = self.heard.common(&theirs);
                 self.phase = Phase::Comparing(FIRST);
             }
             Some(Answer::Held { compared, cells }) => {
@@ -123,49 +123,49 @@ impl Sender {
                 let Some(last) = last else {
                     return Step::GivenUp;
                 };
-                self.phase = Phase::Comparing(behind(last.kind, last.to));
-                let gone = self.gone(ours, &cells);
-                if !gone.is_empty() {
-                    return self.tell(gone, self.told.clone());
+                self.phase = Phase::Comparing(position_after(last.kind, last.to));
+                let removals = self.removals(ours, &cells);
+                if !removals.is_empty() {
+                    return self.send(removals, self.receiver_history.clone());
                 }
             }
             Some(Answer::Taken(false)) => return Step::GivenUp,
             Some(Answer::Taken(true)) => {
-                self.told = self.telling.take().unwrap_or_default();
+                self.receiver_history = self.pending_history.take().unwrap_or_default();
             }
         }
         match self.phase {
             Phase::Looking => Step::Ask(Question::Look),
             Phase::Comparing(at) => self.compare(ours, actors, at),
             Phase::Gathering(at) => self.gather(ours, at),
-            Phase::Telling => self.tell_lacking(ours),
+            Phase::Sending => self.send_lacking(ours),
         }
     }
 
-    fn compare(&mut self, ours: &Collection, actors: &[Actor], mut at: At) -> Step {
+    fn compare(&mut self, ours: &Collection, actors: &[Actor], mut at: Position) -> Step {
         // Without a common history, there are no removals to find.
-        if at.is_none() || self.told.is_empty() {
+        if at.is_none() || self.receiver_history.is_empty() {
             self.phase = Phase::Gathering(FIRST);
             return Step::Again;
         }
         let size = stretch_cells(ours.len());
-        let mut looked = 0;
+        let mut scanned = 0;
         self.stretches.clear();
         while let Some((kind, from)) = at
-            && looked < STEP_CELLS
+            && scanned < STEP_CELLS
         {
             let to = ours.stretch_end(kind, from, size);
             self.stretches.push(Stretch {
                 kind,
                 from,
                 to,
-                digest: ours.stretch_digest(kind, (from, to), &self.told, actors),
+                digest: ours.stretch_digest(kind, (from, to), &self.receiver_history, actors),
             });
-            looked += size;
-            at = behind(kind, to);
+            scanned += size;
+            at = position_after(kind, to);
         }
         Step::Ask(Question::Compare {
-            within: self.told.clone(),
+            within: self.receiver_history.clone(),
             stretches: self.stretches.clone(),
         })
     }
@@ -173,8 +173,8 @@ impl Sender {
     /// Returns the local state of the receiver's elements that have a version removed here. An
     /// element that also has a new version is queued with the additions instead. It is queued by
     /// name, because it may be deleted here before its turn.
-    fn gone(&mut self, ours: &Collection, theirs: &[Cell]) -> Vec<Cell> {
-        let mut gone = Vec::new();
+    fn removals(&mut self, ours: &Collection, theirs: &[Cell]) -> Vec<Cell> {
+        let mut removals = Vec::new();
         for cell in theirs {
             let here = ours.cell(cell.kind, &cell.element);
             let is_here = |dot| here.versions.iter().any(|version| version.dot == dot);
@@ -186,41 +186,42 @@ impl Sender {
             // These dots may be covered only by the floor, so add them to the history to send.
             dead.for_each(|dot| self.upto.insert_dot(dot));
             let dots = here.versions.iter().map(|version| version.dot);
-            let new = dots.filter(|dot| self.upto.covers(*dot) && !self.told.covers(*dot));
+            let new =
+                dots.filter(|dot| self.upto.covers(*dot) && !self.receiver_history.covers(*dot));
             let first = new.min();
             if let Some(dot) = first {
-                self.waits = true;
+                self.has_queued_removals = true;
                 self.lacking.push(Lacking {
                     dot,
                     kind: cell.kind,
                     name: Brief::from(&*cell.element),
                 });
             } else {
-                gone.push(here);
+                removals.push(here);
             }
         }
         if self.lacking.len() > 2 * LACKING_MAX {
-            self.cut();
+            self.truncate_queue();
         }
-        gone
+        removals
     }
 
     /// Sorts the queue and truncates it to the oldest [`LACKING_MAX`] elements.
-    fn cut(&mut self) {
+    fn truncate_queue(&mut self) {
         self.lacking.sort_unstable_by(|a, b| b.cmp(a));
         // The full scan finds the elements that the comparison has already queued.
         self.lacking.dedup();
         let newest = self.lacking.len().saturating_sub(LACKING_MAX);
         self.lacking.drain(..newest);
         if newest > 0 {
-            self.is_cut = true;
-            self.compares |= self.waits;
+            self.is_truncated = true;
+            self.must_compare_again |= self.has_queued_removals;
         }
     }
 
-    fn gather(&mut self, ours: &Collection, mut at: At) -> Step {
-        if self.told.includes(&self.upto) {
-            if !std::mem::take(&mut self.compares) {
+    fn gather(&mut self, ours: &Collection, mut at: Position) -> Step {
+        if self.receiver_history.includes(&self.upto) {
+            if !std::mem::take(&mut self.must_compare_again) {
                 return Step::Done;
             }
             self.phase = Phase::Comparing(FIRST);
@@ -228,18 +229,18 @@ impl Sender {
         }
         let Self {
             upto,
-            told,
+            receiver_history,
             lacking,
             ..
         } = self;
-        let mut looked = 0;
+        let mut scanned = 0;
         while let Some((kind, from)) = at
-            && looked < STEP_CELLS
+            && scanned < STEP_CELLS
         {
-            let to = ours.stretch_end(kind, from, STEP_CELLS - looked);
+            let to = ours.stretch_end(kind, from, STEP_CELLS - scanned);
             ours.visit(kind, (from, to), |name, dots| {
-                looked += 1;
-                let new = |dot: &&Dot| upto.covers(**dot) && !told.covers(**dot);
+                scanned += 1;
+                let new = |dot: &&Dot| upto.covers(**dot) && !receiver_history.covers(**dot);
                 if let Some(dot) = dots.iter().filter(new).min() {
                     lacking.push(Lacking {
                         dot: *dot,
@@ -248,23 +249,23 @@ impl Sender {
                     });
                 }
             });
-            at = behind(kind, to);
+            at = position_after(kind, to);
         }
         self.phase = Phase::Gathering(at);
         if at.is_none() || self.lacking.len() > 2 * LACKING_MAX {
-            self.cut();
+            self.truncate_queue();
         }
         if at.is_none() {
-            self.phase = Phase::Telling;
+            self.phase = Phase::Sending;
         }
         Step::Again
     }
 
     /// Sends the next missing elements, with the history up to just before the first unsent one.
-    fn tell_lacking(&mut self, ours: &Collection) -> Step {
+    fn send_lacking(&mut self, ours: &Collection) -> Step {
         let (mut cells, mut bytes, mut last) = (Vec::new(), 0, Hlc(0));
-        while cells.len() < TOLD_CELLS
-            && bytes < TOLD_BYTES
+        while cells.len() < TAKE_CELLS
+            && bytes < TAKE_BYTES
             && let Some(next) = self.lacking.pop()
         {
             let cell = ours.cell(next.kind, &next.name);
@@ -276,18 +277,18 @@ impl Sender {
         let heard = match self.lacking.last() {
             Some(next) => self.upto.through(Hlc(next.dot.hlc.0.saturating_sub(1))),
             // Truncation may have dropped other elements with the same timestamp.
-            None if self.is_cut => self.upto.through(Hlc(last.0.saturating_sub(1))),
+            None if self.is_truncated => self.upto.through(Hlc(last.0.saturating_sub(1))),
             None => self.upto.clone(),
         };
         if self.lacking.is_empty() {
-            (self.phase, self.is_cut) = (Phase::Gathering(FIRST), false);
+            (self.phase, self.is_truncated) = (Phase::Gathering(FIRST), false);
         }
-        let mut told = self.told.clone();
-        told.join(&heard);
-        self.tell(cells, told)
+        let mut receiver_history = self.receiver_history.clone();
+        receiver_history.join(&heard);
+        self.send(cells, receiver_history)
     }
 
-    fn tell(&mut self, mut cells: Vec<Cell>, heard: History) -> Step {
+    fn send(&mut self, mut cells: Vec<Cell>, heard: History) -> Step {
         cells.sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
         cells.dedup_by(|a, b| (a.kind, &a.element) == (b.kind, &b.element));
         let mut history = heard.common(&self.upto);
@@ -295,9 +296,9 @@ impl Sender {
         for version in cells.iter().flat_map(|cell| &cell.versions) {
             history.insert_dot(version.dot);
         }
-        self.telling = Some(heard);
+        self.pending_history = Some(heard);
         Step::Ask(Question::Take {
-            base: self.told.clone(),
+            base: self.receiver_history.clone(),
             delta: Delta { history, cells },
         })
     }
@@ -310,7 +311,7 @@ fn stretch_cells(all: usize) -> usize {
 }
 
 /// The position after `to`, which may be the start of the next kind.
-fn behind(kind: Kind, to: u64) -> At {
+fn position_after(kind: Kind, to: u64) -> Position {
     match to.checked_add(1) {
         Some(next) => Some((kind, next)),
         None => Some((Kind::from_code(kind as u8 + 1)?, 0)),

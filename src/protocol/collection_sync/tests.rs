@@ -81,7 +81,7 @@ impl Copy {
     }
 
     /// Merges all of `other`. A [`Sender`] must produce the same result.
-    fn hear(&mut self, other: &Self) {
+    fn merge_from(&mut self, other: &Self) {
         let whole = other.set.record().into();
         self.set.merge(Floor::NONE, whole, Floor::NONE, &actors());
     }
@@ -111,7 +111,7 @@ impl Copy {
 
 /// Runs a sync through the codec for at most `questions` requests. Returns the bytes sent and the
 /// last step.
-fn tell(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
+fn sync(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
     let table = actors();
     let mut intern = |actor| table.index(actor);
     let mut sender = Sender::new(from.heard(), from.set.clock().clone());
@@ -139,7 +139,7 @@ fn tell(from: &Copy, to: &mut Copy, questions: usize) -> (usize, Step) {
 }
 
 /// Runs a full sync, and calls `meanwhile` with the step number after each step.
-fn tell_while(
+fn sync_while(
     from: &mut Copy,
     to: &mut Copy,
     mut meanwhile: impl FnMut(usize, &mut Copy, &mut Copy),
@@ -168,11 +168,11 @@ fn one_missing_member_of_a_million_costs_less_than_64_kb() {
     let mut b = a.clone();
     b.actor = ActorIndex(1);
     a.add("late", 2_000_000);
-    let (bytes, ended) = tell(&a, &mut b, usize::MAX);
+    let (bytes, ended) = sync(&a, &mut b, usize::MAX);
     assert!(b.has("late") && ended == Step::Done);
     assert!(bytes < 64 << 10, "{bytes} bytes for one addition");
     a.remove("member-000000500", 2_000_001);
-    let (bytes, ended) = tell(&a, &mut b, usize::MAX);
+    let (bytes, ended) = sync(&a, &mut b, usize::MAX);
     assert!(!b.has("member-000000500") && ended == Step::Done);
     assert!(bytes < 64 << 10, "{bytes} bytes for one removal");
     assert_eq!(
@@ -190,7 +190,7 @@ fn an_evicted_receiver_refuses_the_rest() {
         a.add(&number.to_string(), number + 1);
     }
     let mut b = Copy::new(1);
-    let (_, cut) = tell(&a, &mut b, 3);
+    let (_, cut) = sync(&a, &mut b, 3);
     let Step::Ask(next @ Question::Take { .. }) = cut else {
         panic!("expected more elements: {cut:?}");
     };
@@ -200,9 +200,9 @@ fn an_evicted_receiver_refuses_the_rest() {
     assert_eq!(evicted.answer(next), Answer::Taken(false));
     assert!(evicted.set.is_empty() && evicted.set.clock().is_empty());
     // An interrupted receiver resumes where it stopped.
-    let (bytes, _) = tell(&a, &mut b, usize::MAX);
+    let (bytes, _) = sync(&a, &mut b, usize::MAX);
     assert_eq!(b.set.len(), 5_000);
-    let (whole, _) = tell(&a, &mut evicted, usize::MAX);
+    let (whole, _) = sync(&a, &mut evicted, usize::MAX);
     assert!(bytes < whole, "{bytes} bytes for the rest, {whole} for all");
 }
 
@@ -213,19 +213,19 @@ fn a_sender_that_loses_its_copy_stops() {
     for number in 0..5_000 {
         a.add(&number.to_string(), number + 1);
         if number == 2_000 {
-            b.hear(&a);
+            b.merge_from(&a);
         }
     }
     for last in 0.. {
         let (mut from, mut to) = (a.clone(), b.clone());
-        let ended = tell_while(&mut from, &mut to, |step, from, _| {
+        let ended = sync_while(&mut from, &mut to, |step, from, _| {
             if step == last {
                 *from = Copy::new(0);
             }
         });
         let is_there = !from.set.is_empty();
         assert_eq!(ended == Step::Done, is_there, "gone after step {last}");
-        to.hear(&a);
+        to.merge_from(&a);
         assert_eq!(to.set.len(), 5_000, "gone after step {last}");
         if is_there {
             return;
@@ -241,11 +241,11 @@ fn the_floor_is_sent_only_for_dots_that_it_proves_dead() {
     for number in 0..2_000 {
         a.add(&number.to_string(), number + 1);
     }
-    b.hear(&a);
+    b.merge_from(&a);
     b.add("dead", 3_000);
     a.add("late", 4_000);
     a.floor.raise(b.actor, Hlc(5_000));
-    assert_eq!(tell(&a, &mut b, usize::MAX).1, Step::Done);
+    assert_eq!(sync(&a, &mut b, usize::MAX).1, Step::Done);
     assert!(b.has("late") && !b.has("dead"));
     assert_eq!(b.set.clock().top(b.actor), Some(Hlc(3_000)));
 }
@@ -258,12 +258,12 @@ fn an_element_changed_while_queued_leaves_no_old_version() {
     for number in 0..2_000 {
         a.add(&number.to_string(), number + 1);
     }
-    b.hear(&a);
+    b.merge_from(&a);
     a.add("7", 3_000);
     for stays in [false, true] {
         for last in 0.. {
             let (mut from, mut to, mut is_over) = (a.clone(), b.clone(), true);
-            let ended = tell_while(&mut from, &mut to, |step, from, to| {
+            let ended = sync_while(&mut from, &mut to, |step, from, to| {
                 if step == last {
                     from.change("7", 4_000, stays, to);
                     is_over = false;
@@ -285,18 +285,18 @@ fn an_element_deleted_after_truncation_leaves_no_old_version() {
     for number in 0..70_000 {
         a.add(&number.to_string(), number + 1);
     }
-    b.hear(&a);
+    b.merge_from(&a);
     for number in 0..70_000 {
         a.add(&number.to_string(), number + 100_000);
     }
-    let (first, mut is_told) = (Dot::new(a.actor, Hlc(100_000)), false);
-    let ended = tell_while(&mut a, &mut b, |_, from, to| {
-        if !is_told && to.set.clock().covers(first) {
+    let (first, mut has_changed) = (Dot::new(a.actor, Hlc(100_000)), false);
+    let ended = sync_while(&mut a, &mut b, |_, from, to| {
+        if !has_changed && to.set.clock().covers(first) {
             from.change("69999", 200_000, false, to);
-            is_told = true;
+            has_changed = true;
         }
     });
-    assert!(is_told && ended == Step::Done);
+    assert!(has_changed && ended == Step::Done);
     assert_eq!(b.digest(), a.digest());
 }
 
@@ -308,13 +308,13 @@ fn sending_the_history_before_its_elements_loses_them() {
     for number in 0..5_000 {
         a.add(&number.to_string(), number + 1);
     }
-    for planted in [false, true] {
+    for has_bug in [false, true] {
         let mut b = Copy::new(1);
-        let (_, cut) = tell(&a, &mut b, 1);
+        let (_, cut) = sync(&a, &mut b, 1);
         let Step::Ask(Question::Take { base, mut delta }) = cut else {
             panic!("expected the first elements: {cut:?}");
         };
-        if planted {
+        if has_bug {
             delta.history.join(a.set.clock());
         }
         assert_eq!(
@@ -322,8 +322,8 @@ fn sending_the_history_before_its_elements_loses_them() {
             Answer::Taken(true)
         );
         let mut both = a.clone();
-        both.hear(&b);
-        assert_eq!(both.set.len() < 5_000, planted);
+        both.merge_from(&b);
+        assert_eq!(both.set.len() < 5_000, has_bug);
     }
 }
 
@@ -400,14 +400,14 @@ enum Event {
     Add(bool, u8),
     Remove(bool, u8),
     /// One copy merges the other.
-    Hear(bool),
+    Merge(bool),
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
     let event = prop_oneof![
         8 => (any::<bool>(), any::<u8>()).prop_map(|(at, name)| Event::Add(at, name)),
         4 => (any::<bool>(), any::<u8>()).prop_map(|(at, name)| Event::Remove(at, name)),
-        1 => any::<bool>().prop_map(Event::Hear),
+        1 => any::<bool>().prop_map(Event::Merge),
     ];
     prop::collection::vec(event, 1..200)
 }
@@ -423,21 +423,21 @@ proptest! {
             match event {
                 Event::Add(by, name) => copies[usize::from(by)].add(&name.to_string(), at),
                 Event::Remove(by, name) => copies[usize::from(by)].remove(&name.to_string(), at),
-                Event::Hear(by) => {
+                Event::Merge(by) => {
                     let other = copies[usize::from(!by)].clone();
-                    copies[usize::from(by)].hear(&other);
+                    copies[usize::from(by)].merge_from(&other);
                 }
             }
         }
         let [a, b] = copies;
         let mut whole = b.clone();
-        whole.hear(&a);
-        let mut told = b.clone();
-        tell(&a, &mut told, cut);
-        let mut after = told.clone();
-        after.hear(&a);
+        whole.merge_from(&a);
+        let mut synced = b.clone();
+        sync(&a, &mut synced, cut);
+        let mut after = synced.clone();
+        after.merge_from(&a);
         prop_assert_eq!(after.set.record(), whole.set.record());
-        prop_assert_eq!(tell(&a, &mut told, usize::MAX).1, Step::Done);
-        prop_assert_eq!(told.set.record(), whole.set.record());
+        prop_assert_eq!(sync(&a, &mut synced, usize::MAX).1, Step::Done);
+        prop_assert_eq!(synced.set.record(), whole.set.record());
     }
 }

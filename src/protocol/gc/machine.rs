@@ -30,8 +30,8 @@ pub struct Rising {
     /// The reported floors of partitions that differed, held until their sync ends.
     differing: BTreeMap<(NodeId, PartitionId), Floor>,
     learned: Floors,
-    ripe: Floors,
-    kept: Floors,
+    ready_to_log: Floors,
+    logged: Floors,
 }
 
 impl Rising {
@@ -78,9 +78,9 @@ impl Rising {
         if is_planted(Wrong::ForgetsWhenAllAgree) {
             return Due::default();
         }
-        let keep = std::mem::take(&mut self.ripe);
-        let adopt = std::mem::replace(&mut self.kept, keep.clone());
-        self.ripe = std::mem::take(&mut self.learned);
+        let keep = std::mem::take(&mut self.ready_to_log);
+        let adopt = std::mem::replace(&mut self.logged, keep.clone());
+        self.ready_to_log = std::mem::take(&mut self.learned);
         for (partition, floor) in own {
             learn(&mut self.learned, *partition, floor);
         }

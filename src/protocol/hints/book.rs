@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::delivery::Flight;
+use super::delivery::InFlight;
 use super::entry::check;
 use super::held::{Held, HintPlace, Name, Progress, cost};
 use super::join::{Added, joined};
@@ -32,12 +32,12 @@ pub struct HintBook {
     /// The locations whose hints have changed since the last [`Self::take_changed`].
     pub(super) changed: BTreeSet<HintPlace>,
     pub(super) lanes: BTreeMap<NodeId, Lane>,
-    pub(super) flights: BTreeMap<Delivery, Flight>,
+    pub(super) flights: BTreeMap<Delivery, InFlight>,
     pub(super) bytes: u64,
     next_hint: u64,
     next_version: u64,
     pub(super) next_delivery: u64,
-    pub(super) look_at: Option<MonoMs>,
+    pub(super) next_retry: Option<MonoMs>,
     pub(super) alarmed_at: Option<Hlc>,
     delivered: u64,
     refused: u64,
@@ -64,7 +64,7 @@ impl HintBook {
             next_hint: 1,
             next_version: 1,
             next_delivery: 1,
-            look_at: None,
+            next_retry: None,
             alarmed_at: None,
             delivered: 0,
             refused: 0,
@@ -83,7 +83,7 @@ impl HintBook {
         }
         match self.names.get(&Name::of_hint(&hint)) {
             None => self.take_new(hint),
-            Some(&id) => self.take_more(id, hint),
+            Some(&id) => self.merge_into_existing(id, hint),
         }
     }
 
@@ -91,12 +91,12 @@ impl HintBook {
         if self.bytes + cost(&hint.key, &hint.record) > self.limits.max_bytes {
             return self.refuse(Refusal::Full);
         }
-        let version = self.rise();
+        let version = self.allocate_version();
         self.keep(version, hint.clone());
         Taken::Stored(Entry::Kept { version, hint })
     }
 
-    fn take_more(&mut self, id: HintId, hint: Hint) -> Taken {
+    fn merge_into_existing(&mut self, id: HintId, hint: Hint) -> Taken {
         let Some(held) = self.hints.get(&id) else {
             return self.refuse(Refusal::Malformed);
         };
@@ -122,7 +122,11 @@ impl HintBook {
         let layout = held.hint.layout.min(hint.layout);
         let before_it = (&held.hint.record, held.hint.is_delta, held.hint.layout);
         let changed = (&record, is_delta, layout) != before_it || !held.added.is_empty();
-        let next_version = if changed { self.rise() } else { held.version };
+        let next_version = if changed {
+            self.allocate_version()
+        } else {
+            held.version
+        };
         self.bytes = self.bytes - before + after;
         let Some(held) = self.hints.get_mut(&id) else {
             return self.refuse(Refusal::Malformed);
@@ -138,7 +142,7 @@ impl HintBook {
         };
         if changed {
             self.changed.insert(Name::of_hint(&hint).place());
-            self.owe(id, Pace::Held, true);
+            self.update_recipients(id, Pace::Held, true);
         }
         Taken::Stored(entry)
     }
@@ -148,7 +152,7 @@ impl HintBook {
         if self.bytes + more > self.limits.max_bytes {
             return self.refuse(Refusal::Full);
         }
-        let version = self.rise();
+        let version = self.allocate_version();
         self.changed.insert(Name::of_hint(&hint).place());
         if let Some(held) = self.hints.get_mut(&id) {
             held.added.push(hint.record.clone());
@@ -157,7 +161,7 @@ impl HintBook {
             held.version = version;
             self.bytes += more;
         }
-        self.owe(id, Pace::Held, true);
+        self.update_recipients(id, Pace::Held, true);
         Taken::Stored(Entry::Added { version, hint })
     }
 
@@ -171,17 +175,17 @@ impl HintBook {
         let name = Name::of_hint(&hint);
         self.changed.insert(name.place());
         self.names.insert(name, id);
-        let owed = SmallVec::new();
+        let recipients = SmallVec::new();
         self.hints.insert(
             id,
             Held {
                 hint,
                 added: Added::default(),
                 version,
-                owed,
+                recipients,
             },
         );
-        self.owe(id, Pace::Held, false);
+        self.update_recipients(id, Pace::Held, false);
     }
 
     /// Makes all future versions greater than `version`.
@@ -192,12 +196,12 @@ impl HintBook {
     /// Recomputes a hint's recipients and queues it for them. Existing recipients keep their
     /// progress. If the hint has `changed`, earlier acknowledgements no longer count, and a
     /// delivery in flight is found stale when it completes. New queues start at `pace`.
-    pub(super) fn owe(&mut self, id: HintId, pace: Pace, changed: bool) {
+    pub(super) fn update_recipients(&mut self, id: HintId, pace: Pace, changed: bool) {
         let Some(held) = self.hints.get_mut(&id) else {
             return;
         };
-        let before = std::mem::take(&mut held.owed);
-        let targets = owed_to(&self.owners, &held.hint, self.faults);
+        let before = std::mem::take(&mut held.recipients);
+        let targets = recipients_of(&self.owners, &held.hint, self.faults);
         for (node, _) in &before {
             if !targets.contains(node)
                 && let Some(lane) = self.lanes.get_mut(node)
@@ -220,7 +224,7 @@ impl HintBook {
                 let lane = self.lanes.entry(node).or_insert_with(fresh);
                 lane.waiting.insert(id);
             }
-            held.owed.push((node, progress));
+            held.recipients.push((node, progress));
         }
     }
 
@@ -231,7 +235,7 @@ impl HintBook {
         self.names.remove(&name);
         self.changed.insert(name.place());
         self.bytes = self.bytes.saturating_sub(held.bytes());
-        for (node, _) in &held.owed {
+        for (node, _) in &held.recipients {
             if let Some(lane) = self.lanes.get_mut(node) {
                 lane.waiting.remove(&id);
             }
@@ -317,7 +321,7 @@ impl HintBook {
         Taken::Refused(why)
     }
 
-    fn rise(&mut self) -> u64 {
+    fn allocate_version(&mut self) -> u64 {
         let version = self.next_version;
         self.next_version += 1;
         version
@@ -326,7 +330,7 @@ impl HintBook {
 
 /// The recipients of a hint. A hint from a newer layout has none until this node learns that
 /// layout.
-fn owed_to(owners: &Owners, hint: &Hint, faults: HintFaults) -> SmallVec<[NodeId; 1]> {
+fn recipients_of(owners: &Owners, hint: &Hint, faults: HintFaults) -> SmallVec<[NodeId; 1]> {
     let intended_serves = owners.layout() == hint.layout && owners.owns(hint.owner, hint.partition);
     if intended_serves || faults.intended_only {
         SmallVec::from_slice(&[hint.owner])

@@ -26,7 +26,7 @@ pub const LOOK_PERIOD_MS: u64 = 10_000;
 
 /// A delivery in flight. It has no timeout, because the driver always reports the result.
 #[derive(Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     to: NodeId,
     hint: HintId,
     version: u64,
@@ -37,10 +37,10 @@ impl HintBook {
     /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Started { hlc } => self.look(now, hlc, effects),
+            Input::Started { hlc } => self.retry(now, hlc, effects),
             Input::Ticked { hlc } => {
-                if self.look_at.is_none_or(|at| at <= now) {
-                    self.look(now, hlc, effects);
+                if self.next_retry.is_none_or(|at| at <= now) {
+                    self.retry(now, hlc, effects);
                 }
             }
             Input::BelievedUp(node) => {
@@ -57,11 +57,11 @@ impl HintBook {
 
     /// When [`Input::Ticked`] is next due, or `None` before the start.
     pub fn deadline(&self) -> Option<MonoMs> {
-        self.look_at
+        self.next_retry
     }
 
-    fn look(&mut self, now: MonoMs, hlc: Hlc, effects: &mut Vec<Effect>) {
-        self.look_at = Some(MonoMs(now.0 + LOOK_PERIOD_MS));
+    fn retry(&mut self, now: MonoMs, hlc: Hlc, effects: &mut Vec<Effect>) {
+        self.next_retry = Some(MonoMs(now.0 + LOOK_PERIOD_MS));
         if self.faults.drop_by_age {
             self.drop_old(hlc, effects);
         }
@@ -69,7 +69,7 @@ impl HintBook {
         let nodes: Vec<NodeId> = self.lanes.keys().copied().collect();
         for node in nodes {
             if let Some(lane) = self.lanes.get_mut(&node) {
-                lane.pace.look();
+                lane.pace.retry();
             }
             self.fill(node, effects);
         }
@@ -99,8 +99,8 @@ impl HintBook {
         self.owners = owners;
         let ids: Vec<HintId> = self.hints.keys().copied().collect();
         for id in ids {
-            self.owe(id, Pace::Probing, false);
-            self.settle(id, effects);
+            self.update_recipients(id, Pace::Probing, false);
+            self.remove_if_delivered(id, effects);
         }
         self.lanes.retain(|_, lane| !lane.is_idle());
         let nodes: Vec<NodeId> = self.lanes.keys().copied().collect();
@@ -110,7 +110,7 @@ impl HintBook {
     }
 
     fn delivered(&mut self, delivery: Delivery, to: NodeId, effects: &mut Vec<Effect>) {
-        let Some(flight) = self.land(delivery, to) else {
+        let Some(flight) = self.end_delivery(delivery, to) else {
             return;
         };
         if let Some(lane) = self.lanes.get_mut(&to) {
@@ -134,12 +134,12 @@ impl HintBook {
                 }
             }
         }
-        self.settle(flight.hint, effects);
+        self.remove_if_delivered(flight.hint, effects);
         self.fill(to, effects);
     }
 
     fn failed(&mut self, delivery: Delivery, to: NodeId) {
-        let Some(flight) = self.land(delivery, to) else {
+        let Some(flight) = self.end_delivery(delivery, to) else {
             return;
         };
         let Some(lane) = self.lanes.get_mut(&to) else {
@@ -156,19 +156,19 @@ impl HintBook {
     }
 
     /// Ends a delivery. Returns `None` if it has already ended or went to another node.
-    fn land(&mut self, delivery: Delivery, to: NodeId) -> Option<Flight> {
+    fn end_delivery(&mut self, delivery: Delivery, to: NodeId) -> Option<InFlight> {
         if self.flights.get(&delivery)?.to != to {
             return None;
         }
         let flight = self.flights.remove(&delivery)?;
         if let Some(lane) = self.lanes.get_mut(&to) {
-            lane.arrive(flight.bytes);
+            lane.complete(flight.bytes);
         }
         Some(flight)
     }
 
     /// Removes the hint if all its recipients have acknowledged it.
-    fn settle(&mut self, id: HintId, effects: &mut Vec<Effect>) {
+    fn remove_if_delivered(&mut self, id: HintId, effects: &mut Vec<Effect>) {
         if self.hints.get(&id).is_some_and(Held::is_delivered) {
             effects.extend(self.remove(id).map(Effect::Remove));
         }
@@ -194,11 +194,11 @@ impl HintBook {
             }
             let delivery = Delivery(self.next_delivery);
             self.next_delivery += 1;
-            lane.depart(id, bytes);
+            lane.mark_sent(id, bytes);
             if let Some(progress) = held.progress(to) {
                 *progress = Progress::Sent(delivery);
             }
-            let flight = Flight {
+            let flight = InFlight {
                 to,
                 hint: id,
                 version: held.version,

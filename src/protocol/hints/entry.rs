@@ -100,7 +100,7 @@ impl From<WireError> for EntryError {
 
 /// Appends an entry.
 pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
-    let (sort, owner, partition, database, token, version, key) = match entry {
+    let (kind, owner, partition, database, token, version, key) = match entry {
         Entry::Kept { version, hint } => (
             if hint.is_delta { KEPT_DELTA } else { KEPT },
             hint.owner,
@@ -129,7 +129,7 @@ pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
             &gone.key,
         ),
     };
-    out.extend_from_slice(&[FORMAT, sort]);
+    out.extend_from_slice(&[FORMAT, kind]);
     out.extend_from_slice(&owner.0.to_le_bytes());
     out.extend_from_slice(&partition.0.to_le_bytes());
     out.push(database.0);
@@ -152,9 +152,9 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     if format != FORMAT {
         return Err(EntryError::UnknownFormat(format));
     }
-    let sort = reader.byte()?;
-    if !matches!(sort, KEPT | REMOVED | KEPT_DELTA | ADDED) {
-        return Err(EntryError::UnknownSort(sort));
+    let kind = reader.byte()?;
+    if !matches!(kind, KEPT | REMOVED | KEPT_DELTA | ADDED) {
+        return Err(EntryError::UnknownSort(kind));
     }
     let owner = NodeId(u128::from_le_bytes(fixed(&mut reader)?));
     let partition = PartitionId(u16::from_le_bytes(fixed(&mut reader)?));
@@ -163,8 +163,8 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     let version = reader.varint()?;
     let key_length = reader.varint()?;
     let key = Bytes::copy_from_slice(reader.bytes(key_length)?);
-    if sort == REMOVED {
-        return whole(
+    if kind == REMOVED {
+        return expect_end(
             &reader,
             Entry::Removed(Removed {
                 owner,
@@ -180,7 +180,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
     let taken = Hlc(reader.fixed_u64()?);
     let record_length = reader.varint()?;
     let record = reader.bytes(record_length)?;
-    let is_delta = sort != KEPT;
+    let is_delta = kind != KEPT;
     check(record, is_delta)?;
     let hint = Hint {
         owner,
@@ -193,16 +193,16 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EntryError> {
         layout,
         taken,
     };
-    let entry = if sort == ADDED {
+    let entry = if kind == ADDED {
         Entry::Added { version, hint }
     } else {
         Entry::Kept { version, hint }
     };
-    whole(&reader, entry)
+    expect_end(&reader, entry)
 }
 
 /// Returns `entry` unless there are trailing bytes.
-fn whole(reader: &Reader<'_>, entry: Entry) -> Result<Entry, EntryError> {
+fn expect_end(reader: &Reader<'_>, entry: Entry) -> Result<Entry, EntryError> {
     if reader.is_empty() {
         Ok(entry)
     } else {

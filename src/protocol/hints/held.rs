@@ -80,7 +80,7 @@ pub(super) struct Held {
     pub(super) hint: Hint,
     pub(super) added: Added,
     pub(super) version: u64,
-    pub(super) owed: SmallVec<[(NodeId, Progress); 1]>,
+    pub(super) recipients: SmallVec<[(NodeId, Progress); 1]>,
 }
 
 impl Held {
@@ -105,13 +105,13 @@ impl Held {
     }
 
     pub(super) fn is_delivered(&self) -> bool {
-        let mut states = self.owed.iter().map(|(_, progress)| *progress);
-        !self.owed.is_empty() && states.all(|progress| progress == Progress::Acknowledged)
+        let mut states = self.recipients.iter().map(|(_, progress)| *progress);
+        !self.recipients.is_empty() && states.all(|progress| progress == Progress::Acknowledged)
     }
 
     pub(super) fn progress(&mut self, of: NodeId) -> Option<&mut Progress> {
-        let owed = self.owed.iter_mut().find(|(node, _)| *node == of);
-        owed.map(|(_, progress)| progress)
+        let recipients = self.recipients.iter_mut().find(|(node, _)| *node == of);
+        recipients.map(|(_, progress)| progress)
     }
 
     pub(super) fn removed(&self) -> Removed {

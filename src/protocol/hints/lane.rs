@@ -22,7 +22,7 @@ pub(crate) enum Pace {
 
 impl Pace {
     /// Starts probing if delivery is paused. Called on each periodic attempt.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn retry(&mut self) {
         if *self == Self::Held {
             *self = Self::Probing;
         }
@@ -68,14 +68,14 @@ impl Lane {
         }
     }
 
-    pub(super) fn depart(&mut self, hint: HintId, bytes: u64) {
+    pub(super) fn mark_sent(&mut self, hint: HintId, bytes: u64) {
         self.waiting.remove(&hint);
         self.last = hint;
         self.sent += 1;
         self.sent_bytes += bytes;
     }
 
-    pub(super) fn arrive(&mut self, bytes: u64) {
+    pub(super) fn complete(&mut self, bytes: u64) {
         self.sent = self.sent.saturating_sub(1);
         self.sent_bytes = self.sent_bytes.saturating_sub(bytes);
     }

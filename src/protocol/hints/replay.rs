@@ -13,7 +13,7 @@ use super::{Entry, Hint, HintBook, HintFaults, HintLimits, Owners};
 /// Collects entries until the log ends.
 #[derive(Debug, Default)]
 pub struct Replay {
-    kept: BTreeMap<Name, Known>,
+    kept: BTreeMap<Name, ReplayedHint>,
     last_version: u64,
     /// Every location that has held a hint. The LSM tree may still have an entry for it.
     seen: BTreeSet<HintPlace>,
@@ -21,14 +21,14 @@ pub struct Replay {
 
 /// The replayed state of one hint.
 #[derive(Debug, Default)]
-struct Known {
+struct ReplayedHint {
     /// The latest full state, with its version.
     whole: Option<(u64, Hint)>,
     /// The later deltas, by version.
     added: BTreeMap<u64, Hint>,
 }
 
-impl Known {
+impl ReplayedHint {
     /// Whether the full state already includes this version.
     fn has(&self, version: u64) -> bool {
         self.whole
@@ -92,7 +92,7 @@ impl Replay {
         }
     }
 
-    fn known(&mut self, hint: &Hint) -> &mut Known {
+    fn known(&mut self, hint: &Hint) -> &mut ReplayedHint {
         let name = Name::of_hint(hint);
         self.seen.insert(name.place());
         self.kept.entry(name).or_default()
@@ -114,7 +114,7 @@ impl Replay {
         let mut book = HintBook::with_faults(limits, owners, faults);
         book.versions_above(self.last_version);
         let known = self.kept.into_values();
-        let mut kept: Vec<(u64, Hint)> = known.filter_map(Known::joined).collect();
+        let mut kept: Vec<(u64, Hint)> = known.filter_map(ReplayedHint::joined).collect();
         kept.sort_by_key(|(version, hint)| (hint.taken, *version));
         for (version, hint) in kept {
             book.keep(version, hint);

@@ -4,11 +4,11 @@
 //! `tests/fixtures/missed_v1_*.hex` must always decode.
 //!
 //! ```text
-//!   1 | sort | owner u128 | sequence | ...
-//!   sort = 1, noted:                partition u16 | database u8 | token u64 | key length, key
-//!   sort = 2, forgotten:            nothing more: all keys noted up to the sequence are gone
-//!   sort = 3, partitions noted:     count, first partition, gaps less one
-//!   sort = 4, partition forgotten:  partition u16, if noted up to the sequence
+//!   1 | kind | owner u128 | sequence | ...
+//!   kind = 1, noted:                partition u16 | database u8 | token u64 | key length, key
+//!   kind = 2, forgotten:            nothing more: all keys noted up to the sequence are gone
+//!   kind = 3, partitions noted:     count, first partition, gaps less one
+//!   kind = 4, partition forgotten:  partition u16, if noted up to the sequence
 //! ```
 //!
 //! Fixed-width integers are little-endian, and the others are LEB128. Each owner has its own
@@ -139,7 +139,7 @@ impl From<WireError> for EntryError {
 
 /// Appends an entry.
 pub fn encode_entry(entry: &Entry<'_>, out: &mut Vec<u8>) {
-    let (sort, owner, sequence) = match entry {
+    let (kind, owner, sequence) = match entry {
         Entry::Noted {
             owner, sequence, ..
         } => (NOTED, owner, sequence),
@@ -151,7 +151,7 @@ pub fn encode_entry(entry: &Entry<'_>, out: &mut Vec<u8>) {
             owner, sequence, ..
         } => (PARTITION_FORGOTTEN, owner, sequence),
     };
-    out.extend_from_slice(&[FORMAT, sort]);
+    out.extend_from_slice(&[FORMAT, kind]);
     out.extend_from_slice(&owner.0.to_le_bytes());
     put_varint(out, *sequence);
     match entry {
@@ -188,13 +188,13 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry<'_>, EntryError> {
     if format != FORMAT {
         return Err(EntryError::UnknownFormat(format));
     }
-    let sort = reader.byte()?;
-    if !(NOTED..=PARTITION_FORGOTTEN).contains(&sort) {
-        return Err(EntryError::UnknownSort(sort));
+    let kind = reader.byte()?;
+    if !(NOTED..=PARTITION_FORGOTTEN).contains(&kind) {
+        return Err(EntryError::UnknownSort(kind));
     }
     let owner = NodeId(u128::from_le_bytes(fixed(&mut reader)?));
     let sequence = reader.varint()?;
-    let entry = match sort {
+    let entry = match kind {
         NOTED => {
             let partition = partition(&mut reader)?;
             let place = (

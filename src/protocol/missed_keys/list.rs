@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use smallvec::{SmallVec, smallvec};
 
 use super::notes::OwnerNotes;
-use super::queue::{NoteQueue, Notes, Standing};
+use super::queue::{NoteQueue, NoteState, QueueSnapshot};
 use super::{Entry, MissedFaults, MissedLimits, MissedMetrics, Place};
 use crate::protocol::hints::Owners;
 use crate::types::{MonoMs, NodeId, PartitionId};
@@ -29,7 +29,7 @@ pub struct MissedList {
     pub(super) owners: Owners,
     pub(super) lists: BTreeMap<NodeId, OwnerNotes>,
     pub(super) next_batch: u64,
-    pub(super) look_at: Option<MonoMs>,
+    pub(super) next_retry: Option<MonoMs>,
     pub(super) delivered: u64,
     collapsed: u64,
 }
@@ -49,7 +49,7 @@ impl MissedList {
             owners,
             lists: BTreeMap::new(),
             next_batch: 1,
-            look_at: None,
+            next_retry: None,
             delivered: 0,
             collapsed: 0,
         }
@@ -73,15 +73,15 @@ impl MissedList {
             return smallvec![note_partitions(notes, owner, vec![place.0])];
         }
         match notes.queue.find(place, key) {
-            Some(Standing::Waiting) => return SmallVec::new(),
-            Some(Standing::Sent) if self.faults.ignore_while_sent => return SmallVec::new(),
+            Some(NoteState::Waiting) => return SmallVec::new(),
+            Some(NoteState::Sent) if self.faults.ignore_while_sent => return SmallVec::new(),
             _ => {}
         }
         if notes.queue.bytes() + NoteQueue::cost(key) > self.limits.owner_bytes {
             self.collapsed += 1;
             return collapse(notes, owner, place.0, self.faults);
         }
-        let sequence = notes.rise();
+        let sequence = notes.allocate_sequence();
         notes.queue.push(sequence, place, key);
         smallvec![Entry::Noted {
             owner,
@@ -151,7 +151,7 @@ impl MissedList {
 #[derive(Debug)]
 pub struct Noted {
     owner: NodeId,
-    keys: Notes,
+    keys: QueueSnapshot,
     partitions: Vec<(PartitionId, u64)>,
 }
 
@@ -206,7 +206,7 @@ fn note_partitions<'a>(
     owner: NodeId,
     partitions: Vec<PartitionId>,
 ) -> Entry<'a> {
-    let sequence = notes.rise();
+    let sequence = notes.allocate_sequence();
     for partition in &partitions {
         notes.partitions.insert(*partition, sequence);
     }

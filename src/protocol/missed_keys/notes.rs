@@ -48,7 +48,7 @@ impl OwnerNotes {
         self.partitions.len() + usize::from(self.exchanging.is_some())
     }
 
-    pub(super) fn rise(&mut self) -> u64 {
+    pub(super) fn allocate_sequence(&mut self) -> u64 {
         self.last_sequence += 1;
         self.last_sequence
     }
@@ -66,7 +66,7 @@ impl OwnerNotes {
 
     /// Pauses delivery and abandons the batches in flight. Their keys are resent on the next
     /// attempt.
-    pub(super) fn hold(&mut self) {
+    pub(super) fn pause(&mut self) {
         self.pace = Pace::Held;
         self.sent.clear();
         self.queue.rewind();
@@ -206,20 +206,20 @@ impl OwnerNotes {
         true
     }
 
-    /// Moves the notes of partitions that `owner` has lost into `strays`.
+    /// Moves the notes of partitions that `owner` has lost into `orphans`.
     pub(super) fn disown(
         &mut self,
         owner: NodeId,
         owners: &Owners,
-        strays: &mut Strays,
+        orphans: &mut OrphanedNotes,
         effects: &mut Vec<Effect>,
     ) {
-        let is_stray = |partition| !owners.owns(owner, partition);
-        if self.queue.iter().any(|note| is_stray(note.place.0)) {
+        let is_orphaned = |partition| !owners.owns(owner, partition);
+        if self.queue.iter().any(|note| is_orphaned(note.place.0)) {
             let mut kept = NoteQueue::default();
             for note in self.queue.iter().filter(|note| !note.is_superseded) {
-                if is_stray(note.place.0) {
-                    strays.keys.push((note.place, note.key.into()));
+                if is_orphaned(note.place.0) {
+                    orphans.keys.push((note.place, note.key.into()));
                 } else {
                     kept.push(note.sequence, note.place, note.key);
                 }
@@ -229,16 +229,16 @@ impl OwnerNotes {
                 effects.push(Effect::Log(Entry::Forgotten { owner, sequence }));
             }
             self.queue = kept;
-            self.hold();
+            self.pause();
         }
         // Let a running sync finish, so that its result is not mistaken for that of a later sync.
-        strays.partitions.extend(
+        orphans.partitions.extend(
             self.exchanging
                 .map(|(partition, _)| partition)
-                .filter(|partition| is_stray(*partition)),
+                .filter(|partition| is_orphaned(*partition)),
         );
-        for (partition, sequence) in self.partitions.extract_if(.., |id, _| is_stray(*id)) {
-            strays.partitions.insert(partition);
+        for (partition, sequence) in self.partitions.extract_if(.., |id, _| is_orphaned(*id)) {
+            orphans.partitions.insert(partition);
             match &mut self.exchanging {
                 // If the running sync fails, its note is queued again, so the log must still have
                 // it.
@@ -251,7 +251,7 @@ impl OwnerNotes {
 
 /// Notes for partitions that their owner has lost.
 #[derive(Debug, Default)]
-pub(super) struct Strays {
+pub(super) struct OrphanedNotes {
     pub(super) keys: Vec<(Place, Box<[u8]>)>,
     pub(super) partitions: BTreeSet<PartitionId>,
 }

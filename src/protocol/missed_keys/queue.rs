@@ -73,7 +73,7 @@ pub(super) struct Note<'a> {
 }
 
 /// A parsed note, with its start and end positions.
-struct Found<'a> {
+struct ParsedNote<'a> {
     place: Place,
     key: &'a [u8],
     step: u64,
@@ -90,9 +90,9 @@ struct Blocks {
 
 /// A snapshot of a queue, so that a slow reader does not block it.
 #[derive(Debug)]
-pub(super) struct Notes(Blocks, Cursor);
+pub(super) struct QueueSnapshot(Blocks, Cursor);
 
-impl Notes {
+impl QueueSnapshot {
     /// The notes in order, with their sequence numbers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Place, &[u8])> + '_ {
         let notes = self.0.walk(self.1);
@@ -137,14 +137,14 @@ impl NoteQueue {
     }
 
     /// The state of the key's latest note, if it has one.
-    pub(super) fn find(&self, place: Place, key: &[u8]) -> Option<Standing> {
+    pub(super) fn find(&self, place: Place, key: &[u8]) -> Option<NoteState> {
         let position = self.index.find(hash(place), |position| {
-            self.blocks.names(*position, place, key)
+            self.blocks.has_key_at(*position, place, key)
         })?;
         if self.blocks.order(*position) < self.blocks.order(self.unsent.at) {
-            Some(Standing::Sent)
+            Some(NoteState::Sent)
         } else {
-            Some(Standing::Waiting)
+            Some(NoteState::Waiting)
         }
     }
 
@@ -158,7 +158,7 @@ impl NoteQueue {
         let Self { blocks, index, .. } = self;
         let entry = index.entry(
             hash(place),
-            |position| blocks.names(*position, place, key),
+            |position| blocks.has_key_at(*position, place, key),
             |position| blocks.hash_at(*position),
         );
         match entry {
@@ -242,8 +242,8 @@ impl NoteQueue {
     }
 
     /// Takes a snapshot without copying any note.
-    pub(super) fn notes(&self) -> Notes {
-        Notes(self.blocks.clone(), self.head)
+    pub(super) fn notes(&self) -> QueueSnapshot {
+        QueueSnapshot(self.blocks.clone(), self.head)
     }
 
     /// The bytes actually allocated, for testing the size constants.
@@ -256,7 +256,7 @@ impl NoteQueue {
 
 /// The delivery state of a noted key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum NoteState {
     /// Its record will be read.
     Waiting,
     /// Its record was read and is on its way.
@@ -266,11 +266,13 @@ pub(super) enum Standing {
 fn note<'a>(
     blocks: &Blocks,
     index: &HashTable<Position>,
-    found: &Found<'a>,
+    found: &ParsedNote<'a>,
     sequence: u64,
 ) -> Note<'a> {
-    let Found { place, key, at, .. } = *found;
-    let known = index.find(hash(place), |position| blocks.names(*position, place, key));
+    let ParsedNote { place, key, at, .. } = *found;
+    let known = index.find(hash(place), |position| {
+        blocks.has_key_at(*position, place, key)
+    });
     Note {
         sequence,
         place,
@@ -313,7 +315,7 @@ impl Blocks {
     }
 
     /// The note at this position, or at the start of the next block if this one ends here.
-    fn read(&self, at: Position) -> Option<Found<'_>> {
+    fn read(&self, at: Position) -> Option<ParsedNote<'_>> {
         let place = usize::from(at.block().wrapping_sub(self.first));
         let block = self.blocks.get(place)?;
         let at = if at.offset() < block.len() {
@@ -324,12 +326,12 @@ impl Blocks {
         self.read_at(at)
     }
 
-    fn read_at(&self, at: Position) -> Option<Found<'_>> {
+    fn read_at(&self, at: Position) -> Option<ParsedNote<'_>> {
         let place = usize::from(at.block().wrapping_sub(self.first));
         let bytes = self.blocks.get(place)?.get(at.offset()..)?;
         let (place, step, key) = parse(bytes).ok()?;
         let length = NOTE_HEAD_BYTES as usize - 1 + varint_length(step) + key.len();
-        Some(Found {
+        Some(ParsedNote {
             place,
             key,
             step,
@@ -339,7 +341,7 @@ impl Blocks {
     }
 
     /// The notes from there on, each with its sequence.
-    fn walk(&self, mut from: Cursor) -> impl Iterator<Item = (u64, Found<'_>)> + '_ {
+    fn walk(&self, mut from: Cursor) -> impl Iterator<Item = (u64, ParsedNote<'_>)> + '_ {
         std::iter::from_fn(move || {
             let found = self.read(from.at)?;
             let sequence = from.before + found.step;
@@ -351,7 +353,7 @@ impl Blocks {
         })
     }
 
-    fn names(&self, at: Position, place: Place, key: &[u8]) -> bool {
+    fn has_key_at(&self, at: Position, place: Place, key: &[u8]) -> bool {
         let found = self.read_at(at);
         found.is_some_and(|found| found.place == place && found.key == key)
     }

@@ -3,7 +3,7 @@
 //! Flow control is per owner, as for hints. Delivery starts, or resumes after a failure, at
 //! startup, when the owner is marked up, and on a timer.
 
-use super::notes::Strays;
+use super::notes::OrphanedNotes;
 use super::{Batch, Effect, Input, MissedList};
 use crate::protocol::hints::{Owners, Pace};
 use crate::types::{MonoMs, NodeId};
@@ -15,10 +15,10 @@ impl MissedList {
     /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: MonoMs, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Started => self.look(now, effects),
+            Input::Started => self.retry(now, effects),
             Input::Ticked => {
-                if self.look_at.is_none_or(|at| at <= now) {
-                    self.look(now, effects);
+                if self.next_retry.is_none_or(|at| at <= now) {
+                    self.retry(now, effects);
                 }
             }
             Input::BelievedUp(node) => {
@@ -33,7 +33,7 @@ impl MissedList {
                 if let Some(notes) = self.lists.get_mut(&to)
                     && notes.sent.iter().any(|sent| sent.batch == batch)
                 {
-                    notes.hold();
+                    notes.pause();
                 }
             }
             Input::Exchanged { partition, to } => {
@@ -47,7 +47,7 @@ impl MissedList {
                 if let Some(notes) = self.lists.get_mut(&to)
                     && notes.exchange_failed(partition)
                 {
-                    notes.hold();
+                    notes.pause();
                 }
             }
         }
@@ -55,18 +55,18 @@ impl MissedList {
 
     /// When [`Input::Ticked`] is next due, or `None` before the start.
     pub fn deadline(&self) -> Option<MonoMs> {
-        self.look_at
+        self.next_retry
     }
 
-    fn look(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
-        self.look_at = Some(MonoMs(now.0 + LOOK_PERIOD_MS));
+    fn retry(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
+        self.next_retry = Some(MonoMs(now.0 + LOOK_PERIOD_MS));
         let nodes: Vec<NodeId> = self.lists.keys().copied().collect();
         for node in nodes {
             if let Some(notes) = self.lists.get_mut(&node) {
                 if notes.is_empty() {
                     notes.pace = Pace::Held;
                 } else {
-                    notes.pace.look();
+                    notes.pace.retry();
                 }
             }
             self.fill(node, effects);
@@ -78,26 +78,26 @@ impl MissedList {
             return;
         }
         let before = std::mem::replace(&mut self.owners, owners.clone());
-        let (mut strays, mut forgotten) = (Strays::default(), Vec::new());
+        let (mut orphans, mut forgotten) = (OrphanedNotes::default(), Vec::new());
         for (node, notes) in &mut self.lists {
-            notes.disown(*node, owners, &mut strays, &mut forgotten);
+            notes.disown(*node, owners, &mut orphans, &mut forgotten);
         }
         // A coordinator that was not an owner may hold the last copy of a write, so its notes pass
         // to the current owners. The new notes are logged before the old ones are removed.
-        let heirs = |partition| {
+        let new_owners = |partition| {
             let now = owners.of(partition).iter().copied();
             let was_mine = before.owns(me, partition);
-            now.filter(move |heir| *heir != me && !was_mine)
+            now.filter(move |new_owner| *new_owner != me && !was_mine)
         };
-        for (place, key) in &strays.keys {
-            for heir in heirs(place.0) {
-                let entries = self.note(heir, *place, key).into_iter();
+        for (place, key) in &orphans.keys {
+            for new_owner in new_owners(place.0) {
+                let entries = self.note(new_owner, *place, key).into_iter();
                 effects.extend(entries.map(|entry| Effect::Log(entry.into_owned())));
             }
         }
-        for partition in strays.partitions {
-            for heir in heirs(partition) {
-                effects.push(Effect::Log(self.note_partition(heir, partition)));
+        for partition in orphans.partitions {
+            for new_owner in new_owners(partition) {
+                effects.push(Effect::Log(self.note_partition(new_owner, partition)));
             }
         }
         effects.append(&mut forgotten);

@@ -123,7 +123,7 @@ pub fn decode_offer(bytes: &[u8]) -> Result<Offer, BadExchange> {
         offer.held.push(Held { place, digest });
         least = place;
     }
-    ended(&reader).map(|()| offer)
+    expect_end(&reader).map(|()| offer)
 }
 
 /// Appends an answer.
@@ -154,10 +154,10 @@ pub fn decode_answer(bytes: &[u8]) -> Result<Answer, BadExchange> {
         }
         answer.wanted.push(place);
     }
-    ended(&reader).map(|()| answer)
+    expect_end(&reader).map(|()| answer)
 }
 
-fn ended(reader: &Reader<'_>) -> Result<(), BadExchange> {
+fn expect_end(reader: &Reader<'_>) -> Result<(), BadExchange> {
     if reader.is_empty() {
         Ok(())
     } else {

@@ -9,14 +9,14 @@ use crate::types::{MonoMs, NodeId, PartitionId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Comparing Merkle trees.
-    Looking,
+    ComparingTrees,
     Reading,
     /// Waiting for the answer to an offer that ends at this location.
     Offered(Option<Place>),
     /// Sending the wanted records. The next page, if any, starts at this location.
     Sending(Option<Place>),
     /// Waiting to retry at this time.
-    Resting(MonoMs),
+    BackingOff(MonoMs),
 }
 
 /// A group of syncs that share a concurrency limit.
@@ -25,7 +25,7 @@ pub(super) enum Lane {
     /// Claim syncs with one peer. Each peer has its own lane, so a slow one delays no other.
     Claims(NodeId),
     /// Syncs whose claim is already seated.
-    Spare,
+    Background,
     Others,
 }
 
@@ -33,7 +33,7 @@ impl Lane {
     /// The concurrency limit.
     pub(super) fn width(self) -> usize {
         match self {
-            Self::Spare => 1,
+            Self::Background => 1,
             _ => RUNNING_MAX,
         }
     }
@@ -53,9 +53,9 @@ pub(super) struct Job {
     /// For a claim, the ranges in which the peer lacks records. They are repaired later.
     pub(super) owed: VecDeque<Stretch>,
     /// Whether the claim is already seated and no longer waits for this sync.
-    pub(super) spare: bool,
+    pub(super) background: bool,
     /// Whether the Merkle trees must still be compared.
-    blind: bool,
+    needs_tree_comparison: bool,
     /// When it left the queue.
     pub(super) began: MonoMs,
     pub(super) phase: Phase,
@@ -72,10 +72,10 @@ impl Job {
             rest: VecDeque::new(),
             whole: true,
             owed: VecDeque::new(),
-            spare: false,
+            background: false,
             // Moves and rebuilds skip the trees: a nearly empty replica differs everywhere, and it
             // needs the peer's floor, which comes with the pages.
-            blind: matches!(purpose, Purpose::Claim(_) | Purpose::Missed),
+            needs_tree_comparison: matches!(purpose, Purpose::Claim(_) | Purpose::Missed),
             began: MonoMs(0),
             phase: Phase::Reading,
         }
@@ -97,7 +97,7 @@ impl Job {
 
     /// Whether a claim is waiting for this sync.
     pub(super) fn is_claim(&self) -> bool {
-        matches!(self.purpose, Purpose::Claim(_)) && !self.spare
+        matches!(self.purpose, Purpose::Claim(_)) && !self.background
     }
 
     /// Whether this sync only sends a partition to a new owner.
@@ -112,27 +112,27 @@ impl Job {
 
     pub(super) fn lane(&self) -> Lane {
         match self.purpose {
-            Purpose::Claim(_) if self.spare => Lane::Spare,
+            Purpose::Claim(_) if self.background => Lane::Background,
             Purpose::Claim(_) => Lane::Claims(self.with),
             _ => Lane::Others,
         }
     }
 
     /// Whether it is active, as opposed to waiting for a retry.
-    pub(super) fn works(&self) -> bool {
-        !matches!(self.phase, Phase::Resting(_))
+    pub(super) fn is_active(&self) -> bool {
+        !matches!(self.phase, Phase::BackingOff(_))
     }
 
     /// Whether both syncs have the same peer, partition and kind of purpose.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_target(&self, other: &Self) -> bool {
         let end = |job: &Self| std::mem::discriminant(&job.purpose);
         self.with == other.with && self.partition == other.partition && end(self) == end(other)
     }
 
     /// Starts the sync, or resumes it at its current position.
     pub(super) fn begin(&mut self, job: JobId) -> Effect {
-        if self.blind {
-            self.phase = Phase::Looking;
+        if self.needs_tree_comparison {
+            self.phase = Phase::ComparingTrees;
             return Effect::Look {
                 job,
                 with: self.with,
@@ -154,14 +154,14 @@ impl Job {
     /// Limits the sync to the differing leaves, unless the trees were unavailable (`None`). Returns
     /// false if the replicas are equal.
     pub(super) fn looked(&mut self, leaves: Option<Leaves>) -> bool {
-        self.blind = false;
+        self.needs_tree_comparison = false;
         let is_equal = leaves.as_ref().is_some_and(Leaves::is_empty);
         self.at.leaves = leaves.map(Into::into);
         !is_equal
     }
 
     /// Advances to `next`, or to the next range. Returns false if the sync is complete.
-    pub(super) fn go_on(&mut self, next: Option<Place>) -> bool {
+    pub(super) fn advance(&mut self, next: Option<Place>) -> bool {
         let inside = next.filter(|next| self.at.to.is_none_or(|to| *next < to));
         if let Some(from) = inside {
             self.at.from = from;
@@ -184,10 +184,10 @@ impl Job {
     }
 
     /// Discards all progress, and schedules a restart at `at`.
-    pub(super) fn again(&mut self, at: MonoMs) {
+    pub(super) fn restart_at(&mut self, at: MonoMs) {
         let new = Self::new(self.with, self.partition, self.purpose);
         *self = Self {
-            phase: Phase::Resting(at),
+            phase: Phase::BackingOff(at),
             ..new
         };
     }

@@ -85,13 +85,13 @@ impl Exchanges {
 
     /// When [`Input::Ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
-        let resting = self.running.values().filter_map(|job| match job.phase {
-            Phase::Resting(until) => Some(until),
+        let backing_off = self.running.values().filter_map(|job| match job.phase {
+            Phase::BackingOff(until) => Some(until),
             _ => None,
         });
         let waiting = self.waiting.values().flatten();
         let behind = waiting.filter_map(|job| self.waits_for(job));
-        resting.chain(behind).min()
+        backing_off.chain(behind).min()
     }
 
     /// Handles one input and appends the resulting effects.
@@ -125,7 +125,7 @@ impl Exchanges {
             return None;
         }
         let same = |other: &&Job| other.is_claim() && other.partition == job.partition;
-        let other = self.running.values().find(|o| same(o) && o.works());
+        let other = self.running.values().find(|o| same(o) && o.is_active());
         let other = other.map(|other| other.began.0.saturating_add(BEHIND_MS));
         let done = self.done.get(&job.partition);
         // A repeat with the same peer does not wait: it means that the last sync missed a write.
@@ -136,17 +136,19 @@ impl Exchanges {
 
     fn seated(&mut self, partitions: &Partitions) {
         let has_all = |job: &Job| job.is_claim() && partitions.contains(job.partition);
-        let mut spare = VecDeque::new();
-        for line in self.waiting.values_mut() {
-            let all = std::mem::take(line).into_iter();
+        let mut background = VecDeque::new();
+        for queue in self.waiting.values_mut() {
+            let all = std::mem::take(queue).into_iter();
             let (these, others): (VecDeque<Job>, VecDeque<Job>) = all.partition(has_all);
-            *line = others;
-            spare.extend(these);
+            *queue = others;
+            background.extend(these);
         }
         let running = self.running.values_mut().filter(|job| has_all(job));
-        running.chain(&mut spare).for_each(|job| job.spare = true);
-        let line = self.waiting.entry(Lane::Spare).or_default();
-        line.append(&mut spare);
+        running
+            .chain(&mut background)
+            .for_each(|job| job.background = true);
+        let queue = self.waiting.entry(Lane::Background).or_default();
+        queue.append(&mut background);
     }
 
     fn wanted(&mut self, wanted: Option<Job>) {
@@ -156,7 +158,7 @@ impl Exchanges {
         if wanted.purpose == Purpose::Repair {
             let waiting = self.waiting.values_mut().flatten();
             let all = self.running.values_mut().chain(waiting);
-            let mut all = all.filter(|job| job.is_like(&wanted));
+            let mut all = all.filter(|job| job.has_same_target(&wanted));
             if let Some(job) = all.next() {
                 // A repair needs no fresh start, so append the new ranges to the existing one.
                 job.rest.push_back(wanted.at);
@@ -165,30 +167,30 @@ impl Exchanges {
             }
         }
         // A running sync may already have passed a write that the new one must see. Replace it.
-        self.running.retain(|_, job| !job.is_like(&wanted));
-        for lane in [wanted.lane(), Lane::Spare] {
-            let line = self.waiting.entry(lane).or_default();
-            line.retain(|job| !job.is_like(&wanted));
+        self.running.retain(|_, job| !job.has_same_target(&wanted));
+        for lane in [wanted.lane(), Lane::Background] {
+            let queue = self.waiting.entry(lane).or_default();
+            queue.retain(|job| !job.has_same_target(&wanted));
         }
-        let line = self.waiting.entry(wanted.lane()).or_default();
-        line.push_back(wanted);
+        let queue = self.waiting.entry(wanted.lane()).or_default();
+        queue.push_back(wanted);
     }
 
     fn begin(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
         self.done
             .retain(|_, (.., at)| at.0.saturating_add(AFTER_MS) > now.0);
         let mut working: BTreeMap<Lane, usize> = BTreeMap::new();
-        for job in self.running.values().filter(|job| job.works()) {
+        for job in self.running.values().filter(|job| job.is_active()) {
             *working.entry(job.lane()).or_default() += 1;
         }
         let mut waiting = std::mem::take(&mut self.waiting);
         // Claim lanes sort first, because writes need extra reads until their syncs end.
-        for (lane, line) in &mut waiting {
+        for (lane, queue) in &mut waiting {
             let running = working.get(lane).copied().unwrap_or_default();
             for _ in running..lane.width() {
                 let may_begin = |job: &Job| self.waits_for(job).is_none_or(|until| until <= now);
-                let next = line.iter().position(may_begin);
-                let Some(mut job) = next.and_then(|place| line.remove(place)) else {
+                let next = queue.iter().position(may_begin);
+                let Some(mut job) = next.and_then(|place| queue.remove(place)) else {
                     break;
                 };
                 self.last += 1;
@@ -198,7 +200,7 @@ impl Exchanges {
                 self.running.insert(id, job);
             }
         }
-        waiting.retain(|_, line| !line.is_empty());
+        waiting.retain(|_, queue| !queue.is_empty());
         self.waiting = waiting;
     }
 
@@ -212,13 +214,13 @@ impl Exchanges {
         let Some(job) = self.running.get_mut(&id) else {
             return;
         };
-        if job.phase != Phase::Looking {
+        if job.phase != Phase::ComparingTrees {
             return;
         }
         if job.looked(leaves) {
             effects.push(job.read(id));
         } else {
-            self.go_on(now, id, None, effects);
+            self.advance(now, id, None, effects);
         }
     }
 
@@ -246,16 +248,16 @@ impl Exchanges {
         };
         // The answer made no progress. Back off before retrying.
         if next.is_some_and(|next| next <= job.at.from) {
-            job.phase = Phase::Resting(rested(now));
+            job.phase = Phase::BackingOff(retry_time(now));
             return;
         }
         job.whole &= answer.whole;
         if answer.wanted.is_empty() || job.takes() {
-            return self.go_on(now, id, next, effects);
+            return self.advance(now, id, next, effects);
         }
         if job.is_claim() {
             job.owe(next);
-            return self.go_on(now, id, next, effects);
+            return self.advance(now, id, next, effects);
         }
         job.phase = Phase::Sending(next);
         effects.push(Effect::Send {
@@ -272,21 +274,21 @@ impl Exchanges {
         }) = self.running.get(&id)
         {
             let next = *next;
-            self.go_on(now, id, next, effects);
+            self.advance(now, id, next, effects);
         }
     }
 
     /// Reads the next page, or finishes the sync.
-    fn go_on(&mut self, now: MonoMs, id: JobId, next: Option<Place>, effects: &mut Vec<Effect>) {
+    fn advance(&mut self, now: MonoMs, id: JobId, next: Option<Place>, effects: &mut Vec<Effect>) {
         let Some(job) = self.running.get_mut(&id) else {
             return;
         };
-        if job.go_on(next) {
+        if job.advance(next) {
             return effects.push(job.read(id));
         }
         if !job.whole && matches!(job.purpose, Purpose::Claim(_) | Purpose::Move { .. }) {
             // The peer is rebuilding and may lack acknowledged writes, so this sync does not count.
-            return job.again(MonoMs(now.0.saturating_add(PARTIAL_MS)));
+            return job.restart_at(MonoMs(now.0.saturating_add(PARTIAL_MS)));
         }
         if let Some(job) = self.running.remove(&id) {
             if job.is_claim() {
@@ -316,7 +318,7 @@ impl Exchanges {
             effects.push(job.given_up());
             self.running.remove(&id);
         } else {
-            job.phase = Phase::Resting(rested(now));
+            job.phase = Phase::BackingOff(retry_time(now));
         }
     }
 
@@ -328,22 +330,22 @@ impl Exchanges {
             }
             job.with != node
         });
-        for line in self.waiting.values_mut() {
-            gone.extend(line.iter().filter(|job| job.with == node).cloned());
-            line.retain(|job| job.with != node);
+        for queue in self.waiting.values_mut() {
+            gone.extend(queue.iter().filter(|job| job.with == node).cloned());
+            queue.retain(|job| job.with != node);
         }
         effects.extend(gone.iter().map(Job::given_up));
     }
 
     fn wake(&mut self, now: MonoMs, effects: &mut Vec<Effect>) {
         for (id, job) in &mut self.running {
-            if matches!(job.phase, Phase::Resting(until) if until <= now) {
+            if matches!(job.phase, Phase::BackingOff(until) if until <= now) {
                 effects.push(job.begin(*id));
             }
         }
     }
 }
 
-fn rested(now: MonoMs) -> MonoMs {
+fn retry_time(now: MonoMs) -> MonoMs {
     MonoMs(now.0.saturating_add(RETRY_MS))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::sync::Sync;
 use super::wanted::wanted;
-use super::world::{entered, is_there, live, silent, strands};
+use super::world::{initial_progress, is_present, live, orphans_partitions, pending_members};
 use super::{Effect, Input, Progress, Report, Step, World};
 use crate::ring::{Layout, LayoutId};
 use crate::types::planted::{Wrong, is_planted as is_wrong};
@@ -22,9 +22,9 @@ pub struct Transition {
     newcomers: Vec<NodeId>,
     least: u64,
     /// This node's actual progress, or `None` if it has never been an owner.
-    now: Option<Progress>,
+    current: Option<Progress>,
     /// The progress that it last announced.
-    said: Option<Progress>,
+    announced: Option<Progress>,
     settling: Option<u64>,
     tickets: u64,
     sync: Option<Sync>,
@@ -63,8 +63,8 @@ impl Transition {
             ahead: None,
             newcomers: Vec::new(),
             least: 0,
-            now: None,
-            said: None,
+            current: None,
+            announced: None,
             settling: None,
             tickets: 0,
             sync: None,
@@ -79,7 +79,7 @@ impl Transition {
 
     /// The layout that reads use.
     pub fn reads(&self) -> Option<&Arc<Layout>> {
-        let id = self.now.map(|now| now.reads);
+        let id = self.current.map(|current| current.reads);
         let found = self.live.iter().find(|layout| Some(layout.id()) == id);
         found.or_else(|| self.live.first())
     }
@@ -94,7 +94,7 @@ impl Transition {
     /// layouts take effect without it.
     pub fn is_changing(&self) -> bool {
         let newest = self.live.last().map(|layout| layout.id());
-        let is_read = self.said.map(|said| said.reads) == newest;
+        let is_read = self.announced.map(|announced| announced.reads) == newest;
         self.ahead.is_some() || self.live.len() > 1 || !is_read
     }
 
@@ -113,56 +113,56 @@ impl Transition {
                 done,
             } => self.exchanged(ticket, (partition, with), done),
         }
-        self.look(world, effects);
+        self.evaluate(world, effects);
     }
 
-    fn look(&mut self, world: &World<'_>, effects: &mut Vec<Effect>) {
-        let Some(mut now) = self.now.or_else(|| entered(self.me, world)) else {
+    fn evaluate(&mut self, world: &World<'_>, effects: &mut Vec<Effect>) {
+        let Some(mut current) = self.current.or_else(|| initial_progress(self.me, world)) else {
             return self.watch(world, effects);
         };
-        if let Some(said) = world.progress.get(&self.me)
-            && said.reads.number > now.reads.number
+        if let Some(announced) = world.progress.get(&self.me)
+            && announced.reads.number > current.reads.number
         {
             // This node runs on an old disk, and had announced more. Other members rely on that.
-            now = *said;
+            current = *announced;
         }
-        if strands(world, now.reads) {
+        if orphans_partitions(world, current.reads) {
             // Roll back instead of advancing, so that leaving nodes stay.
-            effects.push(Effect::TakeBack(now.reads));
+            effects.push(Effect::TakeBack(current.reads));
             return;
         }
-        let has_lost = |sync: &Sync| sync.given.iter().any(|node| !is_there(world, *node));
+        let has_lost = |sync: &Sync| sync.given.iter().any(|node| !is_present(world, *node));
         if self.sync.as_ref().is_some_and(has_lost) {
             // A recipient was removed, and its data is gone. Repeat all syncs, as after a restart.
             self.sync = None;
-            if now.synced != now.reads {
-                now.synced = now.reads;
-                self.said = None;
+            if current.synced != current.reads {
+                current.synced = current.reads;
+                self.announced = None;
             }
         }
-        let mut live = live(world, self.me, now.reads.number);
+        let mut live = live(world, self.me, current.reads.number);
         if is_planted!(self, RetireEarly) {
-            live.retain(|layout| layout.number() >= now.reads.number);
+            live.retain(|layout| layout.number() >= current.reads.number);
         }
         self.hold_back(world, &mut live);
         let Some(newest) = live.last().cloned() else {
             return;
         };
-        now.acknowledged = newest.id();
-        if now.reads != newest.id() && self.all_synced(world, &live, newest.id()) {
-            now.reads = newest.id();
+        current.acknowledged = newest.id();
+        if current.reads != newest.id() && self.all_synced(world, &live, newest.id()) {
+            current.reads = newest.id();
         }
-        let acknowledged = |said: &Progress| said.acknowledged == newest.id();
-        let is_known = silent(world, self.said(), &live, acknowledged).is_empty();
+        let acknowledged = |announced: &Progress| announced.acknowledged == newest.id();
+        let is_known = pending_members(world, self.announced(), &live, acknowledged).is_empty();
         let known = if is_known { live.last() } else { live.first() };
         let least = known.map_or(0, |layout| layout.number()).max(self.least);
         let routes = |progress: &Progress| (progress.reads, progress.acknowledged);
-        let moved = self.now.as_ref().map(routes) != Some(routes(&now));
+        let moved = self.current.as_ref().map(routes) != Some(routes(&current));
         if moved || least != self.least || ids(&live) != ids(&self.live) {
             effects.push(Effect::Publish);
         }
         (self.live, self.least) = (live, least);
-        self.now = Some(now);
+        self.current = Some(current);
         if moved {
             self.tickets += 1;
             self.settling = Some(self.tickets);
@@ -171,17 +171,17 @@ impl Transition {
             });
         }
         self.synchronise(world, &newest, effects);
-        if self.settling.is_none() && self.said != self.now {
-            self.said = self.now;
-            effects.extend(self.now.map(Effect::Say));
+        if self.settling.is_none() && self.announced != self.current {
+            self.announced = self.current;
+            effects.extend(self.current.map(Effect::Say));
         }
     }
 
     /// Tracks the live layouts on a node that is in none of them, so that it can forward commands.
     fn watch(&mut self, world: &World<'_>, effects: &mut Vec<Effect>) {
         let is_read = |layout: &Arc<Layout>| {
-            let mut said = world.progress.values();
-            said.any(|said| said.reads == layout.id())
+            let mut announced = world.progress.values();
+            announced.any(|announced| announced.reads == layout.id())
         };
         // If no member reads the oldest known layout, this node has not yet received the one before
         // it.
@@ -196,7 +196,9 @@ impl Transition {
 
     /// Whether every member has announced `synced` for the newest layout.
     fn all_synced(&self, world: &World<'_>, live: &[Arc<Layout>], newest: LayoutId) -> bool {
-        let mut unsynced = silent(world, self.said(), live, |said| said.synced == newest);
+        let mut unsynced = pending_members(world, self.announced(), live, |announced| {
+            announced.synced == newest
+        });
         if is_planted!(self, ReadUnsynced) {
             unsynced.clear();
         }
@@ -225,25 +227,27 @@ impl Transition {
             return Vec::new();
         }
         let owners = std::slice::from_ref(newest);
-        let mut silent = silent(world, self.said(), owners, |said| {
-            said.acknowledged == newest.id()
+        let mut pending_members = pending_members(world, self.announced(), owners, |announced| {
+            announced.acknowledged == newest.id()
         });
-        silent.retain(|node| !is_old(*node));
-        silent
+        pending_members.retain(|node| !is_old(*node));
+        pending_members
     }
 
-    fn said(&self) -> (NodeId, Option<Progress>) {
-        (self.me, self.said)
+    fn announced(&self) -> (NodeId, Option<Progress>) {
+        (self.me, self.announced)
     }
 
     fn synchronise(&mut self, world: &World<'_>, newest: &Arc<Layout>, effects: &mut Vec<Effect>) {
-        let Some(now) = self.now.as_mut() else { return };
-        if now.synced == newest.id() {
+        let Some(current) = self.current.as_mut() else {
+            return;
+        };
+        if current.synced == newest.id() {
             return;
         }
         let acknowledged = |progress: &Progress| progress.acknowledged == newest.id();
-        let said = (self.me, self.said);
-        let unacknowledged = silent(world, said, &self.live, acknowledged);
+        let announced = (self.me, self.announced);
+        let unacknowledged = pending_members(world, announced, &self.live, acknowledged);
         if !unacknowledged.is_empty() && !is_planted!(self, SyncBeforeAll) {
             // A sync that starts earlier may miss a write that reaches only old owners.
             self.sync = None;
@@ -264,9 +268,9 @@ impl Transition {
                 given: BTreeSet::new(),
             }
         });
-        sync.go_on(world, newest, effects);
+        sync.advance(world, newest, effects);
         if sync.left.is_empty() {
-            now.synced = newest.id();
+            current.synced = newest.id();
         }
         self.sync = Some(sync);
     }
@@ -295,14 +299,20 @@ impl Transition {
                 left: 0,
             });
         }
-        let said = self.said();
+        let announced = self.announced();
         let id = newest.id();
-        let old = silent(world, said, &self.live, |said| said.reads == id);
+        let old = pending_members(world, announced, &self.live, |announced| {
+            announced.reads == id
+        });
         if old.is_empty() {
             return None;
         }
-        let unacknowledged = silent(world, said, &self.live, |said| said.acknowledged == id);
-        let unsynced = silent(world, said, &self.live, |said| said.synced == id);
+        let unacknowledged = pending_members(world, announced, &self.live, |announced| {
+            announced.acknowledged == id
+        });
+        let unsynced = pending_members(world, announced, &self.live, |announced| {
+            announced.synced == id
+        });
         let (step, waits_for) = if !unacknowledged.is_empty() {
             (Step::Acknowledge, unacknowledged)
         } else if !unsynced.is_empty() {

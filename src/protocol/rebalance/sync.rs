@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::world::is_there;
+use super::world::is_present;
 use super::{Effect, Wanted, World};
 use crate::ring::{Layout, LayoutId};
 use crate::types::planted::{Wrong, is_planted};
@@ -10,7 +10,7 @@ use crate::types::{NodeId, PartitionId};
 
 /// The maximum outstanding syncs. No more are requested than can run, so a seat claim never queues
 /// behind a full transfer.
-const ASKED_MAX: usize = crate::protocol::partition_sync::RUNNING_MAX;
+const REQUESTED_MAX: usize = crate::protocol::partition_sync::RUNNING_MAX;
 
 /// The syncs that this node needs for one layout.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Sync {
 
 impl Sync {
     /// Removes the finished partitions and requests more syncs.
-    pub(super) fn go_on(&mut self, world: &World<'_>, new: &Layout, effects: &mut Vec<Effect>) {
+    pub(super) fn advance(&mut self, world: &World<'_>, new: &Layout, effects: &mut Vec<Effect>) {
         let Self {
             left,
             done,
@@ -36,7 +36,7 @@ impl Sync {
             ticket,
             ..
         } = self;
-        let there = |node: &NodeId| is_there(world, *node);
+        let there = |node: &NodeId| is_present(world, *node);
         let verifies = !is_planted(Wrong::TransferIsUnverified);
         // No result arrives for a removed node that the failure detector never marked down.
         asked.retain(|(_, node)| there(node));
@@ -63,7 +63,7 @@ impl Sync {
             }
             let mut under_way = asked.iter().filter(|(of, _)| of == partition).count();
             for node in partners {
-                if had + under_way >= count || asked.len() >= ASKED_MAX && verifies {
+                if had + under_way >= count || asked.len() >= REQUESTED_MAX && verifies {
                     break;
                 }
                 let what = (*partition, node);

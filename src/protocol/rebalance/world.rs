@@ -11,12 +11,12 @@ use crate::ring::{Layout, LayoutId};
 use crate::types::NodeId;
 
 /// Whether `node` has not been removed.
-pub(super) fn is_there(world: &World<'_>, node: NodeId) -> bool {
+pub(super) fn is_present(world: &World<'_>, node: NodeId) -> bool {
     !world.members.is_removed(node)
 }
 
 /// The members of `layouts` whose announced progress fails the predicate, except removed ones.
-pub(super) fn silent(
+pub(super) fn pending_members(
     world: &World<'_>,
     (me, own): (NodeId, Option<Progress>),
     layouts: &[Arc<Layout>],
@@ -24,31 +24,31 @@ pub(super) fn silent(
 ) -> Vec<NodeId> {
     let members = layouts.iter().flat_map(|layout| layout.members());
     let asked: BTreeSet<NodeId> = members.map(|member| member.id).collect();
-    let has_said = |node: &NodeId| {
-        let said = if *node == me {
+    let has_announced = |node: &NodeId| {
+        let announced = if *node == me {
             own.as_ref()
         } else {
             world.progress.get(node)
         };
-        said.is_some_and(&it)
+        announced.is_some_and(&it)
     };
-    let asked = asked.into_iter().filter(|node| is_there(world, *node));
-    asked.filter(|node| !has_said(node)).collect()
+    let asked = asked.into_iter().filter(|node| is_present(world, *node));
+    asked.filter(|node| !has_announced(node)).collect()
 }
 
 /// Whether all owners of some partition in the newest layout have been removed, while it still has
 /// an owner in `read`.
-pub(super) fn strands(world: &World<'_>, read: LayoutId) -> bool {
+pub(super) fn orphans_partitions(world: &World<'_>, read: LayoutId) -> bool {
     let read = world.layouts.iter().find(|layout| layout.id() == read);
     let (Some(read), Some(newest)) = (read, world.layouts.last()) else {
         return false;
     };
     let is_left = |layout: &Layout, partition| {
         let mut owners = layout.owners(partition);
-        owners.any(|owner| is_there(world, owner))
+        owners.any(|owner| is_present(world, owner))
     };
     let members = newest.members().iter().map(|member| member.id);
-    let removed = members.filter(|id| !is_there(world, *id));
+    let removed = members.filter(|id| !is_present(world, *id));
     let mut theirs = removed.flat_map(|id| newest.partitions_of(id));
     theirs.any(|partition| !is_left(newest, partition) && is_left(read, partition))
 }
@@ -60,7 +60,7 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
         let number = from.first().map_or(0, |layout| layout.number());
         let by = |node: NodeId, owns_here: bool| match world.progress.get(&node) {
             _ if node == me => reads <= number,
-            Some(said) => said.reads.number <= number,
+            Some(announced) => announced.reads.number <= number,
             // Without an announcement, assume that a member reads the first layout that it is in.
             None => owns_here,
         };
@@ -68,7 +68,7 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
             let members = layout.members().iter();
             members.map(move |member| (member.id, later == 0))
         });
-        let mut members = members.filter(|(node, _)| is_there(world, *node));
+        let mut members = members.filter(|(node, _)| is_present(world, *node));
         members.any(|(node, owns_here)| by(node, owns_here))
     };
     let places = 0..world.layouts.len();
@@ -78,15 +78,15 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
 }
 
 /// The initial progress of a starting node, or `None` if it cannot take part yet.
-pub(super) fn entered(me: NodeId, world: &World<'_>) -> Option<Progress> {
+pub(super) fn initial_progress(me: NodeId, world: &World<'_>) -> Option<Progress> {
     let newest = world.layouts.last()?;
-    if let Some(said) = world.progress.get(&me) {
-        let mut said = *said;
-        if said.reads != newest.id() {
+    if let Some(announced) = world.progress.get(&me) {
+        let mut announced = *announced;
+        if announced.reads != newest.id() {
             // A change is under way, and this node cannot know whether its disk still has what it had.
-            said.synced = said.reads;
+            announced.synced = announced.reads;
         }
-        return Some(said);
+        return Some(announced);
     }
     let owns = |layout: &Arc<Layout>| layout.member(me).is_some();
     let oldest = world.layouts.first()?;

@@ -53,7 +53,7 @@ impl Batch {
         promises.entry(promise).or_default().insert(partition);
     }
 
-    pub(super) fn tell_foreign(&mut self, seat: NodeId, partition: PartitionId) {
+    pub(super) fn report_foreign(&mut self, seat: NodeId, partition: PartitionId) {
         self.foreign.entry(seat).or_default().insert(partition);
     }
 

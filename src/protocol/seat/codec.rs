@@ -106,16 +106,16 @@ pub fn decode(bytes: &[u8]) -> Result<Message, BadMessage> {
     let message = match reader.byte()? {
         CLAIM => Message::Claim {
             hlc: Hlc(reader.varint()?),
-            partitions: some_partitions(&mut reader)?,
+            partitions: read_nonempty_partitions(&mut reader)?,
         },
         KEPT => Message::Kept {
             hlc: Hlc(reader.varint()?),
-            partitions: some_partitions(&mut reader)?,
+            partitions: read_nonempty_partitions(&mut reader)?,
         },
-        YIELD => yielded(&mut reader)?,
-        PROMISED => promised(&mut reader)?,
+        YIELD => read_yield(&mut reader)?,
+        PROMISED => read_promised(&mut reader)?,
         FOREIGN => Message::Foreign {
-            partitions: some_partitions(&mut reader)?,
+            partitions: read_nonempty_partitions(&mut reader)?,
         },
         kind => return Err(BadMessage::Kind(kind)),
     };
@@ -125,9 +125,9 @@ pub fn decode(bytes: &[u8]) -> Result<Message, BadMessage> {
     Ok(message)
 }
 
-fn yielded(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
+fn read_yield(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
     let hlc = Hlc(reader.varint()?);
-    let partitions = some_partitions(reader)?;
+    let partitions = read_nonempty_partitions(reader)?;
     let served = read_partitions(reader)?;
     if !served
         .iter()
@@ -142,7 +142,7 @@ fn yielded(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
     })
 }
 
-fn promised(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
+fn read_promised(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
     let count = reader.varint()?;
     if count == 0 || count > u64::from(MAX_PARTITIONS) {
         return Err(BadMessage::Malformed);
@@ -158,7 +158,7 @@ fn promised(reader: &mut Reader<'_>) -> Result<Message, BadMessage> {
         if promises.last().is_some_and(|(before, _)| *before >= epoch) {
             return Err(BadMessage::Malformed);
         }
-        let partitions = some_partitions(reader)?;
+        let partitions = read_nonempty_partitions(reader)?;
         for partition in partitions.iter() {
             // Allow one promise per partition, or a short message could cost 4096 × 4096 steps.
             if all.contains(partition) {
@@ -183,7 +183,7 @@ fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
     }
 }
 
-fn some_partitions(reader: &mut Reader<'_>) -> Result<Partitions, BadMessage> {
+fn read_nonempty_partitions(reader: &mut Reader<'_>) -> Result<Partitions, BadMessage> {
     let partitions = read_partitions(reader)?;
     if partitions.is_empty() {
         return Err(BadMessage::Malformed);

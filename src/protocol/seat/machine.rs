@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::batch::Batch;
 use super::map::Entry;
 use super::partitions::{MAX_PARTITIONS, Partitions};
-use super::place::{Claim, Place, numbered};
+use super::place::{Claim, SeatState, partition_ids};
 use super::{Effect, Epoch, Input, SeatMap, Standing};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
@@ -43,7 +43,7 @@ pub struct Seats {
     boot: Option<Epoch>,
     /// The members that are considered down.
     pub(super) down: BTreeSet<NodeId>,
-    pub(super) places: Vec<Place>,
+    pub(super) states: Vec<SeatState>,
     pub(super) map: Arc<SeatMap>,
     resend_at: Option<MonoMs>,
     #[cfg(test)]
@@ -58,7 +58,7 @@ impl Seats {
             me,
             boot: None,
             down: BTreeSet::new(),
-            places: Vec::new(),
+            states: Vec::new(),
             map: Arc::new(SeatMap::new(me)),
             resend_at: None,
             #[cfg(test)]
@@ -78,14 +78,14 @@ impl Seats {
 
     /// When [`Input::Ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
-        let holds = self.places.iter().filter_map(|place| place.hold_until);
+        let holds = self.states.iter().filter_map(|state| state.hold_until);
         holds.chain(self.resend_at).min()
     }
 
     /// Handles one input. `hlc` must be a fresh hybrid timestamp, above all that this node has
     /// issued or received in any incarnation.
     pub fn step(&mut self, now: MonoMs, hlc: Hlc, input: Input, effects: &mut Vec<Effect>) {
-        let at = At { now, hlc };
+        let at = StepTime { now, hlc };
         let boot = *self.boot.get_or_insert(Epoch::forgotten(hlc));
         let boot = if is_planted!(self, TrustAfterRestart) {
             Epoch::NONE
@@ -109,7 +109,7 @@ impl Seats {
                 epoch,
                 from,
             } => self.wrote_foreign(at, partition, epoch, from, &mut batch),
-            Input::StoodStill => self.stood_still(at, &mut batch),
+            Input::StoodStill => self.reclaim_after_stall(at, &mut batch),
             Input::Ticked => self.ticked(at, &mut batch),
         }
         self.refresh(now, &mut batch);
@@ -118,7 +118,7 @@ impl Seats {
 
     fn layouts(
         &mut self,
-        at: At,
+        at: StepTime,
         boot: Epoch,
         live: &[Vec<Vec<NodeId>>],
         n: u8,
@@ -128,81 +128,83 @@ impl Seats {
         let count = live.iter().map(Vec::len).max().unwrap_or(0);
         // Never drop a promise. If the table shrinks, the extra partitions remain without owners.
         let count = count.min(usize::from(MAX_PARTITIONS));
-        let count = count.max(self.places.len());
-        self.places.resize_with(count, || Place::new(boot));
-        for partition in numbered(count) {
+        let count = count.max(self.states.len());
+        self.states.resize_with(count, || SeatState::new(boot));
+        for partition in partition_ids(count) {
             let id = usize::from(partition.0);
             let owners: Vec<&[NodeId]> = live
                 .iter()
                 .filter_map(|table| table.get(id))
                 .map(Vec::as_slice)
                 .collect();
-            let Some(place) = self.places.get_mut(id) else {
+            let Some(state) = self.states.get_mut(id) else {
                 continue;
             };
             // A claim is valid for one set of owners. Claim again if that set changes.
-            let before = if place.set_owners(&owners, n, w) {
-                place.claim.take()
+            let before = if state.set_owners(&owners, n, w) {
+                state.claim.take()
             } else {
                 None
             };
             self.evaluate(at, partition, before, batch);
         }
-        let orders = self.places.iter().map(|place| place.order.clone());
+        let orders = self.states.iter().map(|state| state.order.clone());
         let mut map = SeatMap::clone(&self.map);
         map.orders = Arc::new(orders.collect());
         batch.publish |= *self.map != map;
         self.map = Arc::new(map);
     }
 
-    fn lacks(&mut self, at: At, partitions: &Partitions, batch: &mut Batch) {
-        for partition in numbered(self.places.len()) {
-            let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
+    fn lacks(&mut self, at: StepTime, partitions: &Partitions, batch: &mut Batch) {
+        for partition in partition_ids(self.states.len()) {
+            let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
                 continue;
             };
             let lacks = partitions.contains(partition);
-            if std::mem::replace(&mut place.lacks, lacks) != lacks {
+            if std::mem::replace(&mut state.lacks, lacks) != lacks {
                 self.evaluate(at, partition, None, batch);
             }
         }
     }
 
-    fn believed_down(&mut self, at: At, node: NodeId, batch: &mut Batch) {
+    fn believed_down(&mut self, at: StepTime, node: NodeId, batch: &mut Batch) {
         self.down.insert(node);
-        for partition in numbered(self.places.len()) {
-            let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
+        for partition in partition_ids(self.states.len()) {
+            let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
                 continue;
             };
-            let bit = place.bit(node);
-            if place.promise.node == node {
+            let bit = state.bit(node);
+            if state.promise.node == node {
                 // The seat that caused the hold is down.
-                place.hold_until = None;
+                state.hold_until = None;
             }
-            if let Some(claim) = &mut place.claim {
+            if let Some(claim) = &mut state.claim {
                 claim.exchanging &= !bit;
                 claim.stale &= !bit;
-                claim.witness = claim.witness.filter(|witness| *witness != node);
+                claim.former_non_owner = claim
+                    .former_non_owner
+                    .filter(|former_non_owner| *former_non_owner != node);
             }
-            if bit != 0 || place.promise.node == node {
+            if bit != 0 || state.promise.node == node {
                 self.evaluate(at, partition, None, batch);
             }
         }
     }
 
-    fn believed_up(&mut self, at: At, node: NodeId, batch: &mut Batch) {
+    fn believed_up(&mut self, at: StepTime, node: NodeId, batch: &mut Batch) {
         if !self.down.remove(&node) {
             return;
         }
-        for partition in numbered(self.places.len()) {
-            let Some(place) = self.places.get(usize::from(partition.0)) else {
+        for partition in partition_ids(self.states.len()) {
+            let Some(state) = self.states.get(usize::from(partition.0)) else {
                 continue;
             };
-            let bit = place.bit(node);
+            let bit = state.bit(node);
             if bit == 0 {
                 continue;
             }
             // Resend even if the node has yielded. If it has restarted, its refusal reveals that.
-            if let Some(claim) = &place.claim {
+            if let Some(claim) = &state.claim {
                 batch.claim(node, claim.hlc, partition);
             }
             self.evaluate(at, partition, None, batch);
@@ -211,29 +213,29 @@ impl Seats {
 
     /// Renews all claims after a stall. A superseded seat would otherwise find out only through its
     /// next write, which it would decide on stale data.
-    fn stood_still(&mut self, at: At, batch: &mut Batch) {
-        for partition in numbered(self.places.len()) {
-            let place = self.places.get_mut(usize::from(partition.0));
-            if let Some(claim) = place.and_then(|place| place.claim.take()) {
+    fn reclaim_after_stall(&mut self, at: StepTime, batch: &mut Batch) {
+        for partition in partition_ids(self.states.len()) {
+            let state = self.states.get_mut(usize::from(partition.0));
+            if let Some(claim) = state.and_then(|state| state.claim.take()) {
                 self.evaluate(at, partition, Some(claim), batch);
             }
         }
     }
 
-    fn ticked(&mut self, at: At, batch: &mut Batch) {
+    fn ticked(&mut self, at: StepTime, batch: &mut Batch) {
         let resend = self.resend_at.is_some_and(|due| due <= at.now);
         if resend {
             self.resend_at = None;
         }
-        for partition in numbered(self.places.len()) {
-            let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
+        for partition in partition_ids(self.states.len()) {
+            let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
                 continue;
             };
-            if place.hold_until.is_some_and(|until| until <= at.now) {
-                place.hold_until = None;
+            if state.hold_until.is_some_and(|until| until <= at.now) {
+                state.hold_until = None;
             }
-            if let Some(hlc) = place.claim.as_ref().map(|c| c.hlc).filter(|_| resend) {
-                for to in place.waits_for(self.me, place.up(&self.down)) {
+            if let Some(hlc) = state.claim.as_ref().map(|c| c.hlc).filter(|_| resend) {
+                for to in state.waits_for(self.me, state.up(&self.down)) {
                     batch.claim(to, hlc, partition);
                 }
             }
@@ -245,43 +247,43 @@ impl Seats {
     /// the caller has just removed, to be renewed under a new epoch.
     pub(super) fn evaluate(
         &mut self,
-        at: At,
+        at: StepTime,
         partition: PartitionId,
         before: Option<Claim>,
         batch: &mut Batch,
     ) {
         let me = self.me;
         let served = self.serves(partition);
-        let Some(place) = self.places.get_mut(usize::from(partition.0)) else {
+        let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
             return;
         };
-        let up = place.up(&self.down);
-        if place.bit(me) == 0 {
-            place.claim = None;
+        let up = state.up(&self.down);
+        if state.bit(me) == 0 {
+            state.claim = None;
             return;
         }
-        if !place.can_write(up) {
+        if !state.can_write(up) {
             // We may miss other nodes' claims while we are cut off, so we must claim again later.
-            place.claim = None;
-            place.certain = false;
-            place.cut_off = true;
+            state.claim = None;
+            state.knows_seat = false;
+            state.cut_off = true;
             return;
         }
-        place.reconnect(me, at.now, up);
-        let wanted = place.claim.is_none() && place.is_first(me, up) && !place.holds(at.now);
+        state.reconnect(me, at.now, up);
+        let wanted = state.claim.is_none() && state.is_first(me, up) && !state.holds(at.now);
         if wanted || before.is_some() {
-            if place.open(me, at.hlc, &self.down, before.map(|claim| (claim, served))) {
-                for to in place.waits_for(me, up) {
+            if state.open(me, at.hlc, &self.down, before.map(|claim| (claim, served))) {
+                for to in state.waits_for(me, up) {
                     batch.claim(to, at.hlc, partition);
                 }
             } else {
-                place.hold_until = Some(MonoMs(at.now.0.saturating_add(RESEND_MS)));
+                state.hold_until = Some(MonoMs(at.now.0.saturating_add(RESEND_MS)));
             }
         }
-        place.free_if_alone(me, up);
-        let with = place.exchange_with(me, up);
-        if let (true, Some(claim)) = (with != 0, &place.claim) {
-            batch.exchange(claim.hlc, place.nodes(with).collect(), partition);
+        state.serve_if_all_yielded(me, up);
+        let with = state.exchange_with(me, up);
+        if let (true, Some(claim)) = (with != 0, &state.claim) {
+            batch.exchange(claim.hlc, state.nodes(with).collect(), partition);
         }
     }
 
@@ -293,11 +295,11 @@ impl Seats {
     /// Rebuilds the snapshot, adds its changes to `batch` and updates the resend timer.
     fn refresh(&mut self, now: MonoMs, batch: &mut Batch) {
         let mut waiting = false;
-        let mut entries = Vec::with_capacity(self.places.len());
-        for (partition, place) in numbered(self.places.len()).zip(&self.places) {
-            let up = place.up(&self.down);
-            let standing = place.standing(self.me, up, now);
-            waiting |= place.waits_for(self.me, up).next().is_some();
+        let mut entries = Vec::with_capacity(self.states.len());
+        for (partition, state) in partition_ids(self.states.len()).zip(&self.states) {
+            let up = state.up(&self.down);
+            let standing = state.standing(self.me, up, now);
+            waiting |= state.waits_for(self.me, up).next().is_some();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });
             if seated && !before {
@@ -310,10 +312,10 @@ impl Seats {
                 };
                 batch.unseated.entry(seat).or_default().insert(partition);
             }
-            let claim = place.claim.as_ref();
+            let claim = state.claim.as_ref();
             entries.push(Entry {
                 standing,
-                promise: place.promise,
+                promise: state.promise,
                 yielded: claim.map_or(0, |claim| claim.yielded),
             });
         }
@@ -338,7 +340,7 @@ impl Seats {
 
 /// The monotonic and hybrid times of a step.
 #[derive(Clone, Copy)]
-pub(super) struct At {
+pub(super) struct StepTime {
     pub(super) now: MonoMs,
     pub(super) hlc: Hlc,
 }

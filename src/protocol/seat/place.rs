@@ -19,9 +19,9 @@ pub(super) const MAX_OWNERS: usize = 16;
 /// After a network partition heals, a node expects to hear from all live peers within this time.
 const RECONNECT_MS: u64 = 500;
 
-/// The owners of one live layout, as bits over [`Place::order`], and how many make a quorum.
+/// The owners of one live layout, as bits over [`SeatState::order`], and how many make a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct LayoutQuorum {
     pub(super) members: u32,
     /// N, capped at the number of owners.
     pub(super) n: u32,
@@ -29,9 +29,9 @@ pub(super) struct Share {
     pub(super) w: u32,
 }
 
-impl Share {
+impl LayoutQuorum {
     /// The number of owners, the seat included, that overlaps every write quorum: N − W + 1.
-    fn meeting(self) -> u32 {
+    fn read_quorum(self) -> u32 {
         self.n - self.w + 1
     }
 
@@ -47,13 +47,13 @@ pub(super) struct Claim {
     pub(super) hlc: Hlc,
     /// Whether this node may coordinate because no other node does. Until then it waits for a yield
     /// from the serving node, or from all reachable owners.
-    pub(super) free: bool,
+    pub(super) may_serve: bool,
     /// The previous seat. Commands go there until it yields.
     pub(super) former: Option<NodeId>,
     /// A previous seat that has not yielded and is no longer an owner, as after a layout change.
-    pub(super) witness: Option<NodeId>,
+    pub(super) former_non_owner: Option<NodeId>,
     /// The owners that have promised this claim. This and the next fields are bit masks over
-    /// [`Place::order`].
+    /// [`SeatState::order`].
     pub(super) yielded: u32,
     /// The owners with a sync in progress.
     pub(super) exchanging: u32,
@@ -69,15 +69,15 @@ pub(super) struct Claim {
 
 /// The seat state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SeatState {
     /// The owners, older layout first, then those that only the newer one has.
     pub(super) order: Vec<NodeId>,
     /// The live layouts.
-    pub(super) shares: Vec<Share>,
+    pub(super) quorums: Vec<LayoutQuorum>,
     /// The latest epoch promised.
     pub(super) promise: Epoch,
     /// Whether `promise` names the serving node. False after a start or after being cut off.
-    pub(super) certain: bool,
+    pub(super) knows_seat: bool,
     /// The earliest time for the next claim. It limits seat swaps when two nodes disagree about
     /// reachability.
     pub(super) hold_until: Option<MonoMs>,
@@ -89,14 +89,14 @@ pub(super) struct Place {
     pub(super) lacks: bool,
 }
 
-impl Place {
+impl SeatState {
     /// The initial state, with `boot` as the promise.
     pub(super) fn new(boot: Epoch) -> Self {
         Self {
             order: Vec::new(),
-            shares: Vec::new(),
+            quorums: Vec::new(),
             promise: boot,
-            certain: false,
+            knows_seat: false,
             hold_until: None,
             cut_off: false,
             claim: None,
@@ -109,35 +109,35 @@ impl Place {
     /// drain.
     pub(super) fn set_owners(&mut self, layouts: &[&[NodeId]], n: u8, w: u8) -> bool {
         let mut order: Vec<NodeId> = Vec::new();
-        let mut shares = Vec::new();
+        let mut quorums = Vec::new();
         for owners in layouts {
             let taken = owners.iter().take(usize::from(n).clamp(1, MAX_OWNERS));
             let mut members = 0u32;
             for owner in taken {
                 let known = order.iter().position(|other| other == owner);
-                let place = known.unwrap_or(order.len());
+                let index = known.unwrap_or(order.len());
                 if known.is_none() {
                     order.push(*owner);
                 }
-                members |= 1 << place;
+                members |= 1 << index;
             }
             let n = members.count_ones();
             if n > 0 {
                 let w = u32::from(w).clamp(1, n);
-                shares.push(Share { members, n, w });
+                quorums.push(LayoutQuorum { members, n, w });
             }
         }
         let moved = |bits: u32| {
-            let places = self
+            let indexes = self
                 .nodes(bits)
                 .map(|node| order.iter().position(|o| *o == node));
-            places.flatten().fold(0, |bits, place| bits | 1 << place)
+            indexes.flatten().fold(0, |bits, index| bits | 1 << index)
         };
-        let before = self.shares.iter().map(|share| Share {
-            members: moved(share.members),
-            ..*share
+        let before = self.quorums.iter().map(|quorum| LayoutQuorum {
+            members: moved(quorum.members),
+            ..*quorum
         });
-        let changed = order.len() != self.order.len() || !before.eq(shares.iter().copied());
+        let changed = order.len() != self.order.len() || !before.eq(quorums.iter().copied());
         let claim = self.claim.clone().map(|claim| Claim {
             yielded: moved(claim.yielded),
             exchanging: moved(claim.exchanging),
@@ -154,43 +154,47 @@ impl Place {
             self.hold_until = None;
         }
         self.order = order;
-        self.shares = shares;
+        self.quorums = quorums;
         changed
     }
 
     pub(super) fn bit(&self, node: NodeId) -> u32 {
-        let place = self.order.iter().position(|owner| *owner == node);
-        place.map_or(0, |place| 1 << place)
+        let index = self.order.iter().position(|owner| *owner == node);
+        index.map_or(0, |index| 1 << index)
     }
 
     /// The owners among `bits`, in order.
     pub(super) fn nodes(&self, bits: u32) -> impl Iterator<Item = NodeId> + '_ {
-        let places = self.order.iter().enumerate();
-        places
-            .filter(move |(place, _)| bits & (1 << place) != 0)
+        let indexes = self.order.iter().enumerate();
+        indexes
+            .filter(move |(index, _)| bits & (1 << index) != 0)
             .map(|(_, owner)| *owner)
     }
 
     /// The owners that are considered up. This node always considers itself up.
     pub(super) fn up(&self, down: &BTreeSet<NodeId>) -> u32 {
-        let places = self.order.iter().enumerate();
-        places
+        let indexes = self.order.iter().enumerate();
+        indexes
             .filter(|(_, owner)| !down.contains(owner))
-            .fold(0, |bits, (place, _)| bits | 1 << place)
+            .fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
     /// Whether a write could get W owners of each live layout.
     pub(super) fn can_write(&self, up: u32) -> bool {
-        !self.shares.is_empty() && self.shares.iter().all(|share| share.count(up) >= share.w)
+        !self.quorums.is_empty()
+            && self
+                .quorums
+                .iter()
+                .all(|quorum| quorum.count(up) >= quorum.w)
     }
 
     /// Whether `bits` and this node together overlap every write quorum of each live layout. This
     /// node does not count while it rebuilds, or in a layout where it is not an owner.
-    fn meets(&self, me: NodeId, bits: u32) -> bool {
+    fn has_read_quorum(&self, me: NodeId, bits: u32) -> bool {
         let own = if self.lacks { 0 } else { self.bit(me) };
         let bits = bits | own;
-        let mut shares = self.shares.iter();
-        shares.all(|share| share.count(bits) >= share.meeting())
+        let mut quorums = self.quorums.iter();
+        quorums.all(|quorum| quorum.count(bits) >= quorum.read_quorum())
     }
 
     /// Owners to read before an unseated read-modify-write, this node included.
@@ -198,7 +202,7 @@ impl Place {
         if is_planted(Wrong::UnseatedReadsNobody) {
             return 1;
         }
-        let reads = self.shares.iter().map(|share| share.meeting() as u8);
+        let reads = self.quorums.iter().map(|quorum| quorum.read_quorum() as u8);
         reads.max().unwrap_or(1) + u8::from(self.lacks)
     }
 
@@ -237,25 +241,25 @@ impl Place {
         }
         let known = before.as_ref();
         let known = known.map_or(0, |(claim, _)| claim.exchanged & !claim.stale);
-        let (free, former) = if let Some((claim, served)) = before {
-            (served, claim.former.or(claim.witness))
+        let (may_serve, former) = if let Some((claim, served)) = before {
+            (served, claim.former.or(claim.former_non_owner))
         } else {
             let former = self
                 .promise
                 .seat()
-                .filter(|seat| *seat != me && self.certain);
+                .filter(|seat| *seat != me && self.knows_seat);
             (former.is_some_and(|seat| down.contains(&seat)), former)
         };
-        let former = former.filter(|seat| !free && !down.contains(seat));
+        let former = former.filter(|seat| !may_serve && !down.contains(seat));
         let owner = former.filter(|seat| self.bit(*seat) != 0);
         self.promise = epoch;
-        self.certain = true;
+        self.knows_seat = true;
         self.hold_until = None;
         self.claim = Some(Claim {
             hlc,
-            free,
+            may_serve,
             former: owner,
-            witness: former.filter(|_| owner.is_none()),
+            former_non_owner: former.filter(|_| owner.is_none()),
             yielded: 0,
             exchanging: 0,
             exchanged: 0,
@@ -270,16 +274,16 @@ impl Place {
     pub(super) fn waits_for(&self, me: NodeId, up: u32) -> impl Iterator<Item = NodeId> + '_ {
         let claim = self.claim.as_ref();
         let owners = claim.map_or(0, |claim| up & !claim.yielded & !self.bit(me));
-        let witness = claim.and_then(|claim| claim.witness);
-        self.nodes(owners).chain(witness)
+        let former_non_owner = claim.and_then(|claim| claim.former_non_owner);
+        self.nodes(owners).chain(former_non_owner)
     }
 
-    /// Marks the claim `free` once every reachable node has yielded. This is final: a node that
+    /// Marks the claim `may_serve` once every reachable node has yielded. This is final: a node that
     /// comes up later has learned of the claim by then, or was unable to write.
-    pub(super) fn free_if_alone(&mut self, me: NodeId, up: u32) {
+    pub(super) fn serve_if_all_yielded(&mut self, me: NodeId, up: u32) {
         let waits = self.waits_for(me, up).next().is_some();
         if let Some(claim) = self.claim.as_mut().filter(|_| !waits) {
-            claim.free = true;
+            claim.may_serve = true;
         }
     }
 
@@ -288,15 +292,15 @@ impl Place {
         let Some(claim) = &self.claim else {
             return 0;
         };
-        let enough = self.meets(me, claim.yielded);
-        let seated = self.meets(me, claim.exchanged) && claim.stale == 0;
+        let enough = self.has_read_quorum(me, claim.yielded);
+        let seated = self.has_read_quorum(me, claim.exchanged) && claim.stale == 0;
         // Wait for the yields of previously synced owners, which may make a sync unnecessary.
         let coming = claim.known & up & !claim.yielded;
-        let soon = claim.stale == 0 && self.meets(me, claim.exchanged | coming);
+        let soon = claim.stale == 0 && self.has_read_quorum(me, claim.exchanged | coming);
         if !enough || seated || soon {
             return 0;
         }
-        let missing = if self.meets(me, claim.exchanged) {
+        let missing = if self.has_read_quorum(me, claim.exchanged) {
             claim.stale
         } else {
             claim.yielded & !claim.exchanged | claim.stale
@@ -321,11 +325,11 @@ impl Place {
             reads: self.reads(),
         };
         if let Some(claim) = &self.claim {
-            if claim.free && self.meets(me, claim.exchanged) && claim.stale == 0 {
+            if claim.may_serve && self.has_read_quorum(me, claim.exchanged) && claim.stale == 0 {
                 let epoch = self.promise;
                 return Standing::Seated { epoch };
             }
-            if claim.free {
+            if claim.may_serve {
                 return unseated;
             }
             let mut waiting = self.waits_for(me, up);
@@ -333,7 +337,7 @@ impl Place {
                 let bit = self.bit(*seat);
                 bit & up & !claim.yielded != 0
             });
-            let seat = claim.witness.or(former).or_else(|| waiting.next());
+            let seat = claim.former_non_owner.or(former).or_else(|| waiting.next());
             return seat.map_or(unseated, |seat| Standing::Elsewhere { seat });
         }
         let seat = self.promise.seat().filter(|seat| *seat != me);
@@ -350,6 +354,6 @@ impl Place {
 }
 
 /// The IDs of the first `count` partitions.
-pub(super) fn numbered(count: usize) -> impl Iterator<Item = PartitionId> {
+pub(super) fn partition_ids(count: usize) -> impl Iterator<Item = PartitionId> {
     (0..count).map(|id| PartitionId(id as u16))
 }

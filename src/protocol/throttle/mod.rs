@@ -47,11 +47,11 @@ pub const WAIT_MAX_US: u64 = 3_000_000;
 const GUESSED_US: u64 = 20_000;
 
 /// The minimum time between adjustments of the pace.
-const LEAST_MS: u64 = 1_000;
+const ADJUST_MIN_MS: u64 = 1_000;
 /// The number of requests that an adjustment waits for.
-const ENOUGH: u64 = 200;
+const SAMPLE_MIN: u64 = 200;
 /// The maximum time to wait for that many requests.
-const MOST_MS: u64 = 10_000;
+const ADJUST_MAX_MS: u64 = 10_000;
 
 /// A kind of background work. Each kind is scheduled separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,16 +68,16 @@ pub enum Work {
 
 /// The schedule of one kind of work.
 #[derive(Clone, Copy, Debug, Default)]
-struct Rhythm {
+struct Schedule {
     /// The earliest start of the next unit.
     next_us: u64,
     /// The average duration of a unit, or 0 before the first.
-    piece_us: u64,
+    unit_us: u64,
 }
 
-impl Rhythm {
-    fn piece_us(&self) -> u64 {
-        match self.piece_us {
+impl Schedule {
+    fn unit_us(&self) -> u64 {
+        match self.unit_us {
             0 => GUESSED_US,
             known => known,
         }
@@ -88,26 +88,26 @@ impl Rhythm {
 #[derive(Debug)]
 pub struct Admission {
     pace: u64,
-    rhythms: [Rhythm; 4],
+    schedules: [Schedule; 4],
     /// Whether background work was scheduled since the last adjustment.
     worked: bool,
-    looked: MonoMs,
+    adjusted_at: MonoMs,
     answered: Durations,
     p99_us: Option<u64>,
     /// The average p99 latency without background work.
-    calm_us: u64,
+    baseline_p99_us: u64,
 }
 
 impl Default for Admission {
     fn default() -> Self {
         Self {
             pace: FULL,
-            rhythms: [Rhythm::default(); 4],
+            schedules: [Schedule::default(); 4],
             worked: false,
-            looked: MonoMs(0),
+            adjusted_at: MonoMs(0),
             answered: Durations::default(),
             p99_us: None,
-            calm_us: 0,
+            baseline_p99_us: 0,
         }
     }
 }
@@ -123,8 +123,8 @@ impl Admission {
         self.p99_us
     }
 
-    fn rhythm(&mut self, work: Work) -> &mut Rhythm {
-        let [exchange, answer, handoff, trees] = &mut self.rhythms;
+    fn schedule(&mut self, work: Work) -> &mut Schedule {
+        let [exchange, answer, handoff, trees] = &mut self.schedules;
         match work {
             Work::Exchange => exchange,
             Work::Answer => answer,
@@ -137,24 +137,24 @@ impl Admission {
     pub fn turn(&mut self, work: Work, now_us: u64) -> u64 {
         self.worked = true;
         let pace = self.pace;
-        let rhythm = self.rhythm(work);
+        let schedule = self.schedule(work);
         if pace == FULL {
-            rhythm.next_us = now_us;
+            schedule.next_us = now_us;
             return 0;
         }
-        let at = rhythm.next_us.clamp(now_us, now_us + WAIT_MAX_US);
-        rhythm.next_us = at + rhythm.piece_us() * 1_000 / pace;
+        let at = schedule.next_us.clamp(now_us, now_us + WAIT_MAX_US);
+        schedule.next_us = at + schedule.unit_us() * 1_000 / pace;
         at - now_us
     }
 
     /// Whether a unit of work would have to wait now.
     pub fn is_early(&mut self, work: Work, now_us: u64) -> bool {
-        self.pace < FULL && self.rhythm(work).next_us > now_us
+        self.pace < FULL && self.schedule(work).next_us > now_us
     }
 
     /// Records the duration of a unit of work, excluding its wait.
     pub fn took(&mut self, work: Work, us: u64) {
-        let piece = &mut self.rhythm(work).piece_us;
+        let piece = &mut self.schedule(work).unit_us;
         *piece = average(*piece, us);
     }
 
@@ -162,16 +162,16 @@ impl Admission {
     /// p99 target, and 0 disables throttling. The effective target is at least twice the p99
     /// without background work.
     pub fn look(&mut self, now: MonoMs, target_ms: u64, answered: &Durations) {
-        let (since, age) = (answered.since(&self.answered), now.0 - self.looked.0);
-        let few = (1..ENOUGH).contains(&since.count());
-        if age < LEAST_MS || few && age < MOST_MS {
+        let (since, age) = (answered.since(&self.answered), now.0 - self.adjusted_at.0);
+        let few = (1..SAMPLE_MIN).contains(&since.count());
+        if age < ADJUST_MIN_MS || few && age < ADJUST_MAX_MS {
             return;
         }
-        (self.looked, self.answered) = (now, answered.clone());
+        (self.adjusted_at, self.answered) = (now, answered.clone());
         self.p99_us = since.p99_us();
         let worked = std::mem::take(&mut self.worked);
         if let Some(p99) = self.p99_us.filter(|_| !worked) {
-            self.calm_us = average(self.calm_us, p99);
+            self.baseline_p99_us = average(self.baseline_p99_us, p99);
         }
         self.pace = match self.p99_us {
             Some(p99) if target_ms > 0 => self.next(worked, p99, target_ms * 1_000),
@@ -180,7 +180,7 @@ impl Admission {
     }
 
     fn next(&self, worked: bool, p99: u64, target: u64) -> u64 {
-        let target = target.max(2 * self.calm_us);
+        let target = target.max(2 * self.baseline_p99_us);
         let next = if !worked {
             FIRST
         } else if p99 > target {

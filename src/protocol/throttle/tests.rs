@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    fn chance(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -68,11 +68,12 @@ impl World {
         }
         let busy = self.lanes.iter().filter(|(_, works)| *works).count() as u64;
         let (a_second, alone, each) = self.load;
-        let requests = (a_second / 1_000) + u64::from(self.chance() % 1_000 < a_second % 1_000);
+        let requests =
+            (a_second / 1_000) + u64::from(self.next_random() % 1_000 < a_second % 1_000);
         for _ in 0..requests {
             let took = alone + each * busy;
             // Add up to 50 % of jitter. The p99 is close to that maximum.
-            let took = took + self.chance() % (took / 2 + 1);
+            let took = took + self.next_random() % (took / 2 + 1);
             self.answered.0[step_of(took)] += 1;
         }
         let now = MonoMs(self.now_us / 1_000);

@@ -43,7 +43,7 @@ pub(crate) async fn follow(worker: Rc<Worker>) {
     loop {
         let period = period_ms(&worker.node.config.load());
         sleep(Duration::from_millis(period)).await;
-        before = look(&worker, before).await;
+        before = run_barrier(&worker, before).await;
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn follow(worker: Rc<Worker>) {
 ///
 /// That time takes effect only when the next barrier succeeds with it as `before`. By then, old
 /// values that an owner sent just before it received a delete have arrived.
-async fn look(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
+async fn run_barrier(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     let node = &worker.node;
     let keyspace = &node.keyspace;
     let all_there = || keyspace.floors.all_there.load(Relaxed);
@@ -105,8 +105,8 @@ impl Barrier<'_> {
         let deadline = self.0.node.clock.now() + within;
         let here = self.has_reached(what, within).await;
         self.0.settle(&mut pass, deadline).await;
-        let mut told = pass.take_answers().into_iter();
-        here && told.all(|reply| reply.as_deref() == Some(YES))
+        let mut replies = pass.take_answers().into_iter();
+        here && replies.all(|reply| reply.as_deref() == Some(YES))
     }
 
     /// Answers [`rpc::REACHED`] for this node. Returns false on a timeout, since a peer may be
@@ -149,7 +149,7 @@ mod tests {
             .enable_time()
             .build()
             .expect("a runtime");
-        let ask = |before| runtime.block_on(look(&worker, before));
+        let ask = |before| runtime.block_on(run_barrier(&worker, before));
         assert_eq!(ask(None), None, "a member was recently unreachable");
         keyspace.floors.all_there.store(true, Relaxed);
         let first = ask(None);

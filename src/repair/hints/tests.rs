@@ -78,8 +78,8 @@ fn run_by<F: Future<Output = ()>>(clock: Clock, act: impl FnOnce(Rc<Worker>) -> 
     });
 }
 
-fn giver(worker: &Rc<Worker>) -> Giver {
-    Giver {
+fn driver(worker: &Rc<Worker>) -> HandoffDriver {
+    HandoffDriver {
         worker: Rc::clone(worker),
         repair: Repair::new(Rc::clone(worker)),
         sent: Vec::new(),
@@ -89,21 +89,21 @@ fn giver(worker: &Rc<Worker>) -> Giver {
 }
 
 /// Steps the driver until no delivery is in flight.
-async fn finish(giver: &mut Giver) {
-    giver.step().await;
-    while !giver.sent.is_empty() {
+async fn finish(driver: &mut HandoffDriver) {
+    driver.step().await;
+    while !driver.sent.is_empty() {
         yield_now().await;
-        giver.step().await;
+        driver.step().await;
     }
 }
 
 /// Publishes a routing table with one peer, in which `owners` own every partition.
-fn show(worker: &Worker, number: u64, owners: &[NodeIndex], reachable: bool) {
-    show_nodes(worker, number, owners, &[OTHER], reachable);
+fn set_view(worker: &Worker, number: u64, owners: &[NodeIndex], reachable: bool) {
+    set_view_with(worker, number, owners, &[OTHER], reachable);
 }
 
 /// Publishes such a routing table with the peers `others`.
-fn show_nodes(
+fn set_view_with(
     worker: &Worker,
     number: u64,
     owners: &[NodeIndex],
@@ -167,8 +167,8 @@ fn offer_nothing(partition: PartitionId) -> Vec<u8> {
 }
 
 /// Waits until this many pages are being sent.
-async fn told(repair: &Repair, pages: usize) {
-    while repair.telling.borrow().len() < pages {
+async fn wait_until_sending(repair: &Repair, pages: usize) {
+    while repair.sending_pages.borrow().len() < pages {
         yield_now().await;
     }
 }
@@ -180,7 +180,7 @@ fn sent(worker: &Worker) -> u64 {
 }
 
 /// Writes a key, and returns it as a [`MissedKey`].
-fn standing(worker: &Worker, key: &str, value: &[u8]) -> MissedKey {
+fn write_key(worker: &Worker, key: &str, value: &[u8]) -> MissedKey {
     set(worker, key, value);
     let Place { partition, token } = worker.node.keyspace.place(key.as_bytes());
     MissedKey {
@@ -219,9 +219,9 @@ fn acknowledge(worker: &Worker, committed: u64, refused: u64) {
 #[test]
 fn a_refused_write_between_records_does_not_fail_the_transfer() {
     run(|worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
-        let [a, b, other] = ["a", "b", "other"].map(|key| standing(&worker, key, b"v"));
+        let [a, b, other] = ["a", "b", "other"].map(|key| write_key(&worker, key, b"v"));
         let mut page = Sending::new(&worker, THERE);
         assert!(page.send(&a, true).await.is_some());
         let mut beside = Sending::new(&worker, THERE);
@@ -240,7 +240,7 @@ fn a_refused_write_between_records_does_not_fail_the_transfer() {
 fn an_unreadable_key_fails_the_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
         let answer = || repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
         assert!(answer().await.is_some(), "there is nothing to send");
@@ -255,7 +255,7 @@ fn an_unreadable_key_fails_the_page() {
 fn a_page_that_is_asked_for_again_is_not_sent_twice() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
@@ -266,7 +266,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
             tokio::select! {
                 biased;
                 _ = &mut first => panic!("the page is not acknowledged yet"),
-                () = told(&repair, 1) => {}
+                () = wait_until_sending(&repair, 1) => {}
             }
             let while_it_lasts = async {
                 for _ in 0..1_000 {
@@ -281,7 +281,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
             assert_eq!(sent(&worker), 1);
         }
         assert_eq!(second.await, None, "the offer is stale");
-        assert!(repair.telling.borrow().is_empty());
+        assert!(repair.sending_pages.borrow().is_empty());
     });
 }
 
@@ -291,7 +291,7 @@ fn a_page_that_is_asked_for_again_is_not_sent_twice() {
 fn a_claim_does_not_wait_for_a_throttled_page() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let body = offer_nothing(worker.node.keyspace.place(b"k").partition);
@@ -301,12 +301,12 @@ fn a_claim_does_not_wait_for_a_throttled_page() {
         tokio::select! {
             biased;
             _ = &mut first => panic!("the page is not acknowledged yet"),
-            () = told(&repair, 1) => {}
+            () = wait_until_sending(&repair, 1) => {}
         }
         tokio::select! {
             biased;
             _ = &mut claim => panic!("the claim's offer was refused"),
-            () = told(&repair, 2) => {}
+            () = wait_until_sending(&repair, 2) => {}
         }
         assert_eq!(sent(&worker), 2);
     });
@@ -318,13 +318,13 @@ fn a_claim_does_not_wait_for_a_throttled_page() {
 fn a_node_that_gives_a_partition_away_receives_no_records() {
     run(|worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         set(&worker, "k", b"v");
         let partition = worker.node.keyspace.place(b"k").partition;
         // A two-way sync of the same page may keep failing, and must not block this one.
         let page = (OTHER, partition, partition_sync::Place::FIRST, false);
-        repair.telling.borrow_mut().insert(page);
+        repair.sending_pages.borrow_mut().insert(page);
         let body = offer_nothing(partition);
         let answer = repair.answer_offer(OTHER, &body, rpc::GIVES, None, None);
         assert!(answer.await.is_some());
@@ -338,10 +338,10 @@ fn a_repeated_offer_waits_only_until_its_timeout() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
         let repair = Repair::new(Rc::clone(&worker));
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         let partition = worker.node.keyspace.place(b"k").partition;
         let page = (OTHER, partition, partition_sync::Place::FIRST, true);
-        repair.telling.borrow_mut().insert(page);
+        repair.sending_pages.borrow_mut().insert(page);
         let body = offer_nothing(partition);
         let answer = repair.answer_offer(OTHER, &body, rpc::URGENT, None, None);
         let answer = tokio::time::timeout(Duration::from_hours(1), answer).await;
@@ -352,11 +352,11 @@ fn a_repeated_offer_waits_only_until_its_timeout() {
 #[test]
 fn an_unreadable_missed_key_schedules_a_partition_sync() {
     run(|worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         worker.node.keyspace.spoil("k");
         miss(&worker, "k");
-        finish(&mut giver(&worker)).await;
+        finish(&mut driver(&worker)).await;
         let kept = worker.node.keyspace.handoff.kept();
         let kept = kept.get(&OTHER).copied().unwrap_or_default();
         assert_eq!((kept.missed_keys, kept.missed_partitions), (0, 1));
@@ -367,7 +367,7 @@ fn an_unreadable_missed_key_schedules_a_partition_sync() {
 #[test]
 fn a_missed_delete_is_sent_after_its_tombstone_is_collected() {
     run(|worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let keyspace = &worker.node.keyspace;
         let Place { partition, token } = keyspace.place(b"k");
@@ -392,23 +392,23 @@ fn a_missed_delete_is_sent_after_its_tombstone_is_collected() {
 fn missed_keys_leave_room_for_client_writes() {
     const RECORD_BYTES: usize = 512 << 10;
     run(|worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         for number in 0..16 {
             let key = format!("k{number}");
             set(&worker, &key, &vec![b'v'; RECORD_BYTES]);
             miss(&worker, &key);
         }
-        let mut giver = giver(&worker);
-        giver.step().await;
+        let mut driver = driver(&worker);
+        driver.step().await;
         for _ in 0..1_000 {
             yield_now().await;
         }
         let bytes = worker.plane.borrow().unacknowledged_bytes(THERE);
         let expected = RECORD_BYTES..6 * RECORD_BYTES;
         assert!(expected.contains(&bytes), "{bytes} bytes are in flight");
-        show(&worker, 2, &[NodeIndex::ME, THERE], false);
-        finish(&mut giver).await;
+        set_view(&worker, 2, &[NodeIndex::ME, THERE], false);
+        finish(&mut driver).await;
         assert!(!worker.node.keyspace.handoff.is_empty());
     });
 }
@@ -420,7 +420,7 @@ fn a_slow_peer_delays_no_other() {
     const KEYS: u64 = 8;
     run(|worker| async move {
         let owners = [NodeIndex::ME, THERE, BESIDE];
-        show_nodes(&worker, 1, &owners, &[OTHER, NodeId(3)], true);
+        set_view_with(&worker, 1, &owners, &[OTHER, NodeId(3)], true);
         worker.plane.borrow_mut().connected(THERE);
         worker.plane.borrow_mut().connected(BESIDE);
         for number in 0..KEYS {
@@ -429,7 +429,7 @@ fn a_slow_peer_delays_no_other() {
             miss(&worker, &key);
         }
         missed_by(&worker, BESIDE, "k0");
-        giver(&worker).step().await;
+        driver(&worker).step().await;
         while worker.plane.borrow().unacknowledged_bytes(BESIDE) == 0 {
             yield_now().await;
         }
@@ -442,10 +442,10 @@ fn a_slow_peer_delays_no_other() {
 fn a_batch_stops_when_the_peer_times_out() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], true);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], true);
         worker.plane.borrow_mut().connected(THERE);
         let value = vec![b'v'; 600 << 10];
-        let keys = ["a", "b", "c", "d"].map(|key| standing(&worker, key, &value));
+        let keys = ["a", "b", "c", "d"].map(|key| write_key(&worker, key, &value));
         assert!(send_current(&worker, OTHER, &keys).await.is_none());
         assert_eq!(sent(&worker), 2);
         assert!(worker.node.keyspace.handoff.is_empty());
@@ -457,15 +457,15 @@ fn a_batch_stops_when_the_peer_times_out() {
 #[test]
 fn a_sync_with_a_node_that_is_down_ends() {
     run(|worker| async move {
-        show(&worker, 1, &[NodeIndex::ME, THERE], false);
+        set_view(&worker, 1, &[NodeIndex::ME, THERE], false);
         miss(&worker, &"k".repeat(NOTED_KEY_MAX + 1));
-        let mut giver = giver(&worker);
-        giver.step().await;
-        giver.step().await;
+        let mut driver = driver(&worker);
+        driver.step().await;
+        driver.step().await;
         let handoff = &worker.node.keyspace.handoff;
         assert!(!handoff.is_empty(), "it may come back");
-        show(&worker, 2, &[NodeIndex::ME], false);
-        giver.step().await;
+        set_view(&worker, 2, &[NodeIndex::ME], false);
+        driver.step().await;
         assert!(handoff.is_empty());
     });
 }
@@ -497,12 +497,12 @@ fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
             drop(locked);
             assert!(keyspace.handoff.take(hint, stage));
         }
-        show(&worker, 2, &[NodeIndex::ME], true);
+        set_view(&worker, 2, &[NodeIndex::ME], true);
         let kept = || keyspace.handoff.metrics(Hlc(0)).0.count;
-        let mut giver = giver(&worker);
+        let mut driver = driver(&worker);
         let steps = async {
-            giver.step().await;
-            giver.step().await;
+            driver.step().await;
+            driver.step().await;
         };
         let disk = async {
             for _ in 0..1_000 {

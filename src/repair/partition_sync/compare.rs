@@ -19,7 +19,7 @@ const PAGES: usize = 8;
 
 impl Exchanger {
     /// Executes [`Effect::Look`](crate::protocol::partition_sync::Effect::Look).
-    pub(super) async fn look_first(
+    pub(super) async fn compare_trees(
         self: Rc<Self>,
         job: JobId,
         with: NodeId,
@@ -77,7 +77,7 @@ impl Exchanger {
             }
             let began = node.mono_us();
             let keyspace = &node.keyspace;
-            let mut hashing = go_on(PAGES, || keyspace.hash_page(partition, databases));
+            let mut hashing = hash_pages(PAGES, || keyspace.hash_page(partition, databases));
             if hashing == Hashing::Cold {
                 hashing = self.hash_cold(partition, databases, 1).await;
             }
@@ -105,14 +105,14 @@ impl Exchanger {
         let (engine, keyspace) = (Arc::clone(durable), Arc::clone(&node.keyspace));
         let job = move || {
             let page = || keyspace.hash_cold(partition, databases, &engine);
-            go_on(pages, page)
+            hash_pages(pages, page)
         };
         durable.run_blocking(job).await.unwrap_or(Hashing::Cold)
     }
 }
 
 /// Calls `step` up to `steps` times, while it has more to do.
-fn go_on(steps: usize, step: impl Fn() -> Hashing) -> Hashing {
+fn hash_pages(steps: usize, step: impl Fn() -> Hashing) -> Hashing {
     let mut all = (0..steps).map(|_| step());
     let end = all.find(|hashing| *hashing != Hashing::Going);
     end.unwrap_or(Hashing::Going)

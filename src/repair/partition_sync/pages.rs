@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Exchanger;
-use super::records::chosen;
+use super::records::keys_at;
 use crate::node::HeldPage;
 use crate::node::repair::throttle::Work;
 use crate::protocol::partition_sync::{
@@ -102,7 +102,8 @@ impl Exchanger {
                     // Adopt the peer's floor only from the start of a full scan. Skipped leaves
                     // were compared before the peer reported it.
                     let is_first = offer.from == Place::FIRST && leaves.is_none();
-                    self.heed((job, is_first), &mut answer, absence).await;
+                    self.apply_peer_floor((job, is_first), &mut answer, absence)
+                        .await;
                 }
                 let is_over = answer.wanted.is_empty() || self.machine.borrow().takes(job);
                 if is_over && let Some(page) = self.pages.borrow().get(&job) {
@@ -116,7 +117,12 @@ impl Exchanger {
 
     /// Drops the local records that the peer's floor proves dead, and removes them from the wanted
     /// list.
-    async fn heed(&self, (job, is_first): (JobId, bool), answer: &mut Answer, absence: Absence) {
+    async fn apply_peer_floor(
+        &self,
+        (job, is_first): (JobId, bool),
+        answer: &mut Answer,
+        absence: Absence,
+    ) {
         let Ok(floor) = rpc::decode_floor(&self.worker.node, &absence.floor) else {
             return;
         };
@@ -124,7 +130,7 @@ impl Exchanger {
             let pages = self.pages.borrow();
             let page = pages.get(&job);
             page.map(|page| {
-                let keys = chosen(&page.held, &absence.places);
+                let keys = keys_at(&page.held, &absence.places);
                 (page.partition, keys, page.lost)
             })
         };
@@ -132,11 +138,11 @@ impl Exchanger {
             return;
         };
         if is_first {
-            let told = (floor.clone(), lost);
-            self.told.borrow_mut().insert(job, told);
+            let peer_floor = (floor.clone(), lost);
+            self.peer_floors.borrow_mut().insert(job, peer_floor);
         }
-        let refuted = self.repair.refute(partition, keys, &floor).await;
-        answer.wanted.retain(|place| !refuted.contains(place));
+        let dead = self.repair.drop_dead(partition, keys, &floor).await;
+        answer.wanted.retain(|place| !dead.contains(place));
         if let Some(page) = self.pages.borrow_mut().get_mut(&job) {
             page.absent = absence.places;
         }
@@ -146,7 +152,7 @@ impl Exchanger {
         let page = self.pages.borrow_mut().remove(&job);
         let sent = match page {
             Some(page) => {
-                let keys = chosen(&page.held, &wanted);
+                let keys = keys_at(&page.held, &wanted);
                 let sent = self
                     .repair
                     .send_records(to, page.partition, keys, &page.absent)

@@ -17,17 +17,17 @@ use crate::protocol::partition_sync::{
     encode_answer, encode_reply,
 };
 use crate::repair::Repair;
-use crate::repair::sender::{LOADS, Sending};
+use crate::repair::sender::{LOAD_ATTEMPTS, Sending};
 use crate::replication::rpc;
 use crate::types::{Database, NodeId, PartitionId};
 use crate::version::Floor;
 use crate::worker::peer_wait::RPC_TIMEOUT;
 
 /// The records sent before yielding to clients, which takes 0.1 to 0.2 ms.
-const AT_ONCE: usize = 64;
+const RECORDS_PER_YIELD: usize = 64;
 
 /// The keys of a page at these places.
-pub(super) fn chosen(page: &HeldPage, places: &[Place]) -> Vec<(Place, Vec<u8>)> {
+pub(super) fn keys_at(page: &HeldPage, places: &[Place]) -> Vec<(Place, Vec<u8>)> {
     let keys = page.keys.iter();
     keys.filter(|(place, _)| places.binary_search(place).is_ok())
         .cloned()
@@ -46,20 +46,20 @@ fn is_held(held: &[Held], place: Place) -> bool {
 
 /// Identifies a page whose records are being sent: peer, partition, start and urgency. Urgency is
 /// included so that a claim does not wait for a throttled transfer of the same page.
-pub(crate) type Told = (NodeId, PartitionId, Place, bool);
+pub(crate) type PageId = (NodeId, PartitionId, Place, bool);
 
 /// A guard that marks a page as being sent.
-struct Telling<'w>(&'w RefCell<BTreeSet<Told>>, Told);
+struct SendingGuard<'w>(&'w RefCell<BTreeSet<PageId>>, PageId);
 
-impl<'w> Telling<'w> {
+impl<'w> SendingGuard<'w> {
     /// Returns `None` if the page is already being sent.
-    fn begin(all: &'w RefCell<BTreeSet<Told>>, page: Told) -> Option<Self> {
+    fn begin(all: &'w RefCell<BTreeSet<PageId>>, page: PageId) -> Option<Self> {
         let is_new = all.borrow_mut().insert(page);
         is_new.then(|| Self(all, page))
     }
 }
 
-impl Drop for Telling<'_> {
+impl Drop for SendingGuard<'_> {
     fn drop(&mut self) {
         self.0.borrow_mut().remove(&self.1);
     }
@@ -76,32 +76,32 @@ impl Repair {
 
     /// Drops the versions of `keys` that are dead according to the floor of a peer that has no
     /// record of them. Returns the locations that have no version left.
-    pub(super) async fn refute(
+    pub(super) async fn drop_dead(
         &self,
         partition: PartitionId,
         keys: Vec<(Place, Vec<u8>)>,
         floor: &Floor,
     ) -> BTreeSet<Place> {
-        let (mut refuted, mut left) = (BTreeSet::new(), BTreeSet::new());
+        let (mut dead, mut left) = (BTreeSet::new(), BTreeSet::new());
         if floor.is_empty() {
-            return refuted;
+            return dead;
         }
         let mut loaded = 0;
         for (number, (place, key)) in keys.iter().enumerate() {
             if number == loaded {
                 loaded += self.worker.node.load_ahead(named(&keys, number)).await;
             }
-            if self.is_refuted(partition, *place, key, floor).await {
-                refuted.insert(*place);
+            if self.drop_if_dead(partition, *place, key, floor).await {
+                dead.insert(*place);
             } else {
                 left.insert(*place);
             }
         }
         self.worker.want_fan_out();
-        &refuted - &left
+        &dead - &left
     }
 
-    async fn is_refuted(
+    async fn drop_if_dead(
         &self,
         partition: PartitionId,
         Place { database, token }: Place,
@@ -109,7 +109,7 @@ impl Repair {
         floor: &Floor,
     ) -> bool {
         let place = node::Place { partition, token };
-        for _ in 0..LOADS {
+        for _ in 0..LOAD_ATTEMPTS {
             {
                 let stage = &mut *self.worker.stage.borrow_mut();
                 let now = self.worker.node.clock.wall();
@@ -169,7 +169,7 @@ impl Repair {
             if number == loaded {
                 loaded += self.worker.node.load_ahead(named(&keys, number)).await;
             }
-            if number % AT_ONCE == AT_ONCE - 1 {
+            if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
                 self.worker.want_fan_out();
                 tokio::task::yield_now().await;
             }
@@ -196,15 +196,15 @@ impl Repair {
 
     /// Whether this page was already being sent. If so, first waits until that ends or the
     /// requester has timed out.
-    async fn is_told(&self, page: &Told) -> bool {
-        const LOOK: Duration = Duration::from_millis(10);
-        let is_told = || self.telling.borrow().contains(page);
-        let was_told = is_told();
+    async fn is_being_sent(&self, page: &PageId) -> bool {
+        const POLL: Duration = Duration::from_millis(10);
+        let is_being_sent = || self.sending_pages.borrow().contains(page);
+        let was_being_sent = is_being_sent();
         let deadline = self.worker.node.clock.now() + RPC_TIMEOUT;
-        while is_told() && self.worker.node.clock.now() < deadline {
-            sleep(LOOK).await;
+        while is_being_sent() && self.worker.node.clock.now() < deadline {
+            sleep(POLL).await;
         }
-        was_told
+        was_being_sent
     }
 
     /// Answers an offer, after sending the records that the peer lacks. The comparison is cheap and
@@ -226,11 +226,11 @@ impl Repair {
         if offer.partition.0 >= self.worker.node.keyspace.partition_count() {
             return None;
         }
-        let (is_urgent, tells) = (how == rpc::URGENT, how != rpc::GIVES);
+        let (is_urgent, sends_records) = (how == rpc::URGENT, how != rpc::GIVES);
         // A peer that times out repeats its offer. Do not send the same records in parallel. Once
         // the first transfer ends, this offer is stale, so fail it and let the peer make a new one.
-        let told = (peer, offer.partition, offer.from, is_urgent);
-        if tells && self.is_told(&told).await {
+        let page_id = (peer, offer.partition, offer.from, is_urgent);
+        if sends_records && self.is_being_sent(&page_id).await {
             return None;
         }
         let lost = self.worker.node.keyspace.floors.lost();
@@ -264,14 +264,14 @@ impl Repair {
         absent.retain(|place| !is_held(&theirs, *place));
         if let Some(known) = known {
             let known = rpc::decode_floor(&self.worker.node, known).ok()?;
-            let keys = chosen(&page, &absent);
-            let refuted = self.refute(offer.partition, keys, &known).await;
-            difference.send.retain(|place| !refuted.contains(place));
+            let keys = keys_at(&page, &absent);
+            let dead = self.drop_dead(offer.partition, keys, &known).await;
+            difference.send.retain(|place| !dead.contains(place));
         }
-        let keys = chosen(&page, &difference.send);
-        if tells && !keys.is_empty() {
+        let keys = keys_at(&page, &difference.send);
+        if sends_records && !keys.is_empty() {
             // Two offers may have been compared at the same time.
-            let _telling = Telling::begin(&self.telling, told)?;
+            let _guard = SendingGuard::begin(&self.sending_pages, page_id)?;
             if !is_urgent {
                 self.worker.node.turn(Work::Answer).await;
             }

@@ -83,7 +83,7 @@ fn clockwise(tokens: &[(u64, usize)], place: u64) -> Vec<usize> {
 }
 
 /// 100 nodes after joins and leaves at random.
-fn lived_in(partitions: u16) -> Layout {
+fn after_churn(partitions: u16) -> Layout {
     let all = equals(NODES as u128 + 40);
     let (mut members, mut others) = (all[..NODES].to_vec(), all[NODES..].to_vec());
     let mut layout = grown(&members, partitions, N as u8);
@@ -113,7 +113,7 @@ fn placed_partitions_are_the_most_even() {
     println!("| entries | load | random tokens | and equal partitions | placed partitions |");
     println!("|---|---|---|---|---|");
     for entries in [256u16, 1024] {
-        let (tokens, layout) = (tokens(entries.into()), lived_in(entries));
+        let (tokens, layout) = (tokens(entries.into()), after_churn(entries));
         assert_eq!(layout.members().len(), NODES);
         for (name, load) in [("even", even()), ("skewed", skewed())] {
             let first = efficiency(&load, |place| clockwise(&tokens, place));

@@ -21,7 +21,7 @@ const NOW: WallMs = WallMs(1);
 const SEEDS: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
+enum Bug {
     Nothing,
     /// A peer's floor is adopted without a comparison.
     FloorBeforeExchange,
@@ -43,9 +43,9 @@ enum Wrong {
     LogIsPunctual,
 }
 
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, many: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -107,9 +107,9 @@ struct Write {
 }
 
 struct World {
-    chance: Chance,
+    rng: Rng,
     /// The source of random logging delays.
-    lateness: Chance,
+    lateness: Rng,
     nodes: Vec<Node>,
     n: usize,
     w: usize,
@@ -117,7 +117,7 @@ struct World {
     frames: Vec<(usize, usize, Record)>,
     writes: Vec<Write>,
     superseded: BTreeSet<Dot>,
-    wrong: Wrong,
+    bug: Bug,
     /// The number of tombstones collected.
     forgotten: usize,
 }
@@ -138,7 +138,7 @@ fn values(record: &Record) -> Vec<Dot> {
 }
 
 impl World {
-    fn new(seed: u64, wrong: Wrong) -> Self {
+    fn new(seed: u64, bug: Bug) -> Self {
         let n = 3 + (seed % 3) as usize;
         let node = |at: usize| Node {
             actor: ActorIndex(at as u32),
@@ -157,8 +157,8 @@ impl World {
             hints: Vec::new(),
         };
         Self {
-            chance: Chance(seed),
-            lateness: Chance(!seed),
+            rng: Rng(seed),
+            lateness: Rng(!seed),
             nodes: (0..NODES).map(node).collect(),
             n,
             w: n / 2 + 1,
@@ -166,7 +166,7 @@ impl World {
             frames: Vec::new(),
             writes: Vec::new(),
             superseded: BTreeSet::new(),
-            wrong,
+            bug,
             forgotten: 0,
         }
     }
@@ -178,7 +178,7 @@ impl World {
     fn some_up(&mut self, owners: bool) -> Option<usize> {
         let there = |at: &usize| self.nodes[*at].up && self.nodes[*at].owner == owners;
         let all: Vec<usize> = (0..NODES).filter(there).collect();
-        let at = self.chance.below(all.len());
+        let at = self.rng.below(all.len());
         all.get(at).copied()
     }
 
@@ -190,7 +190,7 @@ impl World {
     /// The floor that a node sends with its records.
     fn floor_of(&self, node: usize) -> Floor {
         let node = &self.nodes[node];
-        if self.wrong == Wrong::FloorStaysBehind || node.lacks.is_some() {
+        if self.bug == Bug::FloorStaysBehind || node.lacks.is_some() {
             return Floor::default();
         }
         node.copy.floor.clone()
@@ -209,7 +209,7 @@ impl World {
 
     /// Runs a SET or DEL on the local copy of `by`, which need not be an owner.
     fn write(&mut self, by: usize) {
-        let (key, delete) = (self.chance.below(KEYS), self.chance.below(2) == 0);
+        let (key, delete) = (self.rng.below(KEYS), self.rng.below(2) == 0);
         let node = &mut self.nodes[by];
         node.clock.0 += 1;
         let record = &mut node.copy.records[key];
@@ -237,7 +237,7 @@ impl World {
             if to == by {
                 continue;
             }
-            match self.chance.below(6) {
+            match self.rng.below(6) {
                 0 => {}
                 1 => self.frames.push((to, key, record.clone())),
                 _ if self.nodes[to].up => {
@@ -276,7 +276,7 @@ impl World {
     }
 
     fn deliver_hint(&mut self, from: usize) {
-        let at = self.chance.below(self.nodes[from].hints.len());
+        let at = self.rng.below(self.nodes[from].hints.len());
         let Some((key, record, given)) = self.nodes[from].hints.get(at).cloned() else {
             return;
         };
@@ -301,7 +301,7 @@ impl World {
     }
 
     /// Syncs the partition to a new or rebuilding owner, which also adopts the peer's floor.
-    fn regain(&mut self, by: usize, with: usize) {
+    fn rebuild_from(&mut self, by: usize, with: usize) {
         self.exchange(by, with);
         if self.nodes[with].lacks.is_some() {
             return;
@@ -309,7 +309,7 @@ impl World {
         let known = self.floor_of(with);
         let Node { copy, lacks, .. } = &mut self.nodes[by];
         (0..KEYS).for_each(|key| copy.log(key));
-        if self.wrong != Wrong::FloorComesLater {
+        if self.bug != Bug::FloorComesLater {
             copy.floor.join(&known);
             copy.kept.join(&known);
         }
@@ -340,7 +340,7 @@ impl World {
     /// Reads N − W + 1 authoritative owners, which overlap every write quorum, and checks the
     /// result.
     fn read(&mut self, first: usize) -> Result<(), String> {
-        let key = self.chance.below(KEYS);
+        let key = self.rng.below(KEYS);
         let owners = self.owners().into_iter();
         let is_whole = |at: &usize| self.nodes[*at].up && self.nodes[*at].lacks.is_none();
         let mut asked: Vec<usize> = owners.filter(is_whole).collect();
@@ -358,7 +358,7 @@ impl World {
             floor.join(&known);
         }
         let shown = values(&merged);
-        self.judge_shown(key, &shown, |write| write.strictly)
+        self.check_visible(key, &shown, |write| write.strictly)
     }
 
     fn begin_to_compare(&mut self, by: usize, with: usize) {
@@ -367,28 +367,28 @@ impl World {
             return;
         }
         let mut floor = other.copy.floor.clone();
-        if !other.dropped || self.wrong == Wrong::DroppedAreKnown {
+        if !other.dropped || self.bug == Bug::DroppedAreKnown {
             floor.raise(other.actor, other.ended[0]);
         }
-        if self.wrong == Wrong::ScalarFloor {
+        if self.bug == Bug::ScalarFloor {
             let last = floor.iter().map(|(_, hlc)| hlc).max().unwrap_or_default();
             (0..self.actors).for_each(|actor| floor.raise(ActorIndex(actor), last));
         }
-        let life = other.actor;
+        let peer_actor = other.actor;
         let node = &mut self.nodes[by];
         node.rising.told(id(with), Floors::from([(P, floor)]));
-        if self.wrong == Wrong::FloorBeforeExchange {
+        if self.bug == Bug::FloorBeforeExchange {
             node.rising.compared(id(with), &[P]);
         }
-        node.comparing.push((with, life));
+        node.comparing.push((with, peer_actor));
     }
 
     fn end_comparing(&mut self, by: usize) {
-        let Some((with, life)) = self.nodes[by].comparing.pop() else {
+        let Some((with, peer_actor)) = self.nodes[by].comparing.pop() else {
             return;
         };
         let other = &self.nodes[with];
-        if other.up && other.owner && other.actor == life && other.lacks.is_none() {
+        if other.up && other.owner && other.actor == peer_actor && other.lacks.is_none() {
             self.exchange(by, with);
             self.nodes[by].rising.compared(id(with), &[P]);
         }
@@ -403,12 +403,12 @@ impl World {
 
     fn period(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if !node.settled && self.wrong != Wrong::LogIsPunctual {
+        if !node.settled && self.bug != Bug::LogIsPunctual {
             return;
         }
         node.settled = false;
         let mut own = Floors::new();
-        if !node.dropped || self.wrong == Wrong::DroppedAreKnown {
+        if !node.dropped || self.bug == Bug::DroppedAreKnown {
             own.insert(P, [(node.actor, node.clock)].into_iter().collect());
         }
         let due = node.rising.period(&own);
@@ -431,9 +431,9 @@ impl World {
                 !self.nodes[*other].up
                     || live(&self.nodes[*other].copy.records[key]) == live(record)
             };
-            let goes = match self.wrong {
-                Wrong::ForgetsByAge => record.is_dead(NOW) && last + 30 < node.clock.0,
-                Wrong::ForgetsTheSame => record.is_dead(NOW) && owners.iter().all(same),
+            let goes = match self.bug {
+                Bug::ForgetsByAge => record.is_dead(NOW) && last + 30 < node.clock.0,
+                Bug::ForgetsTheSame => record.is_dead(NOW) && owners.iter().all(same),
                 _ => record.is_forgettable(&node.copy.floor, false, NOW),
             };
             if goes && !record.is_empty() {
@@ -443,7 +443,7 @@ impl World {
         }
     }
 
-    fn new_life(&mut self, at: usize) {
+    fn new_incarnation(&mut self, at: usize) {
         self.actors += 1;
         let node = &mut self.nodes[at];
         node.actor = ActorIndex(self.actors - 1);
@@ -459,13 +459,13 @@ impl World {
         if node.owner && !node.dropped {
             // The previous incarnation's writes are logged up to this time.
             floor.raise(node.actor, node.told);
-            if self.wrong == Wrong::LogIsPunctual {
+            if self.bug == Bug::LogIsPunctual {
                 floor.raise(node.actor, Hlc(node.clock.0.saturating_sub(2)));
             }
         }
         node.copy.records = node.copy.logged.clone();
         (node.copy.floor, node.copy.kept) = (floor.clone(), floor);
-        self.new_life(at);
+        self.new_incarnation(at);
     }
 
     /// Wipes a node's disk or restores an old copy of it. Other nodes hold all that it
@@ -475,7 +475,7 @@ impl World {
         if !all_whole || !self.nodes[at].owner || !self.nodes[at].hints.is_empty() {
             return;
         }
-        let is_old = self.chance.below(2) == 0;
+        let is_old = self.rng.below(2) == 0;
         let node = &mut self.nodes[at];
         let today = node.copy.floor.clone();
         node.copy = Copy::default();
@@ -483,13 +483,13 @@ impl World {
             node.copy = copy;
             node.copy.floor = node.copy.kept.clone();
             node.copy.floor.raise(actor, until);
-            if self.wrong == Wrong::OldDiskKeepsFloor {
+            if self.bug == Bug::OldDiskKeepsFloor {
                 node.copy.floor = today;
             }
             node.copy.kept = node.copy.floor.clone();
         }
         node.lacks = Some(Vec::new());
-        self.new_life(at);
+        self.new_incarnation(at);
     }
 
     /// An owner gives its place to another node.
@@ -503,7 +503,7 @@ impl World {
             return;
         }
         for with in whole.into_iter().chain([old]) {
-            self.regain(new, with);
+            self.rebuild_from(new, with);
         }
         self.nodes[new].owner = true;
         let node = &mut self.nodes[old];
@@ -523,7 +523,7 @@ impl World {
             }
         }
         let other = self.some_up(true).filter(|other| *other != at);
-        match self.chance.below(60) {
+        match self.rng.below(60) {
             0..5 => self.write(at),
             5 => {
                 if let Some(fallback) = self.some_up(false) {
@@ -532,7 +532,7 @@ impl World {
             }
             6..9 => self.deliver_late(),
             9..13 => {
-                let from = self.chance.below(NODES);
+                let from = self.rng.below(NODES);
                 if self.nodes[from].up {
                     self.deliver_hint(from);
                 }
@@ -547,10 +547,10 @@ impl World {
             45..54 => self.all_up(Self::forget),
             54..56 => {
                 if let Some(other) = other {
-                    self.regain(at, other);
+                    self.rebuild_from(at, other);
                 }
             }
-            _ => self.strike(at),
+            _ => self.inject_fault(at),
         }
     }
 
@@ -565,21 +565,21 @@ impl World {
 
     /// Delivers a delayed frame, which may arrive again later.
     fn deliver_late(&mut self) {
-        let place = self.chance.below(self.frames.len());
+        let place = self.rng.below(self.frames.len());
         let Some((to, key, record)) = self.frames.get(place).cloned() else {
             return;
         };
         if self.nodes[to].up && self.nodes[to].owner {
             self.take(to, key, record, Floor::NONE);
         }
-        if self.chance.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             self.frames.swap_remove(place);
         }
     }
 
     /// Injects a random fault or ownership change.
-    fn strike(&mut self, at: usize) {
-        match self.chance.below(5) {
+    fn inject_fault(&mut self, at: usize) {
+        match self.rng.below(5) {
             0 => {
                 let up = self
                     .owners()
@@ -592,7 +592,7 @@ impl World {
                 if let Some(away) = (0..NODES).find(|at| !self.nodes[*at].up) {
                     // The node resumes after a pause, or restarts after a crash.
                     self.nodes[away].up = true;
-                    if self.chance.below(2) == 0 {
+                    if self.rng.below(2) == 0 {
                         self.start(away);
                     }
                 }
@@ -613,7 +613,7 @@ impl World {
     }
 
     /// Checks that replicas consider only superseded writes dead.
-    fn check_claims(&self) -> Result<(), String> {
+    fn check_dead_writes(&self) -> Result<(), String> {
         for (at, node) in self.nodes.iter().enumerate() {
             for write in &self.writes {
                 let record = &node.copy.records[write.key];
@@ -638,8 +638,8 @@ impl World {
             if let Some(at) = self.some_up(true) {
                 self.read(at)?;
             }
-            if self.wrong == Wrong::Nothing && step % 8 == 0 {
-                self.check_claims()?;
+            if self.bug == Bug::Nothing && step % 8 == 0 {
+                self.check_dead_writes()?;
             }
         }
         self.nodes.iter_mut().for_each(|node| node.up = true);
@@ -661,12 +661,12 @@ impl World {
                 }
             }
         }
-        self.judge(&owners)
+        self.check_final_state(&owners)
     }
 
     /// Checks the writes that `counts` selects. Each must be visible unless another write saw it,
     /// and the writes that it saw must not be visible.
-    fn judge_shown(
+    fn check_visible(
         &self,
         key: usize,
         shown: &[Dot],
@@ -687,7 +687,7 @@ impl World {
         Ok(())
     }
 
-    fn judge(&self, owners: &[usize]) -> Result<(), String> {
+    fn check_final_state(&self, owners: &[usize]) -> Result<(), String> {
         let shown = |at: usize, key: usize| values(&self.nodes[at].copy.records[key]);
         for key in 0..KEYS {
             let first = shown(owners[0], key);
@@ -696,7 +696,7 @@ impl World {
                     return Err(format!("owners {} and {at} differ", owners[0]));
                 }
             }
-            self.judge_shown(key, &first, |write| write.acknowledged)?;
+            self.check_visible(key, &first, |write| write.acknowledged)?;
         }
         Ok(())
     }
@@ -706,7 +706,7 @@ impl World {
 fn nothing_is_lost_nothing_comes_back_and_owners_agree() {
     let mut forgotten = 0;
     for seed in 0..SEEDS {
-        let mut world = World::new(seed, Wrong::Nothing);
+        let mut world = World::new(seed, Bug::Nothing);
         assert_eq!(world.run(), Ok(()), "seed {seed}");
         forgotten += world.forgotten;
     }
@@ -718,25 +718,25 @@ fn nothing_is_lost_nothing_comes_back_and_owners_agree() {
 }
 
 /// Each injected bug, with a seed that once caught it. The search starts at that seed.
-const CAUGHT: [(Wrong, u64); 9] = [
-    (Wrong::FloorBeforeExchange, 41),
-    (Wrong::ScalarFloor, 0),
-    (Wrong::ForgetsByAge, 2),
-    (Wrong::ForgetsTheSame, 15),
-    (Wrong::OldDiskKeepsFloor, 183),
-    (Wrong::FloorStaysBehind, 5),
-    (Wrong::DroppedAreKnown, 3_162),
-    (Wrong::FloorComesLater, 472),
-    (Wrong::LogIsPunctual, 0),
+const CAUGHT: [(Bug, u64); 9] = [
+    (Bug::FloorBeforeExchange, 41),
+    (Bug::ScalarFloor, 0),
+    (Bug::ForgetsByAge, 2),
+    (Bug::ForgetsTheSame, 15),
+    (Bug::OldDiskKeepsFloor, 183),
+    (Bug::FloorStaysBehind, 5),
+    (Bug::DroppedAreKnown, 3_162),
+    (Bug::FloorComesLater, 472),
+    (Bug::LogIsPunctual, 0),
 ];
 
 #[test]
 fn the_model_catches_injected_bugs() {
-    for (wrong, first) in CAUGHT {
+    for (bug, first) in CAUGHT {
         let mut seeds = first..first + 20 * SEEDS;
-        let caught = seeds.find(|seed| World::new(*seed, wrong).run().is_err());
-        println!("{wrong:?}: {caught:?}");
-        assert!(caught.is_some(), "{wrong:?} went unnoticed");
+        let caught = seeds.find(|seed| World::new(*seed, bug).run().is_err());
+        println!("{bug:?}: {caught:?}");
+        assert!(caught.is_some(), "{bug:?} went unnoticed");
     }
 }
 

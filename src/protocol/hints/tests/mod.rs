@@ -67,7 +67,7 @@ fn member(hlc: u64) -> Bytes {
 }
 
 /// The record that an empty replica has after merging `hint`.
-fn whole(hint: &Hint) -> Record {
+fn as_record(hint: &Hint) -> Record {
     if hint.is_delta {
         Delta::decode(&hint.record).unwrap().record()
     } else {

@@ -215,7 +215,7 @@ impl World {
             return;
         }
         let here = self.replicas.entry((sent.to, key_number(&sent.hint.key)));
-        let record = whole(&sent.hint);
+        let record = as_record(&sent.hint);
         here.or_default()
             .merge_into(Floor::NONE, record, Floor::NONE);
         sent.has_arrived = true;
@@ -261,16 +261,16 @@ impl World {
             let place = (partition(promise.key), Database(0), Token(77));
             let key = Bytes::from_static(KEYS[promise.key].as_bytes());
             let held = self.book.get(promise.owner, place, &key);
-            if held.is_some_and(|hint| contains(&whole(hint), promise.dot)) {
+            if held.is_some_and(|hint| contains(&as_record(hint), promise.dot)) {
                 continue;
             }
             let is_same = promise.layout == self.owners.layout();
-            let owed_to = if is_same && self.owners.owns(promise.owner, place.0) {
+            let recipients = if is_same && self.owners.owns(promise.owner, place.0) {
                 &[promise.owner][..]
             } else {
                 self.owners.of(place.0)
             };
-            for node in owed_to {
+            for node in recipients {
                 let replica = self.replicas.get(&(*node, promise.key));
                 if !replica.is_some_and(|record| contains(record, promise.dot)) {
                     return Err(format!(

@@ -357,7 +357,7 @@ fn log_size_is_proportional_to_the_deltas() {
     let [Effect::Deliver { hint: all, .. }] = start.as_slice() else {
         panic!("one hint: {start:?}");
     };
-    let record = whole(all);
+    let record = as_record(all);
     assert_eq!(record.dots().count(), 5_000);
     // Replay tolerates reordered and repeated entries.
     log.extend(log.clone().into_iter().rev());

@@ -156,21 +156,21 @@ impl World {
     fn change(&mut self, owners: Owners) {
         let before = std::mem::replace(&mut self.owners, owners.clone());
         // A node that gets a partition back is brought up to date by its transfer.
-        let strays = self
+        let orphans = self
             .lacks
             .extract_if(.., |(node, number), _| {
                 !owners.owns(*node, place(*number).0)
             })
             .collect::<Vec<_>>();
-        for ((node, number), write) in strays {
+        for ((node, number), write) in orphans {
             let partition = place(number).0;
             if self.has.get(&(node, number)) >= Some(&write) {
                 continue; // rebalancing passes the write on
             }
             // Rebalancing transfers the coordinator's copy only if it was an owner.
             if !before.owns(self.me, partition) {
-                for heir in owners.of(partition) {
-                    let lacks = self.lacks.entry((*heir, number)).or_default();
+                for new_owner in owners.of(partition) {
+                    let lacks = self.lacks.entry((*new_owner, number)).or_default();
                     *lacks = write.max(*lacks);
                 }
             }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::missed_keys::queue::{NoteQueue, Standing};
+use crate::protocol::missed_keys::queue::{NoteQueue, NoteState};
 
 #[test]
 fn a_million_notes_fit_their_accounted_size() {
@@ -26,7 +26,7 @@ fn a_million_notes_fit_their_accounted_size() {
     assert_eq!(queue.forget(999_999), 999_999);
     assert!(queue.allocated() < 12 << 20, "empty blocks are freed");
     let last = queue.find(place(999_999), key(999_999).as_bytes());
-    assert_eq!(last, Some(Standing::Waiting));
+    assert_eq!(last, Some(NoteState::Waiting));
     queue.forget(1_000_000);
     assert_eq!((queue.bytes(), queue.allocated()), (0, 0));
 }
@@ -113,9 +113,9 @@ proptest! {
             for number in 0..12 {
                 let last = plain.notes.iter().rev().find(|note| note.1 == number);
                 let expected = last.map(|note| if note.0 > plain.unsent_from {
-                    Standing::Waiting
+                    NoteState::Waiting
                 } else {
-                    Standing::Sent
+                    NoteState::Sent
                 });
                 prop_assert_eq!(queue.find(place(number), &long_name(number)), expected);
             }

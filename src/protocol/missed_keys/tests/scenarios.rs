@@ -250,10 +250,10 @@ fn notes_are_dropped_when_their_owner_loses_the_partition() {
 /// A coordinator that is not an owner may hold the last copy of an acknowledged write.
 #[test]
 fn key_notes_of_a_fallback_pass_to_the_current_owners() {
-    let (stand_in, d) = (NodeId(8), NodeId(9));
+    let (fallback, d) = (NodeId(8), NodeId(9));
     let change = |lists: [Vec<NodeId>; 4]| Input::OwnersChanged {
         owners: Owners::new(2, lists),
-        me: stand_in,
+        me: fallback,
     };
     let mut list = list();
     let mut log = note(&mut list, C, 5);

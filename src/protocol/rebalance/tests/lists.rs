@@ -129,8 +129,8 @@ fn a_single_node_adds_a_second_step_by_step() {
         synced: two.id(),
         ..ready
     };
-    let said = known.step(Input::Settled(2));
-    assert_eq!(said, [Effect::Say(ready)]);
+    let announced = known.step(Input::Settled(2));
+    assert_eq!(announced, [Effect::Say(ready)]);
     assert_eq!(
         known.step(Input::Looked),
         [Effect::Publish, Effect::Say(both)]

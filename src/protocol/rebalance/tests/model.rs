@@ -18,9 +18,9 @@ const W: usize = 2;
 /// The number of partitions that get writes. The others would behave alike.
 const WRITTEN: u64 = 6;
 
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, many: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -53,7 +53,7 @@ struct Node {
     machine: Transition,
     layouts: BTreeMap<u64, Arc<Layout>>,
     /// Each member's latest announcement, with its timestamp.
-    said: BTreeMap<NodeId, (u64, Progress)>,
+    announced: BTreeMap<NodeId, (u64, Progress)>,
     view: View,
     settling: Vec<(u64, u64)>,
     exchanges: Vec<Exchange>,
@@ -70,7 +70,7 @@ struct Write {
     /// The numbers of the coordinator's routing table and of its newest layout.
     view: (u64, u64),
     quorums: Vec<Vec<NodeId>>,
-    on_its_way: Vec<NodeId>,
+    in_flight: Vec<NodeId>,
     has: BTreeSet<NodeId>,
     /// Its coordinator's process has ended.
     forgotten: bool,
@@ -80,7 +80,7 @@ struct Cluster {
     nodes: Vec<Node>,
     writes: Vec<Write>,
     acknowledged: BTreeMap<PartitionId, BTreeSet<u64>>,
-    chance: Chance,
+    rng: Rng,
     stamps: u64,
     fault: Fault,
     changes: u64,
@@ -90,8 +90,14 @@ struct Cluster {
 
 impl Node {
     fn world(&self) -> (Vec<Arc<Layout>>, BTreeMap<NodeId, Progress>) {
-        let said = self.said.iter().map(|(node, (_, said))| (*node, *said));
-        (self.layouts.values().cloned().collect(), said.collect())
+        let announced = self
+            .announced
+            .iter()
+            .map(|(node, (_, announced))| (*node, *announced));
+        (
+            self.layouts.values().cloned().collect(),
+            announced.collect(),
+        )
     }
 
     fn learn(&mut self, layouts: &BTreeMap<u64, Arc<Layout>>) {
@@ -118,7 +124,7 @@ impl Cluster {
             id: NodeId(number),
             machine: Transition::faulty(NodeId(number), fault),
             layouts: BTreeMap::from([(1, Arc::clone(&first))]),
-            said: BTreeMap::new(),
+            announced: BTreeMap::new(),
             view: View::default(),
             settling: Vec::new(),
             exchanges: Vec::new(),
@@ -130,7 +136,7 @@ impl Cluster {
             nodes: (1..=NODES).map(node).collect(),
             writes: Vec::new(),
             acknowledged: BTreeMap::new(),
-            chance: Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
+            rng: Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
             stamps: 0,
             fault,
             changes: 0,
@@ -194,7 +200,7 @@ impl Cluster {
                 Effect::Say(progress) => {
                     self.stamps += 1;
                     let node = &mut self.nodes[at];
-                    node.said.insert(node.id, (self.stamps, progress));
+                    node.announced.insert(node.id, (self.stamps, progress));
                 }
                 Effect::TakeBack(_) => panic!("nobody is removed here"),
             }
@@ -202,16 +208,16 @@ impl Cluster {
     }
 
     fn gossip(&mut self, from: usize, to: usize) {
-        let (layouts, said) = (
+        let (layouts, announced) = (
             self.nodes[from].layouts.clone(),
-            self.nodes[from].said.clone(),
+            self.nodes[from].announced.clone(),
         );
         let node = &mut self.nodes[to];
         node.learn(&layouts);
-        for (id, said) in said {
-            let known = node.said.entry(id).or_insert(said);
-            if said.0 > known.0 {
-                *known = said;
+        for (id, announced) in announced {
+            let known = node.announced.entry(id).or_insert(announced);
+            if announced.0 > known.0 {
+                *known = announced;
             }
         }
         self.step(to, Input::Looked);
@@ -219,7 +225,7 @@ impl Cluster {
 
     /// An owner coordinates a write by its routing table.
     fn write(&mut self, at: usize) {
-        let partition = PartitionId(self.chance.below(WRITTEN as usize) as u16);
+        let partition = PartitionId(self.rng.below(WRITTEN as usize) as u16);
         let node = &mut self.nodes[at];
         let view = &node.view;
         let owners = |layout: &Arc<Layout>| layout.owners(partition).collect::<Vec<_>>();
@@ -237,7 +243,7 @@ impl Cluster {
             partition,
             view: (view.number, newest),
             quorums,
-            on_its_way: all.iter().copied().filter(|to| *to != node.id).collect(),
+            in_flight: all.iter().copied().filter(|to| *to != node.id).collect(),
             has: BTreeSet::from([node.id]),
             forgotten: false,
         });
@@ -245,19 +251,19 @@ impl Cluster {
 
     /// Delivers or loses one copy of a write.
     fn deliver(&mut self) {
-        let place = self.chance.below(self.writes.len());
+        let place = self.rng.below(self.writes.len());
         let Some(write) = self.writes.get_mut(place) else {
             return;
         };
-        let to = self.chance.below(write.on_its_way.len());
-        if write.on_its_way.is_empty() {
+        let to = self.rng.below(write.in_flight.len());
+        if write.in_flight.is_empty() {
             self.writes.swap_remove(place);
             return;
         }
-        let to = write.on_its_way.swap_remove(to);
+        let to = write.in_flight.swap_remove(to);
         let node = self.nodes.iter_mut().find(|node| node.id == to).unwrap();
         let takes = node.up && !node.is_full && write.view.1 >= node.view.least;
-        if !takes || self.chance.below(12) == 0 {
+        if !takes || self.rng.below(12) == 0 {
             return;
         }
         node.holds
@@ -280,13 +286,13 @@ impl Cluster {
 
     /// Reads R owners, and returns an error message if they all lack an acknowledged write.
     fn read(&mut self, at: usize) -> Option<String> {
-        let partition = PartitionId(self.chance.below(WRITTEN as usize) as u16);
+        let partition = PartitionId(self.rng.below(WRITTEN as usize) as u16);
         let by = self.nodes[at].view.reads.clone()?;
         by.member(self.nodes[at].id)?;
         let mut owners: Vec<NodeId> = by.owners(partition).collect();
         let r = 2.min(owners.len());
         while owners.len() > r {
-            let gone = self.chance.below(owners.len());
+            let gone = self.rng.below(owners.len());
             owners.swap_remove(gone);
         }
         let asked = self.nodes.iter().filter(|node| owners.contains(&node.id));
@@ -314,10 +320,7 @@ impl Cluster {
         };
         let id = self.nodes[at].id;
         let open = |write: &Write| {
-            write.by == id
-                && !write.forgotten
-                && write.view.0 < view
-                && !write.on_its_way.is_empty()
+            write.by == id && !write.forgotten && write.view.0 < view && !write.in_flight.is_empty()
         };
         if !self.writes.iter().any(open) {
             self.nodes[at].settling.remove(0);
@@ -333,7 +336,7 @@ impl Cluster {
         }
         let count = self.nodes[at].exchanges.len();
         if count > 0 {
-            let place = self.chance.below(count);
+            let place = self.rng.below(count);
             self.end_exchange(at, place);
         }
     }
@@ -376,7 +379,7 @@ impl Cluster {
             return;
         }
         let mut members: BTreeSet<u128> = newest.members().iter().map(|m| m.id.0).collect();
-        let one = 1 + self.chance.below(NODES as usize) as u128;
+        let one = 1 + self.rng.below(NODES as usize) as u128;
         if !members.remove(&one) {
             members.insert(one);
         }
@@ -391,7 +394,7 @@ impl Cluster {
         self.step(at, Input::Looked);
     }
 
-    fn start_anew(&mut self, at: usize) {
+    fn restart(&mut self, at: usize) {
         let (id, fault) = (self.nodes[at].id, self.fault);
         for write in self.writes.iter_mut().filter(|write| write.by == id) {
             write.forgotten = true;
@@ -405,17 +408,17 @@ impl Cluster {
     }
 
     /// Runs one random event, and returns any violation.
-    fn happen(&mut self, calm: bool) -> Option<String> {
-        let at = self.chance.below(self.nodes.len());
+    fn random_event(&mut self, calm: bool) -> Option<String> {
+        let at = self.rng.below(self.nodes.len());
         if !self.nodes[at].up {
-            if calm || self.chance.below(8) == 0 {
-                self.start_anew(at);
+            if calm || self.rng.below(8) == 0 {
+                self.restart(at);
             }
             return None;
         }
-        match self.chance.below(if calm { 60 } else { 100 }) {
+        match self.rng.below(if calm { 60 } else { 100 }) {
             0..14 => {
-                let from = self.chance.below(self.nodes.len());
+                let from = self.rng.below(self.nodes.len());
                 if self.nodes[from].up && from != at {
                     self.gossip(from, at);
                 }
@@ -426,7 +429,7 @@ impl Cluster {
             60..78 => self.write(at),
             78..96 => return self.read(at),
             96..98 => self.commit(at),
-            98 => self.start_anew(at),
+            98 => self.restart(at),
             _ => self.nodes[at].up = false,
         }
         None
@@ -462,7 +465,7 @@ fn run(seed: u64, fault: Fault, fills_disks: bool) -> (Option<String>, u64) {
                 node.is_full = place == full;
             }
         }
-        if let Some(wrong) = cluster.happen(false) {
+        if let Some(wrong) = cluster.random_event(false) {
             return (Some(wrong), cluster.changes);
         }
     }
@@ -471,7 +474,7 @@ fn run(seed: u64, fault: Fault, fills_disks: bool) -> (Option<String>, u64) {
         if cluster.is_done() {
             return (None, cluster.changes);
         }
-        cluster.happen(true);
+        cluster.random_event(true);
     }
     (Some("the change never ends".to_owned()), cluster.changes)
 }

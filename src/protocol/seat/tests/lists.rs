@@ -32,7 +32,7 @@ fn layout(partitions: u16, nodes: u8, n: u8, w: u8) -> Input {
     }
 }
 
-fn heard(from: u8, message: Message) -> Input {
+fn received(from: u8, message: Message) -> Input {
     Input::Received {
         from: node(from),
         message,
@@ -46,7 +46,7 @@ fn claim(hlc: u64) -> Message {
     }
 }
 
-fn give(hlc: u64, served: bool) -> Message {
+fn yield_message(hlc: u64, served: bool) -> Message {
     Message::Yield {
         hlc: Hlc(hlc),
         partitions: one(),
@@ -94,7 +94,7 @@ fn elsewhere(by: u8) -> Standing {
 fn seat_of_three() -> Seats {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
-    step(&mut seats, 0, 11, heard(2, give(10, true)));
+    step(&mut seats, 0, 11, received(2, yield_message(10, true)));
     step(&mut seats, 0, 12, exchanged(10, 2));
     assert_eq!(
         seats.standing(P),
@@ -120,17 +120,20 @@ fn the_first_owner_is_seated_after_claim_yield_and_sync() {
     assert_eq!(effects, asked);
     // It does not know the serving node, so it names the next owner that has not yielded.
     assert_eq!(seats.standing(P), elsewhere(2));
-    let effects = step(&mut seats, 1, 11, heard(2, give(10, false)));
+    let effects = step(&mut seats, 1, 11, received(2, yield_message(10, false)));
     assert_eq!(effects, [Effect::Publish, exchange(10, &[2])]);
     assert_eq!(seats.standing(P), elsewhere(3));
-    let effects = step(&mut seats, 2, 12, heard(3, give(10, true)));
+    let effects = step(&mut seats, 2, 12, received(3, yield_message(10, true)));
     assert_eq!(effects, [Effect::Publish, exchange(10, &[3])]);
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
     let effects = step(&mut seats, 3, 13, exchanged(10, 3));
     assert_eq!(effects, [Effect::Publish, seated()]);
     assert_eq!(seats.deadline(), None);
     // A message or an exchange that comes twice changes nothing.
-    assert_eq!(step(&mut seats, 4, 14, heard(3, give(10, true))), []);
+    assert_eq!(
+        step(&mut seats, 4, 14, received(3, yield_message(10, true))),
+        []
+    );
     assert_eq!(step(&mut seats, 4, 15, exchanged(10, 3)), []);
 }
 
@@ -154,7 +157,7 @@ fn reordering_the_owners_keeps_the_claim() {
     let map = seats.map();
     assert_eq!(map.stamp(P, node(2)), None);
     assert_eq!(map.stamp(P, node(3)), Some(epoch(10, 1)));
-    step(&mut seats, 0, 21, heard(2, claim(30)));
+    step(&mut seats, 0, 21, received(2, claim(30)));
     assert_eq!(seats.standing(P), elsewhere(2));
 }
 
@@ -163,9 +166,9 @@ fn a_rebuilding_claimant_does_not_count_its_own_copy() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     assert_eq!(step(&mut seats, 0, 11, Input::Lacks(one())), []);
-    let effects = step(&mut seats, 1, 12, heard(2, give(10, false)));
+    let effects = step(&mut seats, 1, 12, received(2, yield_message(10, false)));
     assert_eq!(effects, [Effect::Publish]);
-    let effects = step(&mut seats, 2, 13, heard(3, give(10, true)));
+    let effects = step(&mut seats, 2, 13, received(3, yield_message(10, true)));
     assert_eq!(effects, [Effect::Publish, exchange(10, &[2, 3])]);
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 3 });
     assert_eq!(step(&mut seats, 3, 14, exchanged(10, 3)), []);
@@ -182,22 +185,25 @@ fn a_rebuilding_claimant_does_not_count_its_own_copy() {
 fn a_dead_seat_costs_one_detection_time() {
     let mut seats = Seats::new(node(2));
     step(&mut seats, 0, 5, layout(1, 3, 3, 2));
-    let effects = step(&mut seats, 0, 11, heard(1, claim(10)));
+    let effects = step(&mut seats, 0, 11, received(1, claim(10)));
     // Node 2 promises the seat's epoch. It was not serving.
-    assert_eq!(effects, [Effect::Publish, send(1, give(10, false))]);
+    assert_eq!(
+        effects,
+        [Effect::Publish, send(1, yield_message(10, false))]
+    );
     assert_eq!(seats.standing(P), elsewhere(1));
     let effects = step(&mut seats, 50, 20, Input::BelievedDown(node(1)));
     assert_eq!(effects, [Effect::Publish, send(3, claim(20))]);
     // It coordinates at once, but reads before each write.
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
-    let effects = step(&mut seats, 51, 21, heard(3, give(20, false)));
+    let effects = step(&mut seats, 51, 21, received(3, yield_message(20, false)));
     assert_eq!(effects, [Effect::Publish, exchange(20, &[3])]);
     let effects = step(&mut seats, 52, 22, exchanged(20, 3));
     assert_eq!(effects, [Effect::Publish, seated()]);
     // The old seat returns. It receives our claim, and later makes its own.
     let effects = step(&mut seats, 60, 30, Input::BelievedUp(node(1)));
     assert_eq!(effects, [send(1, claim(20))]);
-    let effects = step(&mut seats, 61, 31, heard(1, claim(30)));
+    let effects = step(&mut seats, 61, 31, received(1, claim(30)));
     let handed = [
         Effect::Unseated {
             partitions: one(),
@@ -208,20 +214,20 @@ fn a_dead_seat_costs_one_detection_time() {
             partitions: one(),
             to: node(1),
         },
-        send(1, give(30, true)),
+        send(1, yield_message(30, true)),
     ];
     assert_eq!(effects, handed);
     assert_eq!(seats.standing(P), elsewhere(1));
     // The same claim again: the yield again, and nothing else.
-    let effects = step(&mut seats, 62, 32, heard(1, claim(30)));
-    assert_eq!(effects, [send(1, give(30, false))]);
+    let effects = step(&mut seats, 62, 32, received(1, claim(30)));
+    assert_eq!(effects, [send(1, yield_message(30, false))]);
 }
 
 #[test]
 fn a_restarted_claimant_waits_only_for_the_serving_node() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
-    step(&mut seats, 1, 11, heard(3, give(10, true)));
+    step(&mut seats, 1, 11, received(3, yield_message(10, true)));
     // The server has yielded: node 2 need not have answered.
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
@@ -229,7 +235,7 @@ fn a_restarted_claimant_waits_only_for_the_serving_node() {
 #[test]
 fn an_earlier_claim_is_refused_with_the_later_epoch() {
     let mut seats = seat_of_three();
-    let effects = step(&mut seats, 1, 13, heard(2, claim(9)));
+    let effects = step(&mut seats, 1, 13, received(2, claim(9)));
     let promises = vec![(epoch(10, 1), one())];
     assert_eq!(effects, [send(2, Message::Promised { promises })]);
     assert_eq!(
@@ -249,7 +255,7 @@ fn a_notice_unseats_and_the_node_reclaims_after_the_hold() {
         partition: P,
         promised: epoch(40, 2),
     };
-    let effects = step(&mut seats, 100, 50, heard(3, notice.into()));
+    let effects = step(&mut seats, 100, 50, received(3, notice.into()));
     let unseated = [
         Effect::Unseated {
             partitions: one(),
@@ -260,10 +266,10 @@ fn a_notice_unseats_and_the_node_reclaims_after_the_hold() {
             partitions: one(),
             to: node(2),
         },
-        send(2, give(40, true)),
+        send(2, yield_message(40, true)),
     ];
     assert_eq!(effects, unseated);
-    assert_eq!(step(&mut seats, 101, 51, heard(3, notice.into())), []);
+    assert_eq!(step(&mut seats, 101, 51, received(3, notice.into())), []);
     assert_eq!(seats.deadline(), Some(MonoMs(100 + HOLD_MS)));
     let effects = step(&mut seats, 100 + HOLD_MS, 60, Input::Ticked);
     assert_eq!(effects, [Effect::Publish, send(3, claim(60))]);
@@ -279,8 +285,8 @@ fn a_seat_that_learns_of_an_abandoned_claim_reclaims_at_once() {
         partition: P,
         promised: epoch(40, 2),
     };
-    let effects = step(&mut seats, 100, 50, heard(3, notice.into()));
-    let anew = [
+    let effects = step(&mut seats, 100, 50, received(3, notice.into()));
+    let reclaimed = [
         Effect::Unseated {
             partitions: one(),
             seat: node(2),
@@ -290,13 +296,13 @@ fn a_seat_that_learns_of_an_abandoned_claim_reclaims_at_once() {
             partitions: one(),
             to: node(2),
         },
-        send(2, give(40, true)),
+        send(2, yield_message(40, true)),
         send(2, claim(50)),
         send(3, claim(50)),
     ];
-    assert_eq!(effects, anew);
-    step(&mut seats, 101, 51, heard(2, give(50, false)));
-    step(&mut seats, 102, 52, heard(3, give(50, false)));
+    assert_eq!(effects, reclaimed);
+    step(&mut seats, 101, 51, received(2, yield_message(50, false)));
+    step(&mut seats, 102, 52, received(3, yield_message(50, false)));
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
@@ -307,8 +313,8 @@ fn a_restarted_replica_makes_the_seat_reclaim_while_it_serves() {
         partition: P,
         promised: Epoch::forgotten(Hlc(40)),
     };
-    let effects = step(&mut seats, 100, 50, heard(3, notice.into()));
-    let anew = [
+    let effects = step(&mut seats, 100, 50, received(3, notice.into()));
+    let reclaimed = [
         Effect::Unseated {
             partitions: one(),
             seat: node(1),
@@ -317,7 +323,7 @@ fn a_restarted_replica_makes_the_seat_reclaim_while_it_serves() {
         send(2, claim(50)),
         send(3, claim(50)),
     ];
-    assert_eq!(effects, anew);
+    assert_eq!(effects, reclaimed);
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
@@ -326,7 +332,7 @@ fn unanswered_claims_are_sent_again() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     assert_eq!(seats.deadline(), Some(MonoMs(RESEND_MS)));
-    step(&mut seats, 1, 11, heard(2, give(10, false)));
+    step(&mut seats, 1, 11, received(2, yield_message(10, false)));
     let effects = step(&mut seats, RESEND_MS, 12, Input::Ticked);
     assert_eq!(effects, [send(3, claim(10))]);
     assert_eq!(seats.deadline(), Some(MonoMs(2 * RESEND_MS)));
@@ -356,7 +362,7 @@ fn a_seat_without_w_owners_is_unseated_and_reclaims_when_they_return() {
 fn a_foreign_write_is_fetched_before_the_seat_trusts_its_copy_again() {
     let mut seats = seat_of_three();
     let foreign = Message::Foreign { partitions: one() };
-    let effects = step(&mut seats, 1, 13, heard(3, foreign));
+    let effects = step(&mut seats, 1, 13, received(3, foreign));
     let fetched = [
         Effect::Unseated {
             partitions: one(),
@@ -374,7 +380,7 @@ fn a_foreign_write_is_fetched_before_the_seat_trusts_its_copy_again() {
 fn a_replica_reports_a_foreign_write_to_the_writer_and_the_seat() {
     let mut seats = Seats::new(node(3));
     step(&mut seats, 0, 5, layout(1, 3, 3, 2));
-    step(&mut seats, 0, 11, heard(2, claim(10)));
+    step(&mut seats, 0, 11, received(2, claim(10)));
     let map = seats.map();
     assert_eq!(map.observe_write(P, None, node(2)), None);
     assert_eq!(map.observe_write(P, Some(epoch(10, 2)), node(2)), None);
@@ -396,7 +402,10 @@ fn a_replica_reports_a_foreign_write_to_the_writer_and_the_seat() {
     assert_eq!(effects, [send(2, Message::Foreign { partitions: one() })]);
     // The claim for this later epoch was lost, so the write acts as the claim.
     let effects = step(&mut seats, 2, 13, wrote(Some(epoch(12, 1)), node(1)));
-    assert_eq!(effects, [Effect::Publish, send(1, give(12, false))]);
+    assert_eq!(
+        effects,
+        [Effect::Publish, send(1, yield_message(12, false))]
+    );
 }
 
 #[test]
@@ -420,7 +429,12 @@ fn routing_prefers_the_seat_then_another_owner_then_this_node() {
     assert_eq!(map.route(P, |_| false), node(4));
     // It learns the seat from a refusal.
     let promises = vec![(epoch(10, 3), one())];
-    let effects = step(&mut seats, 1, 6, heard(1, Message::Promised { promises }));
+    let effects = step(
+        &mut seats,
+        1,
+        6,
+        received(1, Message::Promised { promises }),
+    );
     assert_eq!(effects, [Effect::Publish]);
     assert_eq!(seats.map().route(P, |_| true), node(3));
     assert_eq!(seat_of_three().map().route(P, |_| true), node(1));
@@ -450,7 +464,7 @@ fn a_dead_node_of_a_large_ring_costs_two_messages_per_peer() {
     assert!(effects.contains(&send(3, message.clone())));
     let mut peer = Seats::new(node(3));
     step(&mut peer, 0, 5, layout(256, 5, 3, 2));
-    let effects = step(&mut peer, 1, 7, heard(2, message));
+    let effects = step(&mut peer, 1, 7, received(2, message));
     let given = Message::Yield {
         hlc: Hlc(6),
         partitions: claimed,
@@ -463,7 +477,7 @@ fn a_dead_node_of_a_large_ring_costs_two_messages_per_peer() {
 fn a_clock_that_went_back_claims_nothing() {
     let mut seats = Seats::new(node(1));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
-    step(&mut seats, 0, 11, heard(2, claim(99)));
+    step(&mut seats, 0, 11, received(2, claim(99)));
     let effects = step(&mut seats, HOLD_MS, 12, Input::Ticked);
     assert_eq!(effects, []);
     assert_eq!(seats.standing(P), elsewhere(2));
@@ -475,7 +489,7 @@ fn a_clock_that_went_back_claims_nothing() {
 fn the_successor_of_a_stopping_node_claims_at_once() {
     let mut seats = Seats::new(node(2));
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
-    step(&mut seats, 100, 50, heard(1, claim(40)));
+    step(&mut seats, 100, 50, received(1, claim(40)));
     assert_eq!(seats.deadline(), Some(MonoMs(100 + HOLD_MS)));
     let live = vec![vec![[2, 3, 1].map(node).to_vec()]];
     let stops = Input::LayoutsChanged { live, n: 3, w: 2 };
@@ -488,7 +502,7 @@ fn a_reconnected_node_waits_for_higher_ranked_owners_before_it_claims() {
     let cut_off = || {
         let mut seats = Seats::new(node(2));
         step(&mut seats, 0, 10, layout(1, 3, 3, 2));
-        step(&mut seats, 1, 11, heard(1, claim(9)));
+        step(&mut seats, 1, 11, received(1, claim(9)));
         step(&mut seats, 2, 12, Input::BelievedDown(node(1)));
         step(&mut seats, 2, 13, Input::BelievedDown(node(3)));
         let effects = step(&mut seats, 5_000, 20, Input::BelievedUp(node(3)));

@@ -19,7 +19,7 @@ pub(super) enum Fault {
     /// Starts with no promise, and so may break the promises made before the restart.
     TrustAfterRestart,
     /// Assumes that an owner that yields again has promised no other node in between.
-    CountWhoForgot,
+    ReuseOutdatedSync,
 }
 
 fn node(id: u8) -> NodeId {

@@ -55,10 +55,10 @@ fn run(setting: Setting, seed: u64) -> Result<Tally, String> {
     chaos(&mut sim);
     let acked = sim.ops.iter().filter(|op| op.acked.is_some()).count();
     let clean = sim.ops.iter().filter(|op| op.clean).count();
-    sim.verdict()?;
+    sim.check_invariants()?;
     sim.calm_down();
     sim.run_until(sim.now + 15_000);
-    sim.verdict()?;
+    sim.check_invariants()?;
     sim.quiescent()?;
     let before = sim.ops.len();
     for i in 0..30 {
@@ -68,14 +68,14 @@ fn run(setting: Setting, seed: u64) -> Result<Tally, String> {
         sim.run_until(sim.now + pause);
     }
     sim.run_until(sim.now + 1000);
-    sim.verdict()?;
+    sim.check_invariants()?;
     if let Some(op) = sim.ops[before..].iter().find(|op| !op.clean) {
         return Err(format!("unserialized write after healing: {op:?}"));
     }
     Ok(Tally { acked, clean })
 }
 
-fn rough(nodes: u8, n: u8, w: u8) -> Setting {
+fn lossy(nodes: u8, n: u8, w: u8) -> Setting {
     Setting {
         partitions: 2,
         loss: 5,
@@ -96,7 +96,7 @@ fn runs(setting: Setting, seeds: std::ops::Range<u64>) {
                 all.acked += tally.acked;
                 all.clean += tally.clean;
             }
-            Err(wrong) => panic!("seed {seed}, {setting:?}: {wrong}"),
+            Err(violation) => panic!("seed {seed}, {setting:?}: {violation}"),
         }
     }
     assert!(all.clean * 4 > all.acked, "{all:?}");
@@ -104,27 +104,27 @@ fn runs(setting: Setting, seeds: std::ops::Range<u64>) {
 
 #[test]
 fn serialized_writes_are_ordered_with_three_nodes() {
-    runs(rough(3, 3, 2), 0..60);
+    runs(lossy(3, 3, 2), 0..60);
 }
 
 #[test]
 fn serialized_writes_are_ordered_with_three_owners_of_five_nodes() {
-    runs(rough(5, 3, 2), 100..140);
+    runs(lossy(5, 3, 2), 100..140);
 }
 
 #[test]
 fn serialized_writes_are_ordered_with_five_owners() {
-    runs(rough(5, 5, 3), 200..230);
-    runs(rough(5, 5, 4), 230..250);
+    runs(lossy(5, 5, 3), 200..230);
+    runs(lossy(5, 5, 4), 230..250);
 }
 
 #[test]
 fn serialized_writes_are_ordered_with_extreme_quorums() {
-    runs(rough(3, 3, 3), 300..320);
+    runs(lossy(3, 3, 3), 300..320);
     for seed in 320..340 {
         // With W = 1 a claimant needs all owners. Few writes are serialized, so check only their
         // order.
-        run(rough(3, 3, 1), seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
+        run(lossy(3, 3, 1), seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     }
 }
 
@@ -135,14 +135,14 @@ proptest! {
         seed in any::<u64>(), loss in 0..30u64, duplicates in 0..40u64, delay_ms in 1..200u64,
         (nodes, n, w) in prop_oneof![Just((3, 3, 2)), Just((5, 3, 2)), Just((5, 5, 3))],
     ) {
-        let setting = Setting { loss, duplicates, delay_ms, ..rough(nodes, n, w) };
+        let setting = Setting { loss, duplicates, delay_ms, ..lossy(nodes, n, w) };
         let outcome = run(setting, seed);
         prop_assert!(outcome.is_ok(), "{:?}", outcome);
     }
 }
 
 /// The first seed below `seeds` whose run fails.
-fn found(setting: Setting, seeds: u64) -> Option<u64> {
+fn first_failing_seed(setting: Setting, seeds: u64) -> Option<u64> {
     (0..seeds).find(|seed| run(setting, *seed).is_err())
 }
 
@@ -150,10 +150,10 @@ fn found(setting: Setting, seeds: u64) -> Option<u64> {
 fn the_model_catches_serving_after_a_yield() {
     let fault = Fault::ServeAfterYield;
     assert!(
-        found(
+        first_failing_seed(
             Setting {
                 fault,
-                ..rough(3, 3, 2)
+                ..lossy(3, 3, 2)
             },
             20
         )
@@ -165,10 +165,10 @@ fn the_model_catches_serving_after_a_yield() {
 fn the_model_catches_promises_broken_by_a_restart() {
     let fault = Fault::TrustAfterRestart;
     assert!(
-        found(
+        first_failing_seed(
             Setting {
                 fault,
-                ..rough(3, 3, 2)
+                ..lossy(3, 3, 2)
             },
             20_000
         )
@@ -178,22 +178,22 @@ fn the_model_catches_promises_broken_by_a_restart() {
 
 #[test]
 fn the_model_catches_reuse_of_an_outdated_sync() {
-    let fault = Fault::CountWhoForgot;
+    let fault = Fault::ReuseOutdatedSync;
     let setting = Setting {
         fault,
-        ..rough(3, 3, 2)
+        ..lossy(3, 3, 2)
     };
-    assert!(found(setting, 20_000).is_some());
+    assert!(first_failing_seed(setting, 20_000).is_some());
 }
 
 #[test]
 fn the_model_catches_a_skipped_sync() {
     let bug = Bug::NoExchange;
     assert!(
-        found(
+        first_failing_seed(
             Setting {
                 bug,
-                ..rough(3, 3, 2)
+                ..lossy(3, 3, 2)
             },
             100
         )
@@ -205,10 +205,10 @@ fn the_model_catches_a_skipped_sync() {
 fn the_model_catches_replicas_that_send_no_notice() {
     let bug = Bug::NoNotice;
     assert!(
-        found(
+        first_failing_seed(
             Setting {
                 bug,
-                ..rough(3, 3, 2)
+                ..lossy(3, 3, 2)
             },
             100
         )
@@ -220,10 +220,10 @@ fn the_model_catches_replicas_that_send_no_notice() {
 fn the_model_catches_an_unseated_claimant_that_does_not_read() {
     let bug = Bug::NoReads;
     assert!(
-        found(
+        first_failing_seed(
             Setting {
                 bug,
-                ..rough(3, 3, 2)
+                ..lossy(3, 3, 2)
             },
             100
         )

@@ -39,7 +39,7 @@ fn f9_a_first_owner_that_returns_does_not_answer_from_its_old_copy() {
     // Its hints are still pending, so it lacks the missed writes when the next commands arrive.
     let back = traffic(&mut sim, 600, 5);
     sim.run_until(sim.now + 500);
-    sim.exact(&back).unwrap();
+    sim.check_all_ordered(&back).unwrap();
     assert!(away.iter().any(|op| sim.ops[*op].clean));
     sim.quiescent().unwrap();
 }
@@ -57,7 +57,7 @@ fn g4_the_successor_sees_the_last_write_of_a_killed_seat() {
     sim.run_until(sim.now + 200);
     let after = traffic(&mut sim, 20, 1);
     sim.run_until(sim.now + 200);
-    sim.exact(&after).unwrap();
+    sim.check_all_ordered(&after).unwrap();
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_seat_that_is_cut_off_comes_back_by_handover() {
     sim.run_until(sim.now + 300);
     let back = traffic(&mut sim, 600, 5);
     sim.run_until(sim.now + 200);
-    sim.exact(&back).unwrap();
+    sim.check_all_ordered(&back).unwrap();
     sim.quiescent().unwrap();
 }
 
@@ -97,7 +97,7 @@ fn f11_a_join_without_a_fault_coordinates_nothing_twice() {
         sim.run_until(sim.now + 3000);
     }
     sim.run_until(sim.now + 1000);
-    sim.exact(&ops).unwrap();
+    sim.check_all_ordered(&ops).unwrap();
     sim.quiescent().unwrap();
 }
 
@@ -121,5 +121,5 @@ fn disconnected_owners_swap_the_seat_at_most_once_a_second() {
         "{} acknowledged",
         acked.len()
     );
-    sim.verdict().unwrap();
+    sim.check_invariants().unwrap();
 }

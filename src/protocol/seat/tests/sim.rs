@@ -119,7 +119,7 @@ enum Event {
     Deliver {
         from: usize,
         to: usize,
-        lives: (u32, u32),
+        incarnations: (u32, u32),
         hlc: u64,
         packet: Packet,
     },
@@ -129,7 +129,7 @@ enum Event {
     },
     Tick {
         at: usize,
-        life: u32,
+        incarnation: u32,
     },
     Start {
         op: usize,
@@ -137,12 +137,12 @@ enum Event {
     ReadTimeout {
         op: usize,
         at: usize,
-        life: u32,
+        incarnation: u32,
     },
     AskAgain {
         id: usize,
         at: usize,
-        life: u32,
+        incarnation: u32,
     },
 }
 
@@ -165,13 +165,13 @@ pub(super) struct Op {
 
 struct Machine {
     seats: Seats,
-    life: u32,
+    incarnation: u32,
     alive: bool,
     hlc: u64,
     sets: Vec<Set>,
     down: BTreeSet<usize>,
     /// The last seen incarnation of each peer.
-    lives: BTreeMap<usize, u32>,
+    incarnations: BTreeMap<usize, u32>,
     /// The running syncs: claim, remaining partitions and peer.
     exchanges: BTreeMap<usize, (Hlc, Partitions, usize)>,
     /// The latest epoch that it has yielded to, in any incarnation.
@@ -194,7 +194,7 @@ pub(super) struct Sim {
     machines: Vec<Machine>,
     cut: BTreeSet<(usize, usize)>,
     seated: BTreeMap<(u16, Epoch), (usize, u32)>,
-    wrong: Option<String>,
+    violation: Option<String>,
     next_exchange: usize,
 }
 
@@ -215,19 +215,19 @@ impl Sim {
             machines: Vec::new(),
             cut: BTreeSet::new(),
             seated: BTreeMap::new(),
-            wrong: None,
+            violation: None,
             next_exchange: 0,
         };
         for at in 0..usize::from(setting.nodes) {
             let seats = sim.fresh(at);
             sim.machines.push(Machine {
                 seats,
-                life: 0,
+                incarnation: 0,
                 alive: true,
                 hlc: 1 + at as u64,
                 sets: vec![Set::new(); usize::from(setting.partitions)],
                 down: BTreeSet::new(),
-                lives: BTreeMap::new(),
+                incarnations: BTreeMap::new(),
                 exchanges: BTreeMap::new(),
                 yielded: BTreeMap::new(),
                 tick_at: None,
@@ -272,10 +272,10 @@ impl Sim {
         let seats = self.fresh(at);
         let machine = &mut self.machines[at];
         machine.seats = seats;
-        machine.life += 1;
+        machine.incarnation += 1;
         machine.alive = true;
         machine.down.clear();
-        machine.lives.clear();
+        machine.incarnations.clear();
         machine.exchanges.clear();
         machine.tick_at = None;
         // The hybrid clock is leased, so it restarts above every time that it issued or received.
@@ -361,7 +361,10 @@ impl Sim {
             let event = Event::Deliver {
                 from,
                 to,
-                lives: (self.machines[from].life, self.machines[to].life),
+                incarnations: (
+                    self.machines[from].incarnation,
+                    self.machines[to].incarnation,
+                ),
                 hlc: self.machines[from].hlc,
                 packet: packet.clone(),
             };
@@ -383,23 +386,27 @@ impl Sim {
             }
             self.now = when;
             if let Some(event) = self.queue.remove(&(when, order)) {
-                self.happen(event);
+                self.handle_event(event);
             }
         }
         self.now = until;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Deliver {
                 from,
                 to,
-                lives,
+                incarnations,
                 hlc,
                 packet,
             } => {
-                let same = self.machines[to].life == lives.1 && self.machines[to].alive;
-                if same && !self.cut.contains(&(from, to)) && self.machines[from].life == lives.0 {
+                let same =
+                    self.machines[to].incarnation == incarnations.1 && self.machines[to].alive;
+                if same
+                    && !self.cut.contains(&(from, to))
+                    && self.machines[from].incarnation == incarnations.0
+                {
                     self.machines[to].hlc = self.machines[to].hlc.max(hlc);
                     self.deliver(from, to, packet);
                 }
@@ -408,13 +415,13 @@ impl Sim {
                 let reaches = self.machines[of].alive
                     && !self.cut.contains(&(by, of))
                     && !self.cut.contains(&(of, by));
-                let life = self.machines[of].life;
+                let incarnation = self.machines[of].incarnation;
                 let machine = &mut self.machines[by];
                 if !machine.alive {
                     return;
                 }
-                let seen = machine.lives.insert(of, life).unwrap_or(0);
-                if reaches && seen != life && machine.down.insert(of) {
+                let seen = machine.incarnations.insert(of, incarnation).unwrap_or(0);
+                if reaches && seen != incarnation && machine.down.insert(of) {
                     self.believe(by, of, false);
                 }
                 let machine = &mut self.machines[by];
@@ -427,9 +434,12 @@ impl Sim {
                     self.believe(by, of, reaches);
                 }
             }
-            Event::Tick { at, life } => {
+            Event::Tick { at, incarnation } => {
                 let machine = &mut self.machines[at];
-                if machine.life == life && machine.alive && machine.tick_at == Some(self.now) {
+                if machine.incarnation == incarnation
+                    && machine.alive
+                    && machine.tick_at == Some(self.now)
+                {
                     machine.tick_at = None;
                     self.step(at, Input::Ticked);
                 }
@@ -440,14 +450,25 @@ impl Sim {
                     self.handle(op, origin, 0);
                 }
             }
-            Event::ReadTimeout { op, at, life } => {
+            Event::ReadTimeout {
+                op,
+                at,
+                incarnation,
+            } => {
                 let machine = &self.machines[at];
-                if machine.life == life && machine.alive && self.ops[op].coordinator == at {
+                if machine.incarnation == incarnation
+                    && machine.alive
+                    && self.ops[op].coordinator == at
+                {
                     self.begin(op, at, None);
                 }
             }
-            Event::AskAgain { id, at, life } => {
-                if self.machines[at].life == life && self.machines[at].alive {
+            Event::AskAgain {
+                id,
+                at,
+                incarnation,
+            } => {
+                if self.machines[at].incarnation == incarnation && self.machines[at].alive {
                     self.ask(id, at);
                 }
             }
@@ -473,9 +494,9 @@ impl Sim {
         let due = machine.seats.deadline().map(|due| due.0.max(self.now + 1));
         if due.is_some() && machine.tick_at.is_none_or(|tick| Some(tick) != due) {
             machine.tick_at = due;
-            let life = machine.life;
+            let incarnation = machine.incarnation;
             let after = due.map_or(0, |due| due - self.now);
-            self.schedule(after, Event::Tick { at, life });
+            self.schedule(after, Event::Tick { at, incarnation });
         }
     }
 
@@ -496,10 +517,10 @@ impl Sim {
                         *latest = (*latest).max(epoch);
                     }
                 }
-                *self.messages.entry((at, place(to))).or_default() += 1;
+                *self.messages.entry((at, node_index(to))).or_default() += 1;
                 let mut bytes = Vec::new();
                 encode(&message, &mut bytes);
-                self.send(at, place(to), &Packet::Seat(bytes));
+                self.send(at, node_index(to), &Packet::Seat(bytes));
             }
             Effect::HandOver { partitions, to } => {
                 for partition in partitions.iter() {
@@ -510,7 +531,7 @@ impl Sim {
                         set,
                         stamp: None,
                     };
-                    self.send(at, place(to), &packet);
+                    self.send(at, node_index(to), &packet);
                 }
             }
             Effect::Exchange {
@@ -519,7 +540,7 @@ impl Sim {
                 with,
             } => {
                 for with in with {
-                    self.exchange(at, claim, &partitions, place(with));
+                    self.exchange(at, claim, &partitions, node_index(with));
                 }
             }
             Effect::Seated { .. } | Effect::Unseated { .. } | Effect::Publish => {}
@@ -557,8 +578,15 @@ impl Sim {
         let sets = self.sets(at, partitions.iter());
         let with = *with;
         self.send(at, with, &Packet::Ask { id, sets });
-        let life = self.machines[at].life;
-        self.schedule(60, Event::AskAgain { id, at, life });
+        let incarnation = self.machines[at].incarnation;
+        self.schedule(
+            60,
+            Event::AskAgain {
+                id,
+                at,
+                incarnation,
+            },
+        );
     }
 
     fn sets(
@@ -671,14 +699,22 @@ impl Sim {
                         self.send(at, to, &Packet::Read { op });
                     }
                 }
-                let life = self.machines[at].life;
-                self.schedule(100, Event::ReadTimeout { op, at, life });
+                let incarnation = self.machines[at].incarnation;
+                self.schedule(
+                    100,
+                    Event::ReadTimeout {
+                        op,
+                        at,
+                        incarnation,
+                    },
+                );
                 self.try_unseated(op, at);
             }
             Standing::Unseated { .. } => self.begin(op, at, None),
             Standing::Elsewhere { .. } => {
                 let down = &self.machines[at].down;
-                let to = place(map.route(partition, |other| !down.contains(&place(other))));
+                let to =
+                    node_index(map.route(partition, |other| !down.contains(&node_index(other))));
                 if to == at {
                     self.begin(op, at, None);
                 } else if hops < 2 {
@@ -696,7 +732,7 @@ impl Sim {
     fn owners(&self, partition: u16) -> BTreeSet<usize> {
         let tables = self.layouts.iter();
         let owners = tables.flat_map(|table| &table[usize::from(partition)]);
-        owners.map(|owner| place(*owner)).collect()
+        owners.map(|owner| node_index(*owner)).collect()
     }
 
     /// Whether `nodes` has `wanted(n, w)` owners of each layout.
@@ -710,7 +746,7 @@ impl Sim {
             let owners = &table[usize::from(partition)];
             let there = owners
                 .iter()
-                .filter(|owner| nodes.contains(&place(**owner)));
+                .filter(|owner| nodes.contains(&node_index(**owner)));
             let w = usize::from(self.setting.w).min(owners.len());
             there.count() >= wanted(owners.len(), w)
         })
@@ -813,22 +849,22 @@ impl Sim {
             };
             let yielded = machine.yielded.get(&partition);
             if yielded.is_some_and(|yielded| *yielded >= epoch) || epoch.node != id(at) {
-                self.wrong = Some(format!(
+                self.violation = Some(format!(
                     "{at} is seated in {partition} under {epoch:?} but yielded to {yielded:?}"
                 ));
             }
-            let life = (at, machine.life);
-            let first = *self.seated.entry((partition, epoch)).or_insert(life);
-            if first != life {
-                self.wrong = Some(format!("{epoch:?} seated {first:?} and {life:?}"));
+            let incarnation = (at, machine.incarnation);
+            let first = *self.seated.entry((partition, epoch)).or_insert(incarnation);
+            if first != incarnation {
+                self.violation = Some(format!("{epoch:?} seated {first:?} and {incarnation:?}"));
             }
         }
     }
 
     /// Checks the invariants that must hold under any faults.
-    pub(super) fn verdict(&self) -> Result<(), String> {
-        if let Some(wrong) = &self.wrong {
-            return Err(wrong.clone());
+    pub(super) fn check_invariants(&self) -> Result<(), String> {
+        if let Some(violation) = &self.violation {
+            return Err(violation.clone());
         }
         for (a, first) in self.ops.iter().enumerate() {
             if first.acked.is_some() && !self.is_stored(a) {
@@ -863,8 +899,8 @@ impl Sim {
 
     /// Checks that all of `ops` were acknowledged and are ordered, including those in flight during
     /// a handover.
-    pub(super) fn exact(&self, ops: &[usize]) -> Result<(), String> {
-        self.verdict()?;
+    pub(super) fn check_all_ordered(&self, ops: &[usize]) -> Result<(), String> {
+        self.check_invariants()?;
         if let Some(a) = ops.iter().find(|a| self.ops[**a].acked.is_none()) {
             return Err(format!("{a} was not acknowledged: {:?}", self.ops[*a]));
         }
@@ -902,7 +938,7 @@ impl Sim {
     /// cluster.
     pub(super) fn quiescent(&self) -> Result<(), String> {
         for partition in 0..self.setting.partitions {
-            let first = place(self.layouts[0][usize::from(partition)][0]);
+            let first = node_index(self.layouts[0][usize::from(partition)][0]);
             let seats = self.seats_of(partition);
             if seats != [first] {
                 return Err(format!("{partition}: {seats:?} are seated, not {first}"));
@@ -916,6 +952,6 @@ fn id(at: usize) -> NodeId {
     node(at as u8 + 1)
 }
 
-fn place(id: NodeId) -> usize {
+fn node_index(id: NodeId) -> usize {
     id.0 as usize - 1
 }
