@@ -21,6 +21,7 @@ use crate::record::{self, Peek, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
+use crate::version::Floor;
 
 pub use collections::{Ended, Overdue};
 
@@ -195,6 +196,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
     let until = Hlc(keyspace.floors.until.load(Ordering::Relaxed));
     let heard = keyspace.floors.have_all_heard();
     let everywhere = keyspace.everywhere();
+    let replay_bound = keyspace.floors.replay_bound();
     let (mut looked, mut forgotten) = (0, 0);
     let partitions = keyspace.partition_count();
     // From anywhere: what waits in one must not keep others from their turn.
@@ -212,8 +214,14 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
         let known = known.or_else(|| partition.last_dropped.and_then(|_| others()));
         let known = known.unwrap_or_default().min(until);
         let again = keyspace.clock.last().max(known.next());
+        // A partition that has dropped records logs no floors, so its bound would never rise.
+        let bound = replay_bound
+            .as_ref()
+            .filter(|_| partition.last_dropped.is_none());
+        let bound = bound.map(|floors| floors.get(&id).unwrap_or(Floor::NONE));
         let goes = |record: &Record| {
-            let is_known = record.is_forgettable(&floor, heard, now);
+            let covers = |floor: &Floor| record.is_forgettable(floor, heard, now);
+            let is_known = covers(&floor) && bound.is_none_or(covers);
             is_known && keyspace.floors.is_long_past(record.last_deadline()) || by_age.is_some()
         };
         for (_, space) in partition.spaces_mut() {

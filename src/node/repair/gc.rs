@@ -12,6 +12,8 @@ pub(crate) mod tombstones;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use arc_swap::ArcSwapOption;
+
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::barrier::Moment;
@@ -38,6 +40,8 @@ pub struct Floors {
     pub all_there: AtomicBool,
     /// Whatever was written up to here, by whomever, has come to all its owners.
     everywhere: AtomicU64,
+    /// The floors in the LSM tree's metadata. A start replays no write that they cover. `None`: there is no LSM tree.
+    flushed: ArcSwapOption<gc::Floors>,
 }
 
 impl Floors {
@@ -77,6 +81,19 @@ impl Floors {
         let until = Hlc(self.until.load(Ordering::Relaxed)).wall();
         let ended = WallMs(self.ended.load(Ordering::Relaxed));
         deadline.is_none_or(|at| at <= until.min(ended))
+    }
+
+    /// Records the floors that are now durable in the LSM tree's metadata.
+    pub(in crate::node) fn set_flushed(&self, floors: gc::Floors) {
+        self.flushed.store(Some(Arc::new(floors)));
+    }
+
+    /// The floors that must also cover a tombstone before it is dropped, if any.
+    ///
+    /// A write can reach the commit log after the delete that superseded it, in a later segment. While a start would
+    /// replay that segment, only the tombstone keeps the write dead. In a cluster, the other owners' floors do.
+    pub(in crate::node) fn replay_bound(&self) -> Option<Arc<gc::Floors>> {
+        self.flushed.load_full().filter(|_| self.is_alone())
     }
 
     /// How often floors were lost.

@@ -108,6 +108,7 @@ impl Durable {
         // A FLUSHDB may have asked for it meanwhile; the sweep itself has stood still.
         let sweep = applier.note_mortals(flush.sweep);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
+        self.keyspace.floors.set_flushed(self.kept_floors());
         applier.epoch.store(0, Ordering::Release);
         // How far the log is synced is noted every second, by whoever syncs it.
         loop {

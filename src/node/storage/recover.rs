@@ -262,6 +262,7 @@ pub fn open(
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),
     });
+    keyspace.floors.set_flushed(durable.kept_floors());
     // The actor and the lease are on the disk before the first dot is minted.
     let failed = |reason: String| OpenError::Io(std::io::Error::other(reason));
     durable

@@ -167,7 +167,7 @@ impl Durable {
 
     /// How far the tree itself says that this node knows its partitions: a start reads no segment that tells of anything
     /// before that.
-    fn kept_floors(&self) -> Floors {
+    pub(super) fn kept_floors(&self) -> Floors {
         let kept = self.tree.get_meta(meta::FLOORS).ok().flatten();
         let floors = kept.and_then(|bytes| meta::decode_floors(&bytes));
         floors.map(|(_, floors)| floors).unwrap_or_default()

@@ -155,6 +155,7 @@ fn what_was_forgotten_and_may_come_back_keeps_its_tree_from_being_kept() {
     let partitions = usize::from(store.keyspace.partition_count());
     let keyspace = &store.keyspace;
     keyspace.raise_own_floor(keyspace.clock.last());
+    keyspace.floors.have_company();
     let mut stage = store.keyspace.stage(true);
     let later = WallMs(store.clock.wall().0 + 1_000_000);
     assert!(forget(&store.keyspace, &mut stage, later, 10) > 0);

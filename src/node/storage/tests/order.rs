@@ -6,6 +6,7 @@
 use super::counters::add_one;
 use super::*;
 use crate::env::rng::Sampler;
+use crate::node::keyspace::expiry::forget;
 
 /// A worker, as far as the log knows: what it has written since its last group.
 pub(super) struct Worker {
@@ -81,6 +82,49 @@ fn a_group_that_comes_late_hides_no_later_write() {
         store.drain();
         store.stop();
     }
+}
+
+/// A flush removed the tombstone from the LSM tree, and the process was killed before it wrote the metadata. The next
+/// start replayed the older write.
+#[test]
+fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let open = || Store::open_with(&config(directory.path()), |storage| storage.threads = false);
+    // The steps of housekeeping on a single node. Returns the number of dropped tombstones.
+    let collect = |store: &Store| {
+        let (keyspace, now) = (&store.keyspace, store.clock.wall());
+        keyspace.tick(now);
+        let moment = keyspace.moment();
+        assert!(store.durable.log_own(&moment).expect("logs"));
+        keyspace.raise_own_floor(moment.at);
+        forget(keyspace, &mut keyspace.stage(true), now, 10);
+        keyspace
+            .sums
+            .forgotten
+            .load(std::sync::atomic::Ordering::Relaxed)
+    };
+    let mut store = open();
+    let mut late = Worker::of(&store);
+    let set = |l: &mut Locked<'_>| l.set(b"k", b"older", Deadline::Unset);
+    store.stage(&mut late, "k", set).expect("sets");
+    assert!(store.delete("k"));
+    store.durable.ingest_dirty().expect("flushes");
+    store.commit(&mut late);
+    // The second kill hits a process that has replayed the older write.
+    for _ in 0..2 {
+        collect(&store);
+        let durable = &store.durable;
+        let mut flush = durable.begin_flush().expect("seals");
+        let ids = store.keyspace.partition_ids();
+        let changes = ids.flat_map(|id| durable.collect_into(&mut flush, id));
+        durable.ingest_logged(changes).expect("ingests");
+        store.stop();
+        store = open();
+        assert_eq!(store.get("k"), None);
+    }
+    store.durable.ingest_dirty().expect("flushes");
+    assert_eq!(collect(&store), 1);
+    store.stop();
 }
 
 /// What a later life writes over an earlier one's has that in its past, though it does not say so: alone,
