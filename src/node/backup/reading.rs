@@ -193,7 +193,8 @@ impl Reading {
                 };
                 while let Some(Ok((cell, value))) = tree.next_if(is_cell) {
                     let rest = cell.get(name.len()..).unwrap_or_default();
-                    gathered.take(rest, &value, makings);
+                    let taken = gathered.take(rest, &value, makings);
+                    taken.map_err(|error| format!("ERR {error}"))?;
                 }
                 let whole = gathered.finish();
                 let record = match self.parts.remove(&name) {
@@ -222,7 +223,10 @@ impl Reading {
         let Some(marker) = marker.filter(|marker| !marker.is_empty()) else {
             return Some(bytes);
         };
-        let record = record::decode(&bytes).ok()?;
+        let Ok(record) = record::decode(&bytes) else {
+            // The caller reports it.
+            return Some(bytes);
+        };
         if !record.dots().any(|dot| marker.covers(dot)) {
             return Some(bytes);
         }

@@ -12,7 +12,7 @@ use crate::record::collection::stored::{Head, Stored};
 use crate::record::collection::{Changed, Indexed, marked};
 use crate::record::{self, CodecError, Collection, Kind};
 use crate::store::key::{
-    append_cell_name, append_record_value, cells_range, parse_cell_name, parse_record_key,
+    KeyName, append_cell_name, append_record_value, cells_range, parse_cell_name, parse_record_key,
     parse_record_value, score_entry,
 };
 use crate::store::tree::{Change, Tree, TreeError};
@@ -97,7 +97,7 @@ pub(super) fn read_some(
         return gather(tree, name, head, makings).map(Some);
     };
     for (of, bytes) in read_cells(tree, (name, &collection), wanted, name_key)? {
-        learn(&mut collection, &of, bytes.as_deref(), makings.actors);
+        learn(&mut collection, &of, bytes.as_deref(), makings.actors)?;
     }
     Ok(Some(Found::Collection(Box::new(collection))))
 }
@@ -120,10 +120,9 @@ pub(super) fn read_cells(
         append_cell_name(&mut cell, place, element, name_key);
         let value = tree.get(&cell)?;
         let parsed = cell.get(name.len()..).and_then(parse_cell_name);
-        let found = parsed
-            .zip(value.as_deref())
-            .and_then(|(parsed, value)| parse_record_value(parsed.name, value))
-            .filter(|(found, _)| *found == &**element);
+        let found = parsed.zip(value.as_deref());
+        let found = found.map(|(parsed, value)| element_of(parsed.name, value));
+        let found = found.transpose()?.filter(|(found, _)| *found == &**element);
         let bytes = found.map(|(_, bytes)| bytes.to_vec());
         cells.push(((*kind, element.clone()), bytes));
     }
@@ -136,10 +135,23 @@ pub(super) fn learn(
     (kind, name): &(Kind, Box<[u8]>),
     bytes: Option<&[u8]>,
     actors: &ActorTable,
-) {
-    if let Err(error) = collection.learn((*kind, name), bytes, actors) {
-        tracing::error!(%error, "failed to decode a collection element in the LSM tree");
-    }
+) -> Result<(), TreeError> {
+    collection
+        .learn((*kind, name), bytes, actors)
+        .map_err(unknown)
+}
+
+/// Splits the value of a cell into the element's name and its versions.
+pub(super) fn element_of<'a>(
+    name: KeyName<'a>,
+    value: &'a [u8],
+) -> Result<(&'a [u8], &'a [u8]), TreeError> {
+    parse_record_value(name, value).ok_or_else(|| unknown(CodecError::Unknown))
+}
+
+/// Checksums detect damage, so bytes that do not decode are from a later release.
+pub(super) fn unknown(error: CodecError) -> TreeError {
+    TreeError::Later(error.to_string())
 }
 
 /// What stands under a key's name.
@@ -166,7 +178,6 @@ fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
 /// The head of a collection; `None`: this is a record. What does not decode was written by a later version: that tells
 /// this one nothing, least of all that there is nothing.
 pub(super) fn head_of(bytes: &[u8]) -> Result<Option<Head>, TreeError> {
-    let unknown = |error: CodecError| TreeError::Later(error.to_string());
     if Head::is(bytes) {
         return Head::decode(bytes).map(Some).map_err(unknown);
     }
@@ -204,13 +215,15 @@ fn gather(
         return Ok(Found::Collection(gathered.finish()));
     }
     let (from, to) = cells_range(name, gathered.collection.generation());
+    let mut taken = Ok(());
     tree.visit(&from, Some(&to), &mut |cell, value| {
-        match cell.get(name.len()..) {
-            Some(rest) if cell.starts_with(name) => gathered.take(rest, value, makings),
+        match cell.strip_prefix(name) {
+            Some(rest) if taken.is_ok() => taken = gathered.take(rest, value, makings),
             _ => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
     })?;
+    taken?;
     Ok(Found::Collection(gathered.finish()))
 }
 
@@ -227,27 +240,24 @@ impl Gathered {
         Self { collection, counts }
     }
 
-    /// Takes in a cell, if it is of this life of the key: what stands behind the key's name, and its
-    /// value.
-    pub(in crate::node) fn take(&mut self, rest: &[u8], value: &[u8], makings: Makings<'_>) {
-        let Some(cell) = parse_cell_name(rest) else {
-            return;
+    /// Adds a cell, if it belongs to this generation of the key. `rest` is its name after the key's. After an error
+    /// the caller must refuse the whole key: the missing element would count as deleted.
+    pub(in crate::node) fn take(
+        &mut self,
+        rest: &[u8],
+        value: &[u8],
+        makings: Makings<'_>,
+    ) -> Result<(), TreeError> {
+        let generation = self.collection.generation();
+        let Some(cell) = parse_cell_name(rest).filter(|cell| cell.generation == generation) else {
+            return Ok(());
         };
-        if cell.generation != self.collection.generation() {
-            return;
-        }
-        let (Some(kind), Some((element, bytes))) = (
-            Kind::from_code(cell.kind),
-            parse_record_value(cell.name, value),
-        ) else {
-            return;
-        };
-        if let Err(error) = self
+        let kind = Kind::from_code(cell.kind).ok_or_else(|| unknown(CodecError::Unknown))?;
+        let (element, bytes) = element_of(cell.name, value)?;
+        let restored = self
             .collection
-            .restore(kind, element, bytes, makings.actors)
-        {
-            tracing::error!(%error, "failed to decode a collection element in the LSM tree");
-        }
+            .restore(kind, element, bytes, makings.actors);
+        restored.map_err(unknown)
     }
 
     /// The collection, as far as its cells were found.

@@ -81,7 +81,10 @@ impl More {
                 let number = same(space, (token, key), serial);
                 if let Some(collection) = number.and_then(|at| space.collections.get_mut(at)) {
                     let actors = keyspace.actors.lock().clone();
-                    part.put_into(collection, &actors);
+                    if let Err(error) = part.put_into(collection, &actors) {
+                        // The full read that follows fails too, and refuses the key.
+                        tracing::error!(%error, "failed to decode a collection element in the LSM tree");
+                    }
                     let before = collection.settled_bytes() as isize;
                     keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
                 }

@@ -4,14 +4,12 @@
 
 use std::ops::ControlFlow;
 
-use super::cells::{Read, learn, read_cells};
+use super::cells::{Read, element_of, learn, read_cells, unknown};
 use crate::record::collection::{
     LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span, indexed_kind,
 };
 use crate::record::{Collection, Kind};
-use crate::store::key::{
-    parse_cell_name, parse_record_value, parse_score_entry, places_range, score_name,
-};
+use crate::store::key::{parse_cell_name, parse_score_entry, places_range, score_name};
 use crate::store::tree::{Tree, TreeError};
 use crate::version::ActorTable;
 
@@ -49,22 +47,25 @@ impl Part {
         Ok(Some(Self::Cells(cells, marks)))
     }
 
-    /// Puts it into its collection.
-    pub(super) fn put_into(self, collection: &mut Collection, actors: &ActorTable) {
+    /// Puts it into its collection. After an error, the collection serves nothing until it has been read in full.
+    pub(super) fn put_into(
+        self,
+        collection: &mut Collection,
+        actors: &ActorTable,
+    ) -> Result<(), TreeError> {
         match self {
             Self::Cells(cells, marks) => {
                 for (of, bytes) in cells {
-                    learn(collection, &of, bytes.as_deref(), actors);
+                    learn(collection, &of, bytes.as_deref(), actors)?;
                 }
                 if let Some((from, to)) = marks {
                     collection.learned_scores(from, to);
                 }
+                Ok(())
             }
-            Self::Stretch(at, cells) => {
-                if let Err(error) = collection.learn_stretch(at, &cells, actors) {
-                    tracing::error!(%error, "failed to decode a collection element in the LSM tree");
-                }
-            }
+            Self::Stretch(at, cells) => collection
+                .learn_stretch(at, &cells, actors)
+                .map_err(unknown),
         }
     }
 }
@@ -127,9 +128,8 @@ fn read_stretch(
             return ControlFlow::Break(());
         }
         last = Some(parsed.place);
-        if let Some((element, bytes)) = parse_record_value(parsed.name, value) {
-            cells.push((element.into(), bytes.to_vec()));
-        }
+        let element = element_of(parsed.name, value);
+        cells.push(element.map(|(element, bytes)| (element.into(), bytes.to_vec())));
         ControlFlow::Continue(())
     };
     if lacking.is_back {
@@ -138,5 +138,6 @@ fn read_stretch(
         tree.visit(&from, Some(&to), &mut take)?;
     }
     let places = lacking.places(last.filter(|_| !is_end));
+    let cells = cells.into_iter().collect::<Result<_, _>>()?;
     Ok(Part::Stretch((kind, places), cells))
 }

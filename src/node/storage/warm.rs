@@ -94,7 +94,6 @@ impl Durable {
                 ControlFlow::Break(())
             }
         });
-        batch.end();
         if let Err(error) = visited.and(read) {
             tracing::error!(%error, "failed to load a partition into the cache");
             self.keyspace
@@ -103,6 +102,7 @@ impl Durable {
                 .fetch_add(1, Ordering::Relaxed);
             return false;
         }
+        batch.end();
         if !went_well || !self.install_warm(id, evictions, &mut batch) {
             return false;
         }
@@ -160,8 +160,7 @@ impl Batch {
         if let Some(open) = &mut self.open
             && let Some(rest) = name.strip_prefix(open.name.as_slice())
         {
-            open.gathered.take(rest, value, makings);
-            return Ok(());
+            return open.gathered.take(rest, value, makings);
         }
         self.end();
         let Some(parsed) = parse_record_key(name).filter(|parsed| parsed.rest.is_empty()) else {

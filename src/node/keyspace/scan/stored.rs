@@ -119,10 +119,11 @@ impl Reading<'_> {
         };
         if let Some(cell) = parse_cell_name(rest)
             && cell.generation == *generation
-            && let Some((_, bytes)) = parse_record_value(cell.name, value)
-            && let Err(error) = digest.cell(bytes)
+            && parse_record_value(cell.name, value)
+                .is_none_or(|(_, bytes)| digest.cell(bytes).is_err())
+            && let Some((token, key, ..)) = self.open.take()
         {
-            tracing::error!(%error, "failed to decode a collection element in the LSM tree");
+            self.found.push((token, key, None));
         }
     }
 

@@ -89,10 +89,11 @@ impl Replay {
                 .collect();
             let of = (name.as_slice(), &*collection);
             let read = insist(|| read_cells(&*self.tree, of, &lacking, &self.name_key));
-            read.map(|cells| {
-                for (cell, bytes) in cells {
-                    learn(collection, &cell, bytes.as_deref(), &self.actors);
-                }
+            read.and_then(|cells| {
+                let mut cells = cells.iter();
+                cells.try_for_each(|(cell, bytes)| {
+                    learn(collection, cell, bytes.as_deref(), &self.actors)
+                })
             })
         };
         if let Err(error) = read {

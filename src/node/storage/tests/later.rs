@@ -5,7 +5,7 @@
 
 use super::*;
 use crate::node::keyspace::Place;
-use crate::store::key::append_record_key;
+use crate::store::key::{append_record_key, parse_cell_name, parse_record_key};
 use crate::store::log::{EntryKind, append_delta, append_opaque, append_record};
 use crate::types::{PartitionId, Token};
 
@@ -127,4 +127,52 @@ fn a_log_that_goes_on_from_what_only_a_later_version_understands_is_refused() {
     rewrite(store, &config, "s", LATER_HEAD);
     let error = refusal(config);
     assert!(matches!(error, OpenError::Later(_)), "{error}");
+}
+
+/// Stores a set, and gives its last element in the LSM tree a format that this version does not know.
+fn store_later_element(config: &DurableConfig, members: u32) -> Store {
+    let store = Store::open(config);
+    store.add("s", 0..members);
+    store.drain();
+    let tree = store.durable.tree();
+    let all = tree.range(&[], None, usize::MAX).expect("readable");
+    let is_element = |name: &[u8]| {
+        parse_record_key(name)
+            .and_then(|it| parse_cell_name(it.rest))
+            .is_some()
+    };
+    let (name, _) = all
+        .into_iter()
+        .rfind(|(name, _)| is_element(name))
+        .expect("an element");
+    let change = (name, Some(vec![0x7f, 0]));
+    tree.ingest(&mut std::iter::once(change)).expect("ingests");
+    store
+}
+
+/// The collection was served without the element, which then counted as deleted.
+#[test]
+fn a_collection_with_an_element_of_a_later_version_is_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = config(directory.path());
+    store_later_element(&config, 200).stop();
+    let store = Store::open_with(&config, |storage| storage.threads = false);
+    let place = store.keyspace.place(b"s");
+    assert!(!store.durable.warm_one(place.partition));
+    assert!(store.on("s", |l| l.is_unreadable(place, b"s")));
+    store.stop();
+}
+
+/// Replay reads a small collection in full, and only the changed elements of a large one.
+#[test]
+fn a_log_that_changes_an_element_of_a_later_version_is_refused() {
+    for members in [200, 2_000] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let config = config(directory.path());
+        let store = store_later_element(&config, members);
+        store.add("s", 0..members);
+        store.stop();
+        let error = refusal(config);
+        assert!(matches!(error, OpenError::Later(_)), "{error}");
+    }
 }
