@@ -1,5 +1,10 @@
 //! Whole values in Redis's serialized form, for DUMP and RESTORE, and for commands on the keys of several nodes.
 
+use std::hash::Hasher as _;
+use std::ops::Deref;
+
+use siphasher::sip::SipHasher13;
+
 use super::stream;
 use crate::node::{Change, Deadline, Locked, Refusal};
 use crate::rdb::{self, PayloadError, Restored, Texts};
@@ -86,7 +91,7 @@ pub(super) fn put(
     };
     replace(keys, (key, kind), expiry, |change| match value {
         Restored::String(_) => {}
-        Restored::List(elements) => elements.iter().for_each(|one| change.push_back(one)),
+        Restored::List(elements) => change.fill_list(origin(elements.iter()), elements.iter()),
         Restored::Set(members) => members.iter().for_each(|one| {
             change.add(one);
         }),
@@ -99,6 +104,17 @@ pub(super) fn put(
             }
         }
     })
+}
+
+/// A hash of a value's contents, which names its elements in place of their writer. A client that repeats a RESTORE
+/// after a failover then writes the same elements, and the failed seat's copy does not double them when it returns.
+pub(super) fn origin(words: impl Iterator<Item = impl Deref<Target = [u8]>>) -> u64 {
+    let mut hasher = SipHasher13::new();
+    for word in words {
+        hasher.write(&(word.len() as u64).to_le_bytes());
+        hasher.write(&word);
+    }
+    hasher.finish()
 }
 
 fn replace(
@@ -115,4 +131,74 @@ fn replace(
         change.set_deadline(expiry);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Bench;
+    use crate::replication::rpc::bulk;
+
+    /// Each of two nodes restores `k` from what its commands have written to `k`, on a third node.
+    fn restored_apart(sources: [&[&str]; 2]) -> [Bench; 2] {
+        let mut pair = Bench::apart();
+        for (bench, lines) in pair.iter_mut().zip(sources) {
+            let mut source = Bench::new();
+            lines.iter().for_each(|line| drop(source.run(line)));
+            let dumped = source.run_bytes(&[b"DUMP", b"k"]);
+            let reply =
+                bench.run_bytes(&[b"RESTORE", b"k", b"0", bulk(&dumped).unwrap(), b"REPLACE"]);
+            assert_eq!(reply, b"+OK\r\n");
+        }
+        pair
+    }
+
+    /// A seat crashed during an import, and returned with its own copy of the retried key.
+    #[test]
+    fn a_list_that_two_seats_restore_has_its_elements_once() {
+        for repeats in [1, 300] {
+            let push = format!("RPUSH k{}", " a b a".repeat(repeats));
+            let mut pair = restored_apart([&[&push], &[&push]]);
+            pair[1].run("LINSERT k AFTER b c");
+            Bench::meet(&mut pair);
+            for bench in &mut pair {
+                let length = format!(":{}", 3 * repeats + 1);
+                bench.check(&[("LLEN k", &length), ("LRANGE k 0 3", "[a, b, c, a]")]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_stream_that_two_seats_restore_has_its_entries_once() {
+        let source = [
+            "XADD k 1 f a",
+            "XADD k 2 f b",
+            "XGROUP CREATE k g 0",
+            "XREADGROUP GROUP g c COUNT 1 STREAMS k >",
+        ];
+        let mut pair = restored_apart([&source, &source]);
+        // Later entries with one ID are still different entries.
+        pair[0].run("XADD k 3 f c");
+        pair[1].run("XADD k 3 f d");
+        Bench::meet(&mut pair);
+        for bench in &mut pair {
+            bench.check(&[
+                ("XLEN k", ":4"),
+                ("XPENDING k g", "[:1, 1-0, 1-0, [[c, 1]]]"),
+            ]);
+            let read = bench.run("XREADGROUP GROUP g c STREAMS k >");
+            assert_eq!(read.matches("[f, ").count(), 3, "{read}");
+        }
+    }
+
+    #[test]
+    fn different_values_that_two_seats_restore_are_both_kept() {
+        for (one, other, length) in [
+            ("RPUSH k a", "RPUSH k b", "LLEN k"),
+            ("XADD k 1 f a", "XADD k 1 f b", "XLEN k"),
+        ] {
+            let mut pair = restored_apart([&[one], &[other]]);
+            Bench::meet(&mut pair);
+            pair[0].check(&[(length, ":2")]);
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Converts between a stream's elements and its DUMP payload.
 
+use crate::commands::payload::origin;
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::rdb::stream as rdb;
@@ -58,15 +59,19 @@ pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::St
         added: stream.added,
     };
     change.put_encoded(&name::header(), header.encode());
+    let entries = || stream.entries.iter();
+    let ids = origin(entries().map(|(id, _)| id.text()));
+    let first_run = ids ^ origin(entries().flat_map(|(_, words)| words.iter()));
     // The IDs of a run increase, so entries with the same ID go into different runs.
-    let (owner, mut runs) = (change.writer().owner, Vec::<(u64, Run)>::new());
+    let mut runs = Vec::<(u64, Run)>::new();
     for same in stream.entries.chunk_by(|one, next| one.0 == next.0) {
         for (first, _) in same.iter().skip(runs.len()) {
             let (first, last) = (*first, Id::ZERO);
             runs.push((
-                change.begin_run(),
+                first_run.wrapping_add(runs.len() as u64) & name::RUN_MAX,
                 Run {
-                    owner,
+                    // Another node may have restored the same run, and a run must not fork.
+                    owner: Run::ENDED,
                     first,
                     last,
                     added: 0,

@@ -17,7 +17,10 @@ use crate::rdb::file::Piece;
 use crate::rdb::stream::{self, Stream};
 use crate::rdb::{Restored, Texts, Value, dump_unpacked};
 use crate::resp::number::format_double;
-use crate::types::WallMs;
+use crate::types::{WallMs, slot_of};
+
+/// Their slots are in different halves, so one of them is outside any key's partition.
+const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
 
 /// What the cluster can take.
 #[derive(Clone, Debug)]
@@ -139,10 +142,12 @@ impl Translator {
         match value {
             _ if value.is_empty() => {}
             Value::Plain(Restored::List(elements)) => {
-                // This undoes an earlier attempt.
-                let last = self.list_length.saturating_sub(1).to_string();
-                batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
-                push_all(&[b"RPUSH", key], elements, batch);
+                let last = (self.list_length + elements.len() - 1).to_string();
+                in_two_phases(key, batch, |batch| {
+                    push_all(&[b"RPUSH", key], elements, batch);
+                    // If an earlier attempt has taken effect, its elements stay and these go.
+                    batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
+                });
             }
             Value::Plain(Restored::Set(members)) => push_all(&[b"SADD", key], members, batch),
             Value::Plain(Restored::Hash(fields)) | Value::ExpiringHash(fields, _) => {
@@ -156,18 +161,33 @@ impl Translator {
             }
             Value::Plain(Restored::String(text)) => batch.push(&[b"SET", key, text]),
             Value::Stream(stream) => {
-                // IDs must ascend, so an entry that failed alone could not be added later.
-                batch.push(&[b"MULTI"]);
-                for (id, words) in &stream.entries {
-                    push_all(&[b"XADD", key, &id.text()], words, batch);
-                }
-                if is_last {
-                    complete_stream(key, stream, batch);
-                }
-                batch.push(&[b"EXEC"]);
+                // IDs must ascend, so a second attempt adds nothing.
+                in_two_phases(key, batch, |batch| {
+                    for (id, words) in &stream.entries {
+                        push_all(&[b"XADD", key, &id.text()], words, batch);
+                    }
+                    if is_last {
+                        complete_stream(key, stream, batch);
+                    }
+                });
             }
         }
     }
+}
+
+/// Wraps appends to a key in a transaction that also writes in another partition, which makes it a two-phase commit. A
+/// seat that crashes then cannot keep appended elements that its successor has not seen.
+fn in_two_phases(key: &[u8], batch: &mut Batch, append: impl FnOnce(&mut Batch)) {
+    let ([first, second], half) = (SCRATCH_KEYS, |key: &[u8]| slot_of(key).partition(2));
+    let scratch = if half(first) == half(key) {
+        second
+    } else {
+        first
+    };
+    batch.push(&[b"MULTI"]);
+    append(batch);
+    batch.push(&[b"SET", scratch, b"", b"PX", b"1"]);
+    batch.push(&[b"EXEC"]);
 }
 
 fn replace(key: &[u8], value: &Value, deadline: Option<&[u8]>, batch: &mut Batch) {

@@ -138,3 +138,32 @@ fn field_deadlines_follow_their_hash() {
     assert!(lines[0].starts_with("RESTORE k 0 "), "{lines:?}");
     assert_eq!(lines[1..], ["HPEXPIREAT k 7 FIELDS 1 b"]);
 }
+
+#[test]
+fn a_later_piece_of_a_list_is_a_repeatable_transaction_over_two_partitions() {
+    // One key in each half of the slots.
+    for key in ["a", "b"] {
+        let (mut translator, mut batch) = (translator(false), Batch::default());
+        for (elements, is_first) in [("u v w", true), ("x y", false)] {
+            let list = Value::Plain(Restored::List(words(elements).into_iter().collect()));
+            let (key, is_last) = (key.as_bytes(), !is_first);
+            translator.piece(
+                Piece {
+                    key,
+                    is_first,
+                    is_last,
+                    ..piece(list, None)
+                },
+                &mut batch,
+            );
+        }
+        let lines = lines(&batch);
+        assert_eq!(
+            lines[1..4].join("; "),
+            format!("MULTI; RPUSH {key} x y; LTRIM {key} 0 4")
+        );
+        let half = |key: &[u8]| slot_of(key).partition(2);
+        assert_ne!(half(words(&lines[4])[1]), half(key.as_bytes()));
+        assert_eq!(lines[5..], ["EXEC"]);
+    }
+}

@@ -66,6 +66,17 @@ impl Change<'_, '_> {
         self.push_at_end(value, true);
     }
 
+    /// Fills an empty list. The positions end in `origin` instead of a dot, so lists that were filled concurrently with
+    /// the same origin merge into one.
+    pub(crate) fn fill_list<'v>(&mut self, origin: u64, values: impl Iterator<Item = &'v [u8]>) {
+        let mut last: Option<position::Position> = None;
+        for value in values {
+            let next = position::after(last.as_deref(), (0, origin));
+            self.push(&next, Value::Bytes(value.into()));
+            last = Some(next);
+        }
+    }
+
     /// LPUSH: puts an element before the first.
     pub fn push_front(&mut self, value: &[u8]) {
         self.push_at_end(value, false);
