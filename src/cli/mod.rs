@@ -21,7 +21,7 @@ use clap_complete::Shell;
 
 pub use self::admin::AdminArgs;
 use self::redis_flags::RedisFlags;
-use crate::env::log;
+use crate::env::{files, log};
 
 const SERVER_EXAMPLES: &str = "\
 Examples:
@@ -195,11 +195,13 @@ pub fn run() -> anyhow::Result<ExitCode> {
         Some(Verb::Server(args)) => serve::serve(&serve::merged(cli.server, args))?,
         Some(Verb::Check(args)) => {
             log::start(TOOL_LOG_LEVEL);
+            files::create_privately();
             check::check(cli.server, &args)?;
         }
         Some(Verb::Demo(args)) => return demo::demo(&args),
         Some(Verb::Admin(args)) => {
             log::start(TOOL_LOG_LEVEL);
+            files::create_privately();
             return admin::admin(&args.or_port(cli.server.port));
         }
         Some(Verb::Completions { shell }) => {

@@ -13,7 +13,7 @@ use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
 use crate::env::clock::sleep;
-use crate::env::{Clock, descriptors, log, task};
+use crate::env::{Clock, descriptors, files, log, task};
 use crate::http::{Connecting, Opening};
 use crate::node::control::admin_queue::Request;
 use crate::node::replication::routing_table::{NodeIndex, View};
@@ -123,6 +123,8 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         *clients = room;
     }
     let bound = Bound::take(&config.client)?;
+    // The Unix socket exists by now, with the permissions that the operator's umask gives.
+    files::create_privately();
     let http = config.http_port().filter(|_| config.http.enabled);
     let http = http.map(|port| listen(&config.http.bind, port, "http"));
     let http = http.transpose()?;

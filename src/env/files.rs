@@ -5,6 +5,14 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use rustix::fs::Mode;
+
+/// Closes every file and directory that this process creates from now on to all but its owner. The umask also covers
+/// the files of the LSM tree, whose library has no option for this.
+pub(crate) fn create_privately() {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+}
+
 /// A file's bytes; `None`: there is none.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     #[cfg(feature = "simulation")]
