@@ -91,6 +91,16 @@ fn has_separator(text: &[u8]) -> bool {
         .any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }
 
+/// The key that a keyspace notification is about: the end of a `__keyspace` channel, or the message on a `__keyevent`
+/// channel.
+pub(crate) fn notified_key<'a>(channel: &'a [u8], message: Option<&'a [u8]>) -> Option<&'a [u8]> {
+    if channel.starts_with(b"__keyevent@") {
+        return message;
+    }
+    let rest = channel.strip_prefix(b"__keyspace@")?;
+    rest.splitn(2, |byte| *byte == b':').nth(1)
+}
+
 /// Splits a line of rules.
 pub(crate) fn words(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(u8::is_ascii_whitespace)

@@ -231,6 +231,13 @@ impl User {
             .any(|selector| selector.keys.allows(key, Access::NONE))
     }
 
+    /// Whether PUBSUB shows this channel. The name of a keyspace channel contains a key.
+    pub(crate) fn sees_channel(&self, channel: &[u8]) -> bool {
+        let allows = |selector: &Selector| selector.channels.allows(channel, Access::NONE);
+        let key = super::notified_key(channel, None);
+        self.all_selectors().any(allows) && key.is_none_or(|key| self.sees(key))
+    }
+
     pub(crate) fn sees_all(&self) -> bool {
         self.all_selectors()
             .any(|selector| selector.keys.allows_all(Access::NONE))

@@ -1,13 +1,15 @@
 //! Channels and patterns of this node, and who listens to them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::handle::ClientHandle;
+use super::login::Account;
+use crate::acl::notified_key;
 use crate::glob;
 use crate::resp::{Argv, Protocol, Reply};
 
@@ -25,6 +27,8 @@ pub struct PubSub {
     channels: RwLock<BTreeMap<Bytes, Listeners>>,
     patterns: RwLock<BTreeMap<Bytes, Listeners>>,
     shard_channels: RwLock<BTreeMap<Bytes, Listeners>>,
+    /// The default user's account, once the cluster has users.
+    default_account: OnceLock<Arc<Account>>,
 }
 
 impl Message {
@@ -106,7 +110,19 @@ impl PubSub {
 
     /// Delivers a message; to how many? Those who are closed because they do not read do not count.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
+        if let Some(default) = self.default_account.get()
+            && let Some(key) = notified_key(channel, Some(message))
+        {
+            let sees =
+                |to: &ClientHandle| to.account().as_ref().unwrap_or(default).user().sees(key);
+            return self.publish_if(channel, message, sees);
+        }
         self.publish_if(channel, message, |_| true)
+    }
+
+    /// From now on, a keyspace notification reaches only the subscribers whose user may see its key.
+    pub(crate) fn enforce_users(&self, default: &Arc<Account>) {
+        self.default_account.get_or_init(|| Arc::clone(default));
     }
 
     /// The same to some of the subscribers.

@@ -127,6 +127,12 @@ pub(crate) fn key_filter(node: &Node, session: &mut Session) -> Option<Arc<User>
         .cloned()
 }
 
+/// Returns the test for whether PUBSUB may list a channel, or count its subscribers, for the session's user.
+pub(crate) fn channel_filter(node: &Node, session: &mut Session) -> impl Fn(&[u8]) -> bool + use<> {
+    let user = restricted(node, session).cloned();
+    move |channel| user.as_ref().is_none_or(|user| user.sees_channel(channel))
+}
+
 /// Prepares the session of a forwarded command. Its scripts run under the rules that came with it, if any.
 #[inline]
 pub(crate) fn run_as(node: &Node, session: &mut Session, user: Option<&[u8]>) {

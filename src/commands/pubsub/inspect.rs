@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::commands::acl::channel_filter;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{Context, Flow, Outcome, help};
 use crate::resp::Argv;
@@ -23,7 +24,9 @@ fn list(
     if argv.len() > 3 {
         return Err(wrong_subcommand("PUBSUB", argv.get(1).unwrap_or_default()));
     }
-    let channels = channels(&context.node.pubsub, argv.get(2));
+    let is_visible = channel_filter(context.node, context.session);
+    let mut channels = channels(&context.node.pubsub, argv.get(2));
+    channels.retain(|channel| is_visible(channel));
     context.reply.array(channels.len());
     channels
         .iter()
@@ -44,12 +47,13 @@ fn count(
     argv: Argv<'_>,
     listeners: fn(&PubSub, &[u8]) -> usize,
 ) -> Outcome {
+    let is_visible = channel_filter(context.node, context.session);
     let channels = argv.from(2);
     context.reply.array(channels.len() * 2);
     for channel in channels.iter() {
         context.reply.bulk(channel);
-        let count = listeners(&context.node.pubsub, channel);
-        context.reply.integer(count as i64);
+        let count = is_visible(channel).then(|| listeners(&context.node.pubsub, channel));
+        context.reply.integer(count.unwrap_or(0) as i64);
     }
     Ok(Flow::Done)
 }

@@ -252,6 +252,7 @@ impl UserEdit<'_> {
             return;
         }
         let users = &self.node.users;
+        self.node.pubsub.enforce_users(&users.default);
         for (name, history) in changed
             .iter()
             .filter_map(|it| self.histories.get_key_value(it))

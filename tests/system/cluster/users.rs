@@ -277,3 +277,81 @@ fn limits_apply_to_one_user_on_each_node() {
         !second.ask("AUTH u pw").unwrap().is_error()
     });
 }
+
+#[test]
+fn a_tenant_learns_no_other_names_from_pubsub() {
+    const CHANNELS: &str = "__keyspace@0__:other:1 __keyspace@0__:own:1 other:news own:news";
+    const RULES: &str = "~own:* &own:* &__key*";
+    for nodes in [1, 3] {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start_with(directory.path(), nodes, &SETTINGS);
+        cluster.until_settled();
+        change(&cluster, "ACL SETUSER all on >pw ~* &* +@all");
+        change(&cluster, &format!("ACL SETUSER u on >pw {RULES} +@all"));
+        change(
+            &cluster,
+            &format!("ACL SETUSER default resetkeys resetchannels {RULES}"),
+        );
+        let (mut admin, mut other) = (login(&cluster, 0, "all"), login(&cluster, 0, "all"));
+        for channel in CHANNELS.split(' ') {
+            other.ask(&format!("SUBSCRIBE {channel}")).unwrap();
+            other.ask(&format!("SSUBSCRIBE {channel}")).unwrap();
+        }
+        assert_eq!(
+            texts(admin.ask("PUBSUB CHANNELS").unwrap()).join(" "),
+            CHANNELS
+        );
+        let mut tenants = [login(&cluster, nodes - 1, "u"), cluster.wire(0)];
+        let own = ["__keyspace@0__:own:1", "own:news"];
+        for wire in &mut tenants {
+            for call in ["PUBSUB CHANNELS", "PUBSUB SHARDCHANNELS *"] {
+                assert_eq!(texts(wire.ask(call).unwrap()), own, "{call}");
+            }
+            let Reply::Array(counts) = wire.ask("PUBSUB NUMSUB other:news own:news").unwrap()
+            else {
+                panic!("NUMSUB");
+            };
+            assert_eq!(
+                [&counts[1], &counts[3]],
+                [&Reply::Integer(0), &Reply::Integer(1)]
+            );
+            // Some of these keys have their seat at the subscriber's node.
+            for key in (0..12).map(|number| format!("own:{{{number}}}")) {
+                let script = format!("EVAL return(redis.call('pubsub','channels')) 1 {key}");
+                let get = format!("GET {key}");
+                for call in [script.as_str(), "MULTI", &get, "PUBSUB CHANNELS", "EXEC"] {
+                    let names = flattened(wire.ask(call).unwrap());
+                    assert!(!names.contains("other"), "{call}: {names}");
+                }
+            }
+        }
+        for n in 0..nodes {
+            ok(
+                &mut cluster.wire(n),
+                "CONFIG SET notify-keyspace-events KE$x",
+            );
+        }
+        let mut listener = login(&cluster, nodes - 1, "all");
+        listener.ask("SUBSCRIBE __keyevent@0__:expired").unwrap();
+        tenants[0].ask("SUBSCRIBE __keyevent@0__:expired").unwrap();
+        tenants[1].ask("PSUBSCRIBE __key*").unwrap();
+        for key in ["other:1", "own:1"] {
+            ok(&mut admin, &format!("SET {key} v PX 50"));
+            assert!(flattened(listener.read().unwrap()).contains(key));
+        }
+        for wire in &mut tenants {
+            let first = flattened(wire.read().unwrap());
+            assert!(first.contains("own:1"), "{first}");
+        }
+    }
+}
+
+/// All strings in a reply that must not be an error.
+fn flattened(reply: Reply) -> String {
+    match reply {
+        Reply::Array(items) => items.into_iter().map(flattened).collect(),
+        Reply::Bulk(Some(bytes)) => String::from_utf8(bytes).unwrap() + " ",
+        Reply::Error(text) => panic!("{text}"),
+        _ => String::new(),
+    }
+}

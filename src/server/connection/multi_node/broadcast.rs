@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::replies::{Told, error};
 use crate::commands::Command;
+use crate::commands::acl::channel_filter;
 use crate::env::clock::sleep;
 use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
@@ -97,7 +98,13 @@ impl Connection {
             self.worker.plane.borrow().whom_to_tell()
         };
         let said = self.ask_each(&whom, false, words).await;
-        let all = of_all(said.into_iter().flatten());
+        let mut all = of_all(said.into_iter().flatten());
+        if let Some(Told::Array(channels)) = &mut all {
+            hide_channels(
+                channels,
+                channel_filter(&self.worker.node, &mut self.session),
+            );
+        }
         all.unwrap_or_else(|| error("ERR the command could not be run"))
     }
 
@@ -183,6 +190,20 @@ fn of_all(said: impl Iterator<Item = Told>) -> Option<Told> {
         channels.dedup();
     }
     Some(all)
+}
+
+/// Removes the channels that the client may not see from a list, or sets their counts to 0. The other nodes have
+/// replied without knowing the client's user.
+fn hide_channels(reply: &mut Vec<Told>, is_visible: impl Fn(&[u8]) -> bool) {
+    let is_hidden = |item: &Told| matches!(item, Told::Bulk(Some(name)) if !is_visible(name));
+    if !is_counted(reply) {
+        return reply.retain(|channel| !is_hidden(channel));
+    }
+    for [channel, count] in reply.as_chunks_mut().0 {
+        if is_hidden(channel) {
+            *count = Told::Integer(0);
+        }
+    }
 }
 
 /// What two nodes say: a channel may be named twice.
