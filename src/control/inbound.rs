@@ -29,6 +29,11 @@ impl Control {
             FrameKind::GOSSIP => match Message::decode(body) {
                 Ok(message) => {
                     self.detect(DetectorInput::Contacted(from));
+                    if let (Message::Delta(delta), Some((catch_up, _))) =
+                        (&message, &mut self.catch_up)
+                    {
+                        catch_up.received(from, delta);
+                    }
                     gossip.push(GossipInput::Received { from, message });
                 }
                 Err(error) => tracing::warn!(%from, %error, "malformed gossip message"),

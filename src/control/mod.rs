@@ -8,7 +8,7 @@
 //!   workers: connection lost, refused, pulses ───┘
 //! ```
 //!
-//! - `bootstrap`, `join`, `seeds`, `state_file`, `data_loss`: joining and restarting.
+//! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `probes`, `relay`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`: seats.
@@ -17,6 +17,7 @@
 
 mod admin;
 mod bootstrap;
+mod catch_up;
 mod data_loss;
 mod effects;
 mod health;
@@ -44,7 +45,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use bootstrap::bootstrap;
 pub(crate) use join::{JoinError, Joined, enter};
@@ -56,6 +57,7 @@ use crate::control::routing_table::Indexes;
 use crate::control::seat::effects::Seating;
 use crate::env::clock::sleep;
 use crate::env::rng;
+use crate::membership::catch_up::CatchUp;
 use crate::membership::{
     Belief, Detector, DetectorInput, Gossip, Health, Impairment, Input as GossipInput, Lifecycle,
     LifecycleInput, Message, RoundTrips, Start,
@@ -86,6 +88,8 @@ pub(crate) struct Control {
     node: Arc<Node>,
     began: Instant,
     gossip: Gossip,
+    /// The fetch of the users that a start waits for.
+    catch_up: Option<(CatchUp, oneshot::Sender<()>)>,
     lifecycle: Lifecycle,
     detector: Detector,
     round_trips: BTreeMap<NodeId, RoundTrips>,
@@ -179,6 +183,7 @@ impl Control {
         let mut control = Self {
             began: node.clock.now(),
             gossip,
+            catch_up: None,
             lifecycle,
             detector: Detector::default(),
             round_trips: BTreeMap::new(),
@@ -299,6 +304,7 @@ impl Control {
         self.measure_links();
         self.follow_silent_clocks();
         self.facts_ticked();
+        self.poll_catch_up();
         self.seats_ticked();
         for input in self.node.transfers.take_ended() {
             self.transit(input);
@@ -349,7 +355,12 @@ impl Control {
                 self.feel_pulses();
                 self.detect(DetectorInput::ConnectionLost(peer));
             }
-            Event::Refused(peer) => self.detect(DetectorInput::ConnectRefused(peer)),
+            Event::Refused(peer) => {
+                if let Some((catch_up, _)) = &mut self.catch_up {
+                    catch_up.refused(peer);
+                }
+                self.detect(DetectorInput::ConnectRefused(peer));
+            }
             Event::Lives(peer, life) => self.lives(peer, life),
             Event::HandedOver(ticket) => self.handed_over(ticket),
             Event::Settled(ticket) => self.transit(Input::Settled(ticket)),

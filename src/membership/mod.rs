@@ -18,6 +18,7 @@
 
 pub(crate) mod bootstrap;
 mod capability;
+pub(crate) mod catch_up;
 mod codec;
 mod detector;
 mod exchange;

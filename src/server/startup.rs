@@ -85,7 +85,8 @@ pub(crate) async fn enter_or_rejoin(
     Ok(entered)
 }
 
-/// Starts the node's part in the cluster: from now on peers are heard and told. Ends with the process.
+/// Starts the node's part in the cluster: the peer port and the control task, which run until the process ends.
+/// Returns once the node has the users of the peers that it can reach.
 pub async fn take_part(
     node: &Arc<Node>,
     server: &Server,
@@ -103,17 +104,20 @@ pub async fn take_part(
             .build()
             .expect("a runtime can be built where the main one could");
         tokio::task::LocalSet::new().block_on(&runtime, async move {
-            let Started { control, events } = start(&its_node, &its_workers, entered.joined);
+            let Started {
+                mut control,
+                events,
+            } = start(&its_node, &its_workers, entered.joined);
             // Whoever starts the node waits for this.
-            let _ = started.send(control.events());
+            let _ = started.send((control.events(), control.fetch_users()));
             control.run(events).await;
         });
     };
     task::thread("control", run)?;
-    let events = events.await.map_err(std::io::Error::other)?;
+    let (events, has_users) = events.await.map_err(std::io::Error::other)?;
     hear(node, workers, events, listener);
     task::local("seed check", second_cluster::watch_seeds(Arc::clone(node)));
-    Ok(())
+    has_users.await.map_err(std::io::Error::other)
 }
 
 /// The same in this thread.

@@ -22,7 +22,8 @@ use crate::node::Node;
 use crate::session::{Account, ClientKind, Denials};
 use crate::types::NodeId;
 
-const PREFIX: &str = "user/";
+/// The names of the facts that hold users begin with this.
+pub(crate) const PREFIX: &str = "user/";
 
 /// New users may take half of the facts. The rest is for changing and deleting them from other nodes.
 const FACTS_FOR_NEW_USERS: usize = MAX_USER_FACTS / 2;

@@ -355,3 +355,25 @@ fn flattened(reply: Reply) -> String {
         _ => String::new(),
     }
 }
+
+#[test]
+fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("users.acl");
+    // Gossip needs several round trips for so many.
+    let names: Vec<String> = (0..500).map(|number| format!("u{number}")).collect();
+    let lines: Vec<String> = names
+        .iter()
+        .map(|name| format!("user {name} on >pw ~* +@all"))
+        .collect();
+    std::fs::write(&file, lines.join("\n")).unwrap();
+    let setting = format!("client.acl_file={}", file.display());
+    let mut cluster = Cluster::start_with(directory.path(), 3, &[SETTINGS[0], &setting]);
+    cluster.until_settled();
+    login(&cluster, 2, "u99");
+    cluster.kill(2);
+    change(&cluster, &format!("ACL DELUSER {}", names.join(" ")));
+    cluster.restart(2);
+    assert_error(&cluster.wire(2).ask("AUTH u99 pw").unwrap(), "WRONGPASS");
+    assert_eq!(list(&mut cluster.wire(2)).len(), 1);
+}

@@ -1,0 +1,45 @@
+//! Fetches the users from the peers at a start. The saved ones may include a user who has been deleted since.
+
+use tokio::sync::oneshot;
+
+use super::{Control, gossip_bytes};
+use crate::membership::Message;
+use crate::membership::catch_up::{CatchUp, Step};
+use crate::node::clients::users;
+use crate::peer::FrameKind;
+
+impl Control {
+    /// Starts the fetch. The receiver completes when the node may accept clients.
+    pub(crate) fn fetch_users(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let peers = self.links.keys().copied();
+        self.catch_up = Some((CatchUp::new(self.now(), users::PREFIX, peers), sender));
+        self.poll_catch_up();
+        receiver
+    }
+
+    pub(super) fn poll_catch_up(&mut self) {
+        let Some((mut catch_up, done)) = self.catch_up.take() else {
+            return;
+        };
+        match catch_up.poll(self.now(), self.gossip.state(), &self.up) {
+            Step::Send(digests) => {
+                for (to, digest) in digests {
+                    self.send(
+                        to,
+                        FrameKind::GOSSIP,
+                        &gossip_bytes(&Message::Digest(digest)),
+                    );
+                }
+                self.catch_up = Some((catch_up, done));
+                return;
+            }
+            Step::GaveUp if self.node.users.are_in_use() => tracing::warn!(
+                "could not fetch the users from the other nodes; this node's saved users apply until they answer"
+            ),
+            Step::GaveUp | Step::Done => {}
+        }
+        // The start may have failed meanwhile.
+        let _ = done.send(());
+    }
+}
