@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow, bail};
 use super::{CheckArgs, ServerArgs, serve};
 use crate::config::settings::{SETTINGS, Setting};
 use crate::node::storage::{self, Storage};
+use crate::server::check_identity;
 use crate::store::tree::Readable;
 
 /// `before` has the flags that precede the word `check`.
@@ -31,7 +32,8 @@ pub(super) fn check(before: ServerArgs, args: &CheckArgs) -> anyhow::Result<()> 
         Some(directory) => check_data(&mut out, directory, args.accept_loss),
         None => Ok(()),
     };
-    let all = [configured, saved, stored].into_iter();
+    let identified = args.data_dir.as_deref().map_or(Ok(()), check_identity);
+    let all = [configured, saved, stored, identified.map_err(Into::into)].into_iter();
     let mut problems = all.filter_map(Result::err);
     let Some(first) = problems.next() else {
         return Ok(());
@@ -57,6 +59,18 @@ fn check_configuration(
         writeln!(out, "warning: {warning}")?;
     }
     if let Some(file) = file {
+        let directory = Path::new(&loaded.config.node.data_dir);
+        match std::fs::File::open(directory.join("node.toml")) {
+            // The node may run as another user.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                writeln!(
+                    out,
+                    "warning: {} was not checked: {error}",
+                    directory.display()
+                )?;
+            }
+            _ => check_identity(directory)?,
+        }
         writeln!(out, "{}: good", file.display())?;
     } else if is_only_check {
         let mut sources = vec!["the default settings".to_owned()];

@@ -72,11 +72,13 @@ pub(super) fn flags(args: &ServerArgs) -> Vec<String> {
     flags
 }
 
-/// The configuration, and the equivalent dynamo.toml unless it is from one.
+/// The configuration, and the equivalent dynamo.toml unless it is from one. Reads every file that the settings name.
 pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<(Loaded, Option<String>)> {
     let file = args.file.as_deref().or(args.config.as_deref());
     let variables = environment()?.into_iter();
-    Ok(load_and_convert(file, variables, &flags(args))?)
+    let (loaded, converted) = load_and_convert(file, variables, &flags(args))?;
+    acl::check_file(&loaded.config).map_err(anyhow::Error::msg)?;
+    Ok((loaded, converted))
 }
 
 /// The environment as text. A setting that is not UTF-8 is an error: skipping it could leave a node without a password.

@@ -3,10 +3,14 @@
 //! A code page cannot be identified, so its bytes are allowed only in comments. Each becomes a private-use character,
 //! which lets CONFIG REWRITE write the same byte back.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 const BOM: char = '\u{feff}';
+
+/// Room for the largest ACL file. A larger file was named by mistake, and must not exhaust the memory.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// A byte that is not UTF-8 is decoded as this code point plus its value.
 const ESCAPE: u32 = 0x10_fe00;
@@ -30,8 +34,49 @@ pub(super) struct Encoding {
 
 /// Reads a text file, without its byte order mark.
 pub(super) fn read(path: &Path) -> io::Result<(String, Encoding)> {
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "not a text file");
-    decode(&std::fs::read(path)?).ok_or_else(invalid)
+    decode(&read_bounded(path)?).ok_or_else(not_text)
+}
+
+/// Reads a text file whose words may be any bytes.
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    normalized(&read_bounded(path)?).ok_or_else(not_text)
+}
+
+/// Converts UTF-16 to UTF-8, and removes a byte order mark. All other bytes stay. `None`: this is not text.
+pub(super) fn normalized(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (text, encoding) = decode(bytes)?;
+    Some(match encoding.form {
+        Form::Utf8 => bytes
+            .strip_prefix(b"\xef\xbb\xbf")
+            .unwrap_or(bytes)
+            .to_vec(),
+        Form::Utf16Little | Form::Utf16Big => text.into_bytes(),
+    })
+}
+
+/// Splits at LF, CRLF and CR, in any mix. If a CR did not end a comment, the comment would hide the lines after it.
+pub(crate) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|byte| *byte == b'\n');
+    lines.flat_map(|line| {
+        line.strip_suffix(b"\r")
+            .unwrap_or(line)
+            .split(|byte| *byte == b'\r')
+    })
+}
+
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?.take(FILE_BYTES_MAX + 1), Vec::new());
+    if file.read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        let limit = FILE_BYTES_MAX >> 20;
+        return Err(io::Error::other(format!(
+            "the file is larger than {limit} MiB"
+        )));
+    }
+    Ok(bytes)
+}
+
+fn not_text() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "not a text file")
 }
 
 fn decode(bytes: &[u8]) -> Option<(String, Encoding)> {
@@ -119,6 +164,20 @@ mod tests {
         let (text, encoding) = decode(b"#\xe9\xff\n").unwrap();
         assert!(has_escapes(&text) && !has_escapes("#é\u{fffd}"));
         assert_eq!(encoding.encode(&text), b"#\xe9\xff\n");
+    }
+
+    #[test]
+    fn line_ends_may_be_mixed() {
+        let lines: Vec<_> = lines(b"a\rb\r\nc\n\rd").collect();
+        assert_eq!(lines.join(&b'|'), b"a|b|c||d");
+    }
+
+    #[test]
+    fn a_huge_file_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(2 << 30).unwrap();
+        let error = read(file.path()).unwrap_err();
+        assert_eq!(error.to_string(), "the file is larger than 64 MiB");
     }
 
     #[test]

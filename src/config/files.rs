@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Config;
+use super::{Config, encoding};
 use crate::tls::{Credentials, PeerTls, Sources, host_of, read_small_file};
 
 impl Config {
@@ -82,15 +82,14 @@ fn read_secret(name: &str, secret: &mut String, file: &str) -> Result<(), String
     let bytes =
         read_small_file(Path::new(file)).map_err(|error| format!("{name}_file: {error}"))?;
     let failed = |reason: &str| format!("{name}_file: {file}: {reason}");
-    let text = String::from_utf8(bytes).map_err(|_| failed("must be UTF-8"))?;
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n']);
+    let text = encoding::normalized(&bytes).and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = text.ok_or_else(|| failed("must be UTF-8"))?;
+    let text = text.trim_end_matches(['\r', '\n']);
     // An empty file must not turn authentication off. The second secret is empty outside a rotation.
     if text.is_empty() && name != "peer.other_secret" {
         return Err(failed("the file is empty"));
     }
-    if text.contains('\n') {
+    if text.contains(['\r', '\n']) {
         return Err(failed("must have only one line"));
     }
     text.clone_into(secret);
@@ -132,6 +131,19 @@ mod tests {
                 setting.name
             );
         }
+    }
+
+    #[test]
+    fn a_secret_is_the_same_in_every_encoding() {
+        for text in [
+            &b"\xef\xbb\xbfpw\r"[..],
+            b"\xff\xfep\0w\0\r\0\n\0",
+            b"p\0w\0",
+        ] {
+            let config = with_file(text, &["client.password_file=FILE"]).unwrap();
+            assert_eq!(config.client.password, "pw");
+        }
+        assert!(with_file(b"# note\rpw\r", &["client.password_file=FILE"]).is_err());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod addresses;
 mod client;
 pub mod document;
-mod encoding;
+pub(crate) mod encoding;
 mod environment;
 mod files;
 mod idle;

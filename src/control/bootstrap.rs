@@ -4,7 +4,7 @@
 //! and the cluster state, as the founder or as an admitted node. The start then goes on like any restart.
 
 mod round;
-mod voter;
+pub(super) mod voter;
 
 use std::net::TcpListener;
 use std::path::Path;

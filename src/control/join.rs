@@ -138,6 +138,15 @@ pub(crate) async fn enter(
     Ok((identity, joined))
 }
 
+/// Reads the files that identify a node and its cluster, as a start does. Changes nothing, and takes no lock.
+pub(crate) fn check_identity(directory: &Path) -> Result<(), JoinError> {
+    match Identity::read(directory)? {
+        Some(identity) => drop(Memory::of(directory, identity.node)?),
+        None => drop(super::bootstrap::voter::saved_vote(directory)?),
+    }
+    Ok(())
+}
+
 /// What a node remembers that knows who it is. Where it knows no layout and has nobody to ask, it is all of its cluster:
 /// its data was made before there were layouts, or its memory was lost.
 fn memory_of(

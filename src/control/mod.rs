@@ -48,7 +48,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use bootstrap::bootstrap;
-pub(crate) use join::{JoinError, Joined, enter};
+pub(crate) use join::{JoinError, Joined, check_identity, enter};
 pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;
 

@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub use listener::{Bound, ListenError, Server};
-pub(crate) use startup::enter_or_rejoin;
 pub use startup::{EnterError, Entered, enter, take_part};
+pub(crate) use startup::{check_identity, enter_or_rejoin};
 
 use crate::node::Node;
 use crate::session::{ClientHandle, Session};

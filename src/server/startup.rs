@@ -3,6 +3,7 @@
 //! A node among others: its way in, its peer port, its control task. What `cli` calls in this order.
 
 use std::net::{SocketAddr, TcpListener as StdListener};
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
@@ -59,6 +60,11 @@ pub async fn enter(config: &Config, clock: &Clock, found: bool) -> Result<Entere
         },
         joined,
     })
+}
+
+/// Reads the files of a data directory that [`enter`] reads, for `dynamo check`.
+pub(crate) fn check_identity(directory: &Path) -> Result<(), EnterError> {
+    Ok(control::check_identity(directory)?)
 }
 
 /// Like [`enter`], but a one-node cluster without keys first gives way to the cluster of its seeds, and

@@ -1,15 +1,17 @@
 //! The ACL file: ACL LOAD, ACL SAVE, and the first users of a new cluster.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use super::manage::{line, lines};
 use super::{catalog, editor};
 use crate::acl::{DEFAULT, User, check_name, words};
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::config::Config;
+use crate::config::{Config, encoding};
 use crate::env::files;
 use crate::node::Node;
+use crate::node::clients::users::check_limits;
 use crate::resp::Argv;
 
 type Changes = BTreeMap<String, Option<User>>;
@@ -21,11 +23,12 @@ const NO_FILE: CommandError = CommandError::text(
 /// The users of the file. The error names the file and the line.
 fn read(config: &Config) -> Result<Changes, String> {
     let path = &config.client.acl_file;
-    let text = files::read(Path::new(path));
-    let text = text.map_err(|error| format!("cannot read the ACL file {path}: {error}"))?;
-    let text = text.ok_or_else(|| format!("the ACL file {path} does not exist"))?;
+    let text = encoding::read_bytes(Path::new(path)).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => format!("the ACL file {path} does not exist"),
+        _ => format!("cannot read the ACL file {path}: {error}"),
+    })?;
     let (mut users, editor) = (Changes::new(), editor(config));
-    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+    for (number, line) in (1..).zip(encoding::lines(&text)) {
         let failed = |why: &str| format!("{path}:{number}: {why}");
         let mut words = words(line);
         let name = match (words.next(), words.next()) {
@@ -40,6 +43,16 @@ fn read(config: &Config) -> Result<Changes, String> {
         }
     }
     Ok(users)
+}
+
+/// Checks that the ACL file, if there is one, could give a new cluster its users.
+pub(crate) fn check_file(config: &Config) -> Result<(), String> {
+    let path = &config.client.acl_file;
+    if path.is_empty() {
+        return Ok(());
+    }
+    let users = read(config)?.into_values().flatten().collect();
+    check_limits(users).map_err(|why| format!("{path}: {why}"))
 }
 
 /// Adds a deletion for each user that the file lacks. The default user stays as it is.

@@ -36,9 +36,9 @@ impl Directive {
 
 /// The numbered lines that are neither empty nor comments.
 fn statements(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    // Otherwise a file with only CRs would be one line, and perhaps one comment.
-    let line_end = if text.contains('\n') { '\n' } else { '\r' };
-    let lines = (1..).zip(text.split(line_end).map(str::trim_ascii));
+    // Splitting at ASCII bytes leaves each line valid.
+    let lines = encoding::lines(text.as_bytes()).flat_map(str::from_utf8);
+    let lines = (1..).zip(lines.map(str::trim_ascii));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 

@@ -15,7 +15,7 @@ use crate::control::state_file::MemoryError;
 use crate::env::files;
 use crate::env::net::{Listener, Stream};
 use crate::membership::MemberEntry;
-use crate::membership::bootstrap::{Bootstrap, Vote, decode_roster, encode_roster};
+use crate::membership::bootstrap::{Bootstrap, Roster, Vote, decode_roster, encode_roster};
 use crate::peer::{Door, FrameKind, HANDSHAKE_TIMEOUT, Header, Local, UNPROVEN_MAX};
 use crate::types::NodeId;
 
@@ -28,16 +28,20 @@ pub(super) struct Voter {
     path: PathBuf,
 }
 
+/// The roster that the node of a data directory has voted for. Empty: it has not voted.
+pub(in crate::control) fn saved_vote(directory: &Path) -> Result<Roster, MemoryError> {
+    let path = directory.join(FILE);
+    match files::read(&path) {
+        Ok(None) => Ok(Vec::new()),
+        Ok(Some(bytes)) => decode_roster(&bytes).ok_or(MemoryError::Damaged(path)),
+        Err(source) => Err(MemoryError::Io { path, source }),
+    }
+}
+
 impl Voter {
     pub(super) fn open(config: &Config, me: MemberEntry) -> Result<Self, JoinError> {
         let path = Path::new(&config.node.data_dir).join(FILE);
-        let voted_for = match files::read(&path) {
-            Ok(None) => Vec::new(),
-            Ok(Some(bytes)) => {
-                decode_roster(&bytes).ok_or_else(|| MemoryError::Damaged(path.clone()))?
-            }
-            Err(source) => return Err(MemoryError::Io { path, source }.into()),
-        };
+        let voted_for = saved_vote(Path::new(&config.node.data_dir))?;
         let expected = config.cluster.bootstrap_expect.into();
         Ok(Self {
             machine: RefCell::new(Bootstrap::new(me.id, expected, voted_for)),

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::denial_log::DenialLog;
 use crate::acl::{Catalog, DEFAULT, History, User, Version};
+use crate::env::Clock;
 use crate::membership::{Capability, Facts, MAX_USER_FACTS, MAX_VALUE_BYTES};
 use crate::node::Node;
 use crate::session::{Account, ClientKind, Denials};
@@ -146,6 +147,29 @@ fn split_fact_name(fact: &[u8]) -> Option<(NodeId, &str)> {
     Some((NodeId(u128::from_str_radix(writer, 16).ok()?), name))
 }
 
+fn check_size(name: &str, version: &Version) -> Result<(), String> {
+    if version.encoded().len() > MAX_VALUE_BYTES {
+        return Err(format!(
+            "the rules of user '{name}' exceed {MAX_VALUE_BYTES} bytes"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that a cluster without users has room for these.
+pub(crate) fn check_limits(users: Vec<User>) -> Result<(), String> {
+    if users.iter().filter(|user| user.name != DEFAULT).count() > FACTS_FOR_NEW_USERS {
+        return Err(format!(
+            "a cluster can have at most {FACTS_FOR_NEW_USERS} users"
+        ));
+    }
+    let now = Clock::System.wall_micros();
+    users.into_iter().try_for_each(|user| {
+        let name = user.name.clone();
+        check_size(&name, &History::default().next(NodeId(0), now, Some(user)))
+    })
+}
+
 /// The right to change users. No account changes while it exists.
 pub(crate) struct UserEdit<'a> {
     node: &'a Node,
@@ -206,11 +230,7 @@ impl UserEdit<'_> {
                 }
             }
             let version = history.next(node.id, node.clock.wall_micros(), user);
-            if version.encoded().len() > MAX_VALUE_BYTES {
-                return Err(format!(
-                    "ERR the rules of user '{name}' exceed {MAX_VALUE_BYTES} bytes"
-                ));
-            }
+            check_size(&name, &version).map_err(|why| format!("ERR {why}"))?;
             versions.push((name, version));
         }
         let (mut said, mut changed) = (Vec::new(), BTreeSet::new());

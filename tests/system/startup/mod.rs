@@ -2,6 +2,7 @@
 
 mod admin;
 mod configuration;
+mod files;
 mod logging;
 mod unix_socket;
 
