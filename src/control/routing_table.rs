@@ -171,6 +171,7 @@ fn known(
         client_address: text(|entry| &entry.client_address),
         tls_address: entry.map(MemberEntry::tls_address).unwrap_or_default(),
         cluster_address: entry.map(MemberEntry::cluster_address).unwrap_or_default(),
+        version: entry.map(MemberEntry::version).unwrap_or_default(),
         member,
         linked,
         gone: entry.is_some_and(|entry| entry.status.is_removed()),

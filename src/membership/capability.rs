@@ -4,8 +4,8 @@
 //! bit per capability. A release without capabilities relays those bytes unchanged and leaves its own empty. Each start
 //! replaces the whole entry, so a downgraded node withdraws its announcement.
 //!
-//! The addresses of the node's TLS port and cluster port follow the varint, each as a length and text. Empty ones at
-//! the end are left out.
+//! Three texts follow the varint, each with its length: the addresses of the node's TLS port and cluster port, and its
+//! version. Release 0.2.0 omits the version, and empty addresses at the end.
 
 use std::fmt;
 
@@ -133,26 +133,37 @@ impl MemberEntry {
     /// The extension bytes that a node of this release announces.
     pub(crate) fn extension(tls_address: &str, cluster_address: &str) -> Bytes {
         let mut bytes = Capabilities::all().encode().to_vec();
-        let addresses = [tls_address, cluster_address];
-        let addresses = addresses.map(|it| if it.len() > MAX_TEXT_BYTES { "" } else { it });
-        let last = addresses.iter().rposition(|it| !it.is_empty());
-        for address in addresses.iter().take(last.map_or(0, |last| last + 1)) {
-            put_bytes(&mut bytes, address.as_bytes());
+        for text in [tls_address, cluster_address, env!("CARGO_PKG_VERSION")] {
+            let text = if text.len() > MAX_TEXT_BYTES {
+                ""
+            } else {
+                text
+            };
+            put_bytes(&mut bytes, text.as_bytes());
         }
         bytes.into()
     }
 
     /// Where Redis clients reach the node with TLS; empty: nowhere.
     pub(crate) fn tls_address(&self) -> String {
-        self.announced_address(0)
+        self.announced_text(0)
     }
 
     /// Where cluster clients reach the node; empty: nowhere.
     pub(crate) fn cluster_address(&self) -> String {
-        self.announced_address(1)
+        self.announced_text(1)
     }
 
-    fn announced_address(&self, position: usize) -> String {
+    /// The release that the node ran at its last start. Two releases announce none, and only 0.2.0 has capabilities.
+    pub(crate) fn version(&self) -> String {
+        match self.announced_text(2) {
+            version if !version.is_empty() => version,
+            _ if self.later_fields.is_empty() => "0.1.0".to_owned(),
+            _ => "0.2.0".to_owned(),
+        }
+    }
+
+    fn announced_text(&self, position: usize) -> String {
         let mut reader = Reader::new(&self.later_fields);
         let _capabilities = reader.varint();
         let mut texts = std::iter::from_fn(|| read_bytes(&mut reader, MAX_TEXT_BYTES).ok());

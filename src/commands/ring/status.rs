@@ -142,6 +142,7 @@ fn member(
         seated,
         hints: kept.hints,
         missed: kept.missed_keys + kept.missed_partitions,
+        version: IfAny(Some(known.version.clone())),
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Known {
     pub(crate) tls_address: String,
     /// Where cluster clients reach it; empty: nowhere.
     pub(crate) cluster_address: String,
+    /// The release that it ran at its last start; empty: unknown.
+    pub(crate) version: String,
     /// Belongs to the layout that is read.
     pub member: bool,
     /// Belongs to a layout that is written: connections to it are kept.
@@ -203,6 +205,7 @@ impl View {
                 peer_address: String::new(),
                 client_address: String::new(),
                 tls_address: String::new(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
                 cluster_address: String::new(),
                 member: true,
                 linked: true,

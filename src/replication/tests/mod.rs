@@ -350,6 +350,7 @@ impl World {
             peer_address: String::new(),
             client_address: String::new(),
             tls_address: String::new(),
+            version: String::new(),
             cluster_address: String::new(),
             member: true,
             linked: true,

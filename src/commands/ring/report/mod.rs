@@ -52,6 +52,7 @@ reports! {
         seated: u64,
         hints: u64,
         missed: u64,
+        version: IfAny,
     }
 
     /// A row of RING MAP.
