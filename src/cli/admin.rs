@@ -18,7 +18,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 
 use self::command::Target;
@@ -153,8 +153,17 @@ impl Access {
 
     /// Connects to the node that the command line names.
     fn connect_first(&self, address: &str) -> anyhow::Result<Client> {
-        let failed = || format!("cannot query {address} (use --addr to choose another node)");
-        self.connect(address).with_context(failed)
+        self.connect(address).map_err(|error| {
+            let advice = match format!("{error:#}") {
+                text if text.starts_with("WRONGPASS") => {
+                    " (check --user and --password, or REDISCLI_AUTH)"
+                }
+                // The error names what to change, and another node would fail in the same way.
+                text if text.contains("certificate") || text.contains("TLS") => "",
+                _ => " (use --addr to choose another node)",
+            };
+            error.context(format!("cannot query {address}{advice}"))
+        })
     }
 
     /// Connects to a node of RING STATUS and checks its ID. A different node may answer, for example if all nodes
@@ -247,6 +256,9 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Restore { dir, anew } => {
             let mut client = access.connect_first(address)?;
             let outcome = restore::restore(&mut client, dir, anew.is_some())?;
+            if let Some(advice) = outcome.advice().filter(|_| !args.json && anew.is_none()) {
+                progress::note(&advice);
+            }
             report(&outcome.answer(), outcome.is_incomplete())
         }
         Verb::Import(it) => {

@@ -3,6 +3,7 @@
 //! - `--bind` takes several addresses, some of which start with `-`.
 //! - `dynamo admin -h HOST` names a host, and `-h` alone asks for help.
 //! - An admin verb may be in any case, and its operands may start with `-`.
+//! - The last word of `restore DIR anew` and its like may be written as a flag.
 //! - Every word after a Redis command belongs to that command.
 
 use std::collections::VecDeque;
@@ -13,6 +14,14 @@ use clap::{Arg, Command};
 use crate::config::bind_address;
 
 type Words = VecDeque<OsString>;
+
+/// The verbs that take a fixed last word, each with that word.
+const KEYWORDS: [(&str, &str); 4] = [
+    ("backup", "node"),
+    ("lost", "anyway"),
+    ("restore", "anew"),
+    ("stage", "now"),
+];
 
 /// A command line that is ready for clap.
 #[derive(Debug, Default)]
@@ -125,8 +134,14 @@ impl Arranged {
         options: &mut Vec<OsString>,
     ) -> Words {
         let has_operands = verb.get_positionals().next().is_some();
-        let mut operands = Words::new();
+        let (mut operands, mut keyword) = (Words::new(), None);
         while let Some(word) = rest.pop_front() {
+            if let Some(name) = text(&word).strip_prefix("--")
+                && KEYWORDS.contains(&(verb.get_name(), name))
+            {
+                keyword = Some(OsString::from(name));
+                continue;
+            }
             let is_option = match text(&word) {
                 "--" => break,
                 "-h" | "--help" => true,
@@ -142,6 +157,9 @@ impl Arranged {
             }
         }
         operands.append(&mut rest);
+        // Alone, it would be taken for the missing operand.
+        let keyword = keyword.filter(|_| !operands.is_empty());
+        operands.extend(keyword);
         operands
     }
 
@@ -209,6 +227,8 @@ mod tests {
             ("admin -- Owners -h", "admin owners -- -h"),
             ("admin repair KEY --tls", "admin repair -- KEY --tls"),
             ("admin repair all --tls", "admin repair --tls -- all"),
+            ("admin restore --anew d", "admin restore -- d anew"),
+            ("admin stage leave n3 --now", "admin stage -- leave n3 now"),
             ("admin drain --json", "admin drain --json"),
             ("admin backup d -p 1 NODE", "admin backup -p 1 -- d NODE"),
         ] {

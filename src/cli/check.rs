@@ -7,6 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 
 use super::{CheckArgs, ServerArgs, serve};
 use crate::config::settings::{SETTINGS, Setting};
+use crate::node::status::doctor::words::counted;
 use crate::node::storage::{self, Storage};
 use crate::server::check_identity;
 use crate::store::tree::Readable;
@@ -89,7 +90,7 @@ fn check_configuration(
 fn check_backup(out: &mut impl Write, directory: &Path) -> anyhow::Result<()> {
     let found = super::admin::verify(directory)?;
     let (shown, of) = (directory.display(), found.of.join(", "));
-    let records = found.records;
+    let (records, finished) = (counted(found.records, "record"), found.finished);
     let unread = [
         ("enough owners of partitions", found.incomplete),
         ("the hints of", found.unread_hints),
@@ -100,14 +101,14 @@ fn check_backup(out: &mut impl Write, directory: &Path) -> anyhow::Result<()> {
         .collect();
     if !unread.is_empty() {
         bail!(
-            "{shown}: undamaged but incomplete: {records} records ({of}); acknowledged writes may be missing, \
+            "{shown}: undamaged but incomplete: {records} ({of}); acknowledged writes may be missing, \
              because the backup could not read {}",
             unread.join("; ")
         );
     }
     writeln!(
         out,
-        "{shown}: a complete backup of {records} records ({of})"
+        "{shown}: a complete backup of {records} ({of}), finished {finished}"
     )?;
     Ok(())
 }

@@ -81,10 +81,10 @@ pub struct ServerArgs {
     /// The same as FILE.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The client port.
+    /// The client port. By default, 6379.
     #[arg(long, short)]
     port: Option<u16>,
-    /// Directory for the commit log and the LSM tree.
+    /// Directory for the commit log and the LSM tree. By default, `./dynamo-data`.
     #[arg(long)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -125,7 +125,7 @@ pub struct CheckArgs {
     /// Set damaged data aside and keep the rest.
     #[arg(long, requires = "data_dir")]
     accept_loss: bool,
-    /// The client port.
+    /// The client port. By default, 6379.
     #[arg(long, short)]
     port: Option<u16>,
     #[command(flatten)]

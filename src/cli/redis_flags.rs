@@ -13,7 +13,7 @@ pub(super) struct RedisFlags {
     /// Addresses to listen on for clients, separated by spaces or commas.
     #[arg(long, value_name = "ADDRESS")]
     bind: Vec<String>,
-    /// Redis's name for the setting `node.data_dir`.
+    /// The data directory. The same as --data-dir.
     #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
     dir: Option<PathBuf>,
     /// Memory for keys, such as 512mb or 1.5gb.

@@ -261,9 +261,9 @@ fn ring(config: &Config, view: &View) -> String {
     let (n, r, w) = (view.n, view.r, view.w);
     let cluster = &config.cluster;
     let members = view.nodes.iter().filter(|known| known.member).count();
-    let clipped = if n < cluster.n {
+    let capped = if n < cluster.n {
         let (n, r, w) = (cluster.n, cluster.r, cluster.w);
-        format!(", clipped from n={n} r={r} w={w}")
+        format!(", capped from n={n} r={r} w={w}")
     } else {
         String::new()
     };
@@ -271,7 +271,7 @@ fn ring(config: &Config, view: &View) -> String {
         1 => "one member".to_owned(),
         many => format!("{many} members"),
     };
-    format!("{partitions} partitions, {members}, n={n} r={r} w={w}{clipped}")
+    format!("{partitions} partitions, {members}, n={n} r={r} w={w}{capped}")
 }
 
 /// Does this node coordinate what another one could?
@@ -400,7 +400,7 @@ mod tests {
             "{one}"
         );
         assert!(
-            one.contains("256 partitions, one member, n=1 r=1 w=1, clipped from n=3 r=2 w=2\n"),
+            one.contains("256 partitions, one member, n=1 r=1 w=1, capped from n=3 r=2 w=2\n"),
             "{one}"
         );
         let mut other = view.nodes.clone();

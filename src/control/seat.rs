@@ -176,7 +176,8 @@ impl Control {
                     tracing::debug!(partitions = partitions.len(), "claiming seats again");
                 }
                 Act::Unseated(partitions, seat) => {
-                    tracing::info!(partitions = partitions.len(), %seat, "another node is the seat");
+                    let name = self.name(seat);
+                    tracing::info!(partitions = partitions.len(), name, %seat, "another node now coordinates");
                 }
             }
         }

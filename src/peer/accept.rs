@@ -205,7 +205,7 @@ impl Door {
 #[derive(Debug, Default)]
 struct Complaints {
     last: Cell<Option<Instant>>,
-    unsaid: Cell<u64>,
+    suppressed: Cell<u64>,
 }
 
 impl Complaints {
@@ -227,11 +227,11 @@ impl Complaints {
         let now = Clock::System.now();
         let last = self.last.get();
         if last.is_some_and(|last| now.duration_since(last) < COMPLAINT_INTERVAL) {
-            self.unsaid.set(self.unsaid.get() + 1);
+            self.suppressed.set(self.suppressed.get() + 1);
             return;
         }
         self.last.set(Some(now));
-        let unsaid = self.unsaid.take();
-        tracing::warn!(%from, reason = %error, unsaid, "a peer's connection was refused");
+        let suppressed = self.suppressed.take();
+        tracing::warn!(%from, reason = %error, suppressed, "a peer's connection was refused");
     }
 }

@@ -12,6 +12,9 @@ pub trait Input<'a> {
 
     /// A number that grows by one with each byte that is taken, and may wrap.
     fn position(&self) -> u64;
+
+    /// Notes that decoding is about to fail because a string is longer than the limit.
+    fn note_too_long(&mut self) {}
 }
 
 impl<'a> Input<'a> for &'a [u8] {

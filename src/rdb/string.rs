@@ -46,22 +46,28 @@ pub fn write(out: &mut Vec<u8>, value: &[u8], compressor: &mut lzf::Compressor) 
 pub fn read<'input>(input: &mut impl Input<'input>) -> Option<Cow<'input, [u8]>> {
     let value = match length::read(input)? {
         Length::Plain(length) => {
-            let length = usize::try_from(length)
-                .ok()
-                .filter(|length| *length <= MAX_LENGTH)?;
+            let length = within_limit(usize::try_from(length).ok()?, input)?;
             return input.slice(length);
         }
         Length::Encoded(INT8) => to_text(i8::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(INT16) => to_text(i16::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(INT32) => to_text(i32::from_le_bytes(length::take_array(input)?)),
         Length::Encoded(LZF) => {
-            let compressed = length::read_plain(input).filter(|length| *length <= MAX_LENGTH)?;
-            let plain = length::read_plain(input).filter(|length| *length <= MAX_LENGTH)?;
+            let compressed = within_limit(length::read_plain(input)?, input)?;
+            let plain = within_limit(length::read_plain(input)?, input)?;
             lzf::decompress(&input.slice(compressed)?, plain)?
         }
         Length::Encoded(_) => return None,
     };
     Some(Cow::Owned(value))
+}
+
+fn within_limit<'input>(length: usize, input: &mut impl Input<'input>) -> Option<usize> {
+    if length > MAX_LENGTH {
+        input.note_too_long();
+        return None;
+    }
+    Some(length)
 }
 
 /// The integer of which `value` is the one and only decimal form.

@@ -63,6 +63,9 @@ impl Target<'_> {
                 show::json(&show::sections(text))
             }
             _ if is_json => show::json(&answer),
+            Answer::Error(text) if name.is_empty() && text.starts_with("ERR unknown command") => {
+                bail!("{text}\n{}", suggestion(words.first().unwrap_or(&"")))
+            }
             Answer::Error(text) => bail!("{text}"),
             // The values of a hash or of CONFIG GET stay on one line, for scripts.
             Answer::Map(_) if !starts_with(&words, &["ring"]) => show::unwrapped(&answer),
@@ -110,6 +113,23 @@ impl Target<'_> {
             ", run"
         };
         format!("\nTo commit this plan{note}:\n  {}", words.join(" "))
+    }
+}
+
+/// Advice for a word that is neither a verb nor a command.
+fn suggestion(word: &str) -> String {
+    let (admin, word) = (
+        AdminArgs::augment_args(Command::new("admin")),
+        word.to_lowercase(),
+    );
+    let verbs = admin.get_subcommands().map(Command::get_name);
+    match verbs
+        .map(|verb| (strsim::osa_distance(verb, &word), verb))
+        .min()
+    {
+        Some((..=2, verb)) => format!("did you mean `dynamo admin {verb}`?"),
+        _ if word == "version" => "`dynamo admin status` shows each node's version".to_owned(),
+        _ => "`dynamo admin --help` lists the verbs".to_owned(),
     }
 }
 
@@ -182,6 +202,12 @@ mod tests {
         assert!(!is_degraded(&["hgetall"], &status(2, 1)), "a client's hash");
         let text = Answer::Text(b"disk_full:1".to_vec());
         assert!(!is_degraded(&["get"], &text), "a client's string");
+    }
+
+    #[test]
+    fn a_misspelled_verb_gets_a_suggestion() {
+        assert_eq!(suggestion("STATSU"), "did you mean `dynamo admin status`?");
+        assert!(suggestion("frobnicate").contains("--help"));
     }
 
     #[test]

@@ -12,11 +12,12 @@ use super::copies::{self, Copies};
 use super::progress::{Progress, size};
 use super::{functions, users};
 use crate::cli::client::{Answer, Client, request};
+use crate::node::status::doctor::words::counted;
 use crate::resp::MAX_REQUEST_BYTES;
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, replay, report};
 use crate::types::MAX_BULK_BYTES;
-use crate::types::Printable;
+use crate::types::{Printable, WallMs};
 
 /// Commands on their way, and their bytes, before their answers are read.
 const BATCH: usize = 512;
@@ -37,6 +38,8 @@ pub(in crate::cli) struct Found {
     pub(in crate::cli) incomplete: Vec<String>,
     /// Nodes whose hints may be missing.
     pub(in crate::cli) unread_hints: Vec<String>,
+    /// When its last entry was written.
+    pub(in crate::cli) finished: WallMs,
     longest: Longest,
     /// The entries that start with ACL.
     users: Vec<Vec<Vec<u8>>>,
@@ -121,6 +124,7 @@ pub(in crate::cli) fn verify(directory: &Path) -> anyhow::Result<Found> {
         ends == Some(saved.records) && found.recovery.torn_bytes == 0,
         "the backup in {shown}{place} is truncated: it was not finished, or files are missing"
     );
+    saved.finished = found.recovery.last_good_time;
     Ok(saved)
 }
 
@@ -363,6 +367,14 @@ impl Outcome {
     /// May the cluster lack something that it had when it was saved?
     pub(super) fn is_incomplete(&self) -> bool {
         self.forgotten + self.incomplete > 0 || !self.too_long.is_empty()
+    }
+
+    /// Explains `forgotten`, if there are such records.
+    pub(super) fn advice(&self) -> Option<String> {
+        let records = counted(self.forgotten, "record");
+        (self.forgotten > 0).then(|| format!(
+            "not restored: {records} that the cluster has deleted since the backup; to write them again, add --anew"
+        ))
     }
 
     /// For people and programs.

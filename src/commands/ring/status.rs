@@ -30,7 +30,9 @@ fn shares(view: &View) -> Vec<(u64, u64)> {
 /// A quorum as it holds, and as it was asked for where the members are too few.
 fn quorum(holds: u8, asked: u8) -> Quorum {
     if holds < asked {
-        Quorum::Clipped(format!("{holds} (clipped from {asked} by the members)"))
+        Quorum::Clipped(format!(
+            "{holds} (capped from {asked} by the current layout)"
+        ))
     } else {
         Quorum::Configured(holds.into())
     }
@@ -99,8 +101,8 @@ fn names(view: &View, ids: &[NodeId]) -> String {
 fn waits(view: &View, held: &Held) -> String {
     let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
     format!(
-        "none: {waiting} waits for a layout while {silent} is silent; start it, replace it (RING STAGE \
-         REPLACE {silent} {waiting}) or give it up (RING LOST {silent})"
+        "none: {waiting} waits for a layout while {silent} is silent; start {silent}, or run `dynamo admin stage \
+         replace {silent} {waiting} now` or `dynamo admin lost {silent}`"
     )
 }
 
@@ -110,9 +112,9 @@ fn change(view: &View, report: Option<Report>) -> String {
         return "none".to_owned();
     };
     let waits = match report.step {
-        Step::Acknowledge => "to acknowledge it",
-        Step::Transfer => "to have its partitions",
-        Step::Switch => "to read by it",
+        Step::Acknowledge => "to acknowledge the layout",
+        Step::Transfer => "to receive partitions",
+        Step::Switch => "to switch reads to the layout",
     };
     let (to, whom) = (report.to, names(view, &report.waits_for));
     format!("to layout {to}: waiting for {whom} {waits}")

@@ -17,7 +17,7 @@ fn a_cluster_of_one_is_told_with_its_clipped_quorums() {
     let mut bench = Bench::new();
     let status = bench.run("RING STATUS");
     assert!(status.contains("members, :1, reachable, :1"), "{status}");
-    assert!(status.contains("clipped from 3"), "{status}");
+    assert!(status.contains("capped from 3"), "{status}");
     assert!(status.contains("ready, yes, writes, taken"), "{status}");
     assert!(status.contains("owned, :16, seated, :16"), "{status}");
     let map = bench.run("RING MAP");

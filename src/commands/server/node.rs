@@ -166,9 +166,8 @@ pub(super) fn lolwut(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 pub(super) fn debug(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !context.node.config.load().client.enable_debug {
         return Err(CommandError::text(
-            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", \
-             you can run it from a local connection, otherwise you need to set this option in the \
-             configuration file, and then restart the server.",
+            "ERR DEBUG command not allowed. Set client.enable_debug (enable-debug-command) to yes in the \
+             configuration, and restart the node.",
         ));
     }
     match (argv.get(1), argv.get(2)) {
@@ -182,7 +181,10 @@ pub(super) fn debug(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         _ => {
             let sub = String::from_utf8_lossy(argv.get(1).unwrap_or_default()).into_owned();
-            Err(format!("ERR unknown subcommand '{sub}'. Try DEBUG HELP.").into())
+            Err(
+                format!("ERR unknown subcommand '{sub}'. Only DEBUG SLEEP seconds is supported.")
+                    .into(),
+            )
         }
     }
 }

@@ -58,6 +58,10 @@ pub(crate) struct Piece<'a> {
 pub(crate) enum FileError {
     #[error("not an RDB file: it does not start with REDIS or VALKEY and a version")]
     Header,
+    #[error("not an RDB file: it is compressed with {0}; decompress it first")]
+    Compressed(&'static str),
+    #[error("a string exceeds the limit of 512 MB, or its length is damaged, in {place}")]
+    TooLong { place: String },
     #[error("the data ends early, at offset {offset}, in {place}")]
     Truncated { offset: u64, place: String },
     #[error("the data is damaged before offset {offset}, in {place}")]
@@ -85,7 +89,11 @@ pub(crate) fn read_file<E: From<FileError>>(
         checksum: Running::new(),
         error: None,
     };
-    let Some((dialect, version)) = input.array().and_then(parse_header) else {
+    let header = input.array();
+    if let Some(tool) = header.and_then(compressor) {
+        return Err(FileError::Compressed(tool).into());
+    }
+    let Some((dialect, version)) = header.and_then(parse_header) else {
         let error = input
             .error
             .filter(|it| it.kind() != ErrorKind::UnexpectedEof);
@@ -117,6 +125,18 @@ pub(crate) fn read_file<E: From<FileError>>(
         }
     }
     Ok(reader.input.offset)
+}
+
+/// The tool that has compressed a file, by its magic number.
+fn compressor(header: [u8; 9]) -> Option<&'static str> {
+    Some(match header {
+        [0x1f, 0x8b, ..] => "gzip",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "zstd",
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => "xz",
+        [b'B', b'Z', b'h', ..] => "bzip2",
+        [b'P', b'K', 3, 4, ..] => "zip",
+        _ => return None,
+    })
 }
 
 /// Any version is accepted: a file is judged by the types in it.
@@ -168,6 +188,10 @@ impl<R: Read> Input<'static> for FileInput<R> {
     fn position(&self) -> u64 {
         self.offset
     }
+
+    fn note_too_long(&mut self) {
+        self.error = Some(ErrorKind::FileTooLarge.into());
+    }
 }
 
 /// Why there are no more records.
@@ -210,6 +234,7 @@ impl<R: Read> Reader<R> {
             Some(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 FileError::Truncated { offset, place }
             }
+            Some(error) if error.kind() == ErrorKind::FileTooLarge => FileError::TooLong { place },
             Some(source) => FileError::Io { offset, source },
         }
     }

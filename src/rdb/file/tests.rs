@@ -230,3 +230,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_long_string_and_a_compressed_file_are_named() {
+    let long = read(&file(b"REDIS0006", &[b"\x00\x01k\x80\x25\x80\0\0"])).unwrap_err();
+    assert!(long.contains("512 MB") && long.contains("\"k\""), "{long}");
+    let compressed = read(b"\x1f\x8b\x08\0\0\0\0\0\0\x03").unwrap_err();
+    assert!(compressed.contains("gzip"), "{compressed}");
+}

@@ -50,7 +50,7 @@ fn a_start_prints_five_lines_and_serves() {
         ),
         "metrics  off".to_owned(),
         format!("data     {} (fjall, everysec)", data.path().display()),
-        "ring     256 partitions, one member, n=1 r=1 w=1, clipped from n=3 r=2 w=2".to_owned(),
+        "ring     256 partitions, one member, n=1 r=1 w=1, capped from n=3 r=2 w=2".to_owned(),
     ] {
         assert!(
             output.lines().any(|found| found == line),

@@ -100,7 +100,8 @@ fn card(index: usize, version: &Version, can_resolve: bool) -> Markup {
                 @if version.tombstone { " Deleted" } @else { " Written" }
                 @if !version.writer.is_empty() { " at " (version.writer) }
                 small {
-                    (millis(version.age_ms)) " ago"
+                    // After a restart, timestamps run ahead of the clock for a few seconds.
+                    @if version.age_ms == 0 { "moments" } @else { (millis(version.age_ms)) } " ago"
                     @if !version.tombstone {
                         " · " (bytes(version.bytes))
                         @if let Some(ttl) = version.ttl_ms { " · expires in " (millis(ttl)) }
@@ -197,6 +198,8 @@ fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
         @for node in nodes {
             @let record = &node.record;
             @let labelled = versions.iter().filter(|it| holds(record, &it.dot)).count();
+            @let is_string = record.siblings.iter().all(|it| ["string", "counter"].contains(&&*it.r#type));
+            @let noun = if is_string { "version" } else { "element" };
             @let others = record.versions.saturating_sub(labelled as u64);
             tr {
                 th scope="row" { (node.node) }
@@ -205,7 +208,7 @@ fn replicas(nodes: &[Explained], versions: &[Version]) -> Markup {
                     @else if node.owners.contains(&node.node) { "owner" }
                     @else { "not an owner" }
                 }
-                td { (which(&|dot| holds(record, dot))) @if others > 0 { (counted(others, "version")) } }
+                td { (which(&|dot| holds(record, dot))) @if others > 0 { (counted(others, noun)) } }
                 td { (which(&|dot| has_replaced(record, dot))) }
                 td { (which(&|dot| !holds(record, dot) && !record.has_seen(dot))) }
                 td {

@@ -48,15 +48,15 @@ catalog! {
         are refused at the limit.";
     DISK_NEARLY_FULL: Warning "disk-nearly-full", "Free disk space on {} soon. Rewriting the LSM tree needs as \
         much free space as the tree takes.";
-    SILENT: Warning "node-silent", "Restart {}. If it will never return, run RING STAGE REPLACE {} NEWNODE, or \
-        RING LOST {}.";
+    SILENT: Warning "node-silent", "Restart {}. If it will never return, start a new node and run `dynamo admin \
+        stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
         Its server log says why it refused.";
     SECOND_CLUSTER: Warning "second-cluster", "To make them one cluster, back up the node that should join (dynamo \
         admin backup), stop it, empty its data directory, start it with --seed, and restore the backup. A single \
         node without keys only needs a restart. To keep them apart, remove the seed.";
     INTENTS: Warning "intents-pending", "Start the nodes that are down, or repair the network. The transactions then \
-        finish by themselves. If a node will never return, run RING LOST.";
+        finish by themselves. If a node will never return, run `dynamo admin lost NODE`.";
     SLOW_DISK: Warning "slow-disk", "Check the disk of {} (iostat, the kernel log, other users of the device), or \
         replace it. The node takes its seats back by itself.";
     SLOW_CPU: Warning "slow-cpu", "Check the CPU quota of {}, swapping, and other processes on its machine. The node \
@@ -67,18 +67,18 @@ catalog! {
         direct link is used again once it works.";
     SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on both nodes. No data is lost meanwhile, but keys \
         expire early or late.";
-    CHANGE_WAITS: Warning "change-waits", "Start {}. If it will never return, run RING LOST {}; a new node can \
-        then replace it. The old layout keeps serving.";
+    CHANGE_WAITS: Warning "change-waits", "Start {}. If it will never return, run `dynamo admin lost {}`; a new node \
+        can then replace it. The old layout keeps serving.";
     LAYOUTS_DIFFER: Warning "layouts-differ", "Gossip is not reaching {}. Check that the peer port is reachable \
         in both directions.";
-    DATA_LACKING: Warning "data-lacking", "Keep the other owners running; the node rebuilds automatically. RING \
-        AAE and RING STATUS show the progress.";
+    DATA_LACKING: Warning "data-lacking", "Keep the other owners running; the node rebuilds automatically. \
+        `dynamo admin status` shows the progress.";
     HINTS_NEAR_BOUND: Warning "hints-near-bound", "Bring back the owners that the hints are for, or declare them \
         lost. At the limit, this node stops acting as a fallback.";
     HINTS_LATE: Warning "hints-late", "Check the server log of {}. It is reachable but does not accept the \
         writes it missed; its disk may be full or have failed.";
-    DELETES_REMEMBERED: Warning "deletes-remembered", "Restart {}, or declare it lost with RING LOST {}. RING \
-        EXPLAIN key shows why a tombstone is kept.";
+    DELETES_REMEMBERED: Warning "deletes-remembered", "Restart {}, or declare it lost with `dynamo admin lost {}`. \
+        `dynamo admin explain KEY` shows why a tombstone is kept.";
     BEHIND: Warning "applier-behind", "The disk of {} cannot keep up with writes. Use a faster disk, add nodes, \
         or write less.";
     UNREADABLE: Warning "keys-unreadable", "Restart {}. It will verify its LSM tree and get the unreadable data \
@@ -97,8 +97,9 @@ catalog! {
         Until then, a backup is your only other copy.";
     MIXED_VERSIONS: Note "mixed-versions", "Upgrade {}. Features that need the missing capabilities become available once every node has them.";
     EVICTION_UNUSED: Note "eviction-unused", "For a cache that deletes keys at its limit, set storage.engine = \
-        \"memory\". Otherwise set storage.eviction = \"noeviction\".";
-    DRAINED: Note "drained", "Run RING UNDRAIN {} when the maintenance is done.";
-    OWNS_NOTHING: Note "owns-nothing", "Run RING STAGE JOIN {}, RING PLAN and RING COMMIT, or set \
+        \"memory\". Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \
+        --hotkeys`.";
+    DRAINED: Note "drained", "Run `dynamo admin undrain {}` when the maintenance is done.";
+    OWNS_NOTHING: Note "owns-nothing", "Run `dynamo admin stage join {} now`, or set \
         cluster.auto_join = true.";
 }

@@ -1,6 +1,6 @@
 //! The doctor's checks of other nodes and of the layout.
 
-use super::words::{all, size, span};
+use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
 use crate::protocol::rebalance::Step;
@@ -44,10 +44,10 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
             found.add(catalog::REFUSES, name, what);
         } else if !other.reachable {
             let what = format!(
-                "{name} has not answered for {}; this node holds {} hints and {} missed keys or partitions for it.",
-                span(other.since_ms),
-                other.hints,
-                other.missed
+                "{name} has not answered for {}; {} holds {} for it.",
+                span(other.since_ms.max(1_000)),
+                facts.node,
+                owed(other)
             );
             found.add(catalog::SILENT, name, what);
         }
@@ -77,6 +77,17 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
         );
         found.add(catalog::DRAINED, &facts.node, what);
     }
+}
+
+/// What this node holds for another.
+fn owed(other: &Other) -> String {
+    let (hints, missed) = (counted(other.hints, "hint"), other.missed);
+    let noun = if missed == 1 {
+        "key or partition"
+    } else {
+        "keys or partitions"
+    };
+    format!("{hints} and {missed} missed {noun}")
 }
 
 /// Impaired nodes and broken links.
@@ -116,12 +127,11 @@ pub(super) fn kept(facts: &Facts, found: &mut Findings) {
             && (other.missed > 0 || other.oldest_hint_ms.is_some_and(|age| age >= LATE_MS));
         if is_late {
             let what = format!(
-                "{} has been reachable for {}, but {} hints and {} missed keys or partitions are still waiting \
-                 for it.",
+                "{} has been reachable for {}, but {} still holds {} for it.",
                 other.name,
                 span(other.since_ms),
-                other.hints,
-                other.missed
+                facts.node,
+                owed(other)
             );
             found.add(catalog::HINTS_LATE, &other.name, what);
         }

@@ -78,8 +78,8 @@ pub(super) fn memory(facts: &Facts, found: &mut Findings) {
         found.add(catalog::MEMORY_FULL, &facts.node, what);
     }
     if facts.machine.evicts && facts.storage.is_some() {
-        let what = "An eviction policy deletes keys only on the memory engine. This node keeps every key on disk.";
-        found.add(catalog::EVICTION_UNUSED, &facts.node, what.to_owned());
+        let what = "An eviction policy deletes keys only on the memory engine. The default engine keeps them on disk.";
+        found.add(catalog::EVICTION_UNUSED, "cluster", what.to_owned());
     }
 }
 

@@ -133,7 +133,7 @@ fn limits_are_told_when_they_are_near() {
     let memory = after(|facts| facts.machine.memory = (95, 100));
     assert_eq!(memory, about("memory-full", "a"));
     let policy = after(|facts| facts.machine.evicts = true);
-    assert_eq!(policy, about("eviction-unused", "a"));
+    assert_eq!(policy, about("eviction-unused", "cluster"));
 }
 
 #[test]

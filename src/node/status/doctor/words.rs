@@ -34,6 +34,11 @@ pub(super) fn span(ms: u64) -> String {
     }
 }
 
+/// A number with its noun: `1 hint`, `2 hints`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Names one after the other.
 pub(super) fn all(names: &[String]) -> String {
     match names {
