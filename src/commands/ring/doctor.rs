@@ -1,12 +1,18 @@
 //! RING DOCTOR: what is not well, and what to do about it.
 
 use super::report::{Field as _, Finding};
+use crate::commands::acl::key_filter;
 use crate::commands::{Context, Flow, Outcome};
 use crate::node::status::doctor::{Facts, findings};
 use crate::resp::Argv;
 
 pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let found = findings(&Facts::of(context.node));
+    let mut facts = Facts::of(context.node);
+    // The user of RING OTHERS is not known here.
+    if context.session.login.is_forwarded || key_filter(context.node, context.session).is_some() {
+        facts.untagged.clear();
+    }
+    let found = findings(&facts);
     let rows = found.into_iter().map(|finding| Finding {
         severity: finding.ailment.severity.name().to_owned(),
         finding: finding.ailment.name.to_owned(),

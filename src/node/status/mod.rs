@@ -8,6 +8,7 @@
 pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;
+mod hash_tags;
 pub mod latency;
 pub mod memory;
 pub(super) mod peers;

@@ -154,6 +154,7 @@ struct Rates {
 #[derive(Debug, Default)]
 pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
+    pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
     /// Connections accepted.
     pub connections: AtomicU64,
     /// Connections refused at the limit.

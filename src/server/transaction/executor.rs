@@ -39,6 +39,8 @@ pub(in crate::server) async fn execute(
 ) -> Option<(Job, Finish)> {
     let node = &worker.node;
     let keys = job.keys(node);
+    let names = keys.iter().map(|key| &*key.name);
+    node.stats.untagged.note(names, || node.mono_ms());
     let quorums = quorums_of(worker, &keys, quorum);
     let locks = keys
         .iter()

@@ -377,3 +377,27 @@ fn a_starting_node_refuses_users_who_were_deleted_while_it_was_down() {
     assert_error(&cluster.wire(2).ask("AUTH u99 pw").unwrap(), "WRONGPASS");
     assert_eq!(list(&mut cluster.wire(2)).len(), 1);
 }
+
+#[test]
+fn the_doctor_names_untagged_prefixes_only_to_users_who_see_all_keys() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_with(directory.path(), 3, &SETTINGS);
+    cluster.until_settled();
+    change(&cluster, "ACL SETUSER u on >pw ~own:* +@all");
+    let wire = &mut cluster.wire(0);
+    for _ in 0..1_100 {
+        ok(
+            wire,
+            "EVAL return(redis.call('set',KEYS[1],1)) 2 jobs:mail:id jobs:mail:wait",
+        );
+    }
+    let found = flattened(wire.ask("RING DOCTOR").unwrap());
+    assert!(
+        found.contains("untagged-keys") && found.contains("{jobs:mail}:*"),
+        "{found}"
+    );
+    for (n, call) in [(0, "RING DOCTOR"), (1, "RING OTHERS RING DOCTOR")] {
+        let found = flattened(login(&cluster, n, "u").ask(call).unwrap());
+        assert!(!found.contains("jobs"), "{call}: {found}");
+    }
+}

@@ -99,6 +99,8 @@ catalog! {
     EVICTION_UNUSED: Note "eviction-unused", "For a cache that deletes keys at its limit, set storage.engine = \
         \"memory\". Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \
         --hotkeys`.";
+    UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
+        two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set.";
     DRAINED: Note "drained", "Run `dynamo admin undrain {}` when the maintenance is done.";
     OWNS_NOTHING: Note "owns-nothing", "Run `dynamo admin stage join {} now`, or set \
         cluster.auto_join = true.";

@@ -4,6 +4,7 @@ use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
 use crate::protocol::rebalance::Step;
+use crate::types::Printable;
 
 /// Clocks that differ by less do nobody harm; TTLs are counted in seconds.
 const SKEW_MS: u64 = 1_000;
@@ -284,5 +285,19 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
         let what =
             format!("Prepared transactions wait for a decision: {count}, the oldest for {waited}.");
         found.add(catalog::INTENTS, &facts.node, what);
+    }
+}
+
+/// Key prefixes that would gain from a hash tag.
+pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
+    let describe = |(count, prefix): &(u64, Box<[u8]>)| {
+        let prefix = Printable::new(prefix);
+        format!(
+            "About {count} transactions across partitions used `{prefix}:*`, which could be `{{{prefix}}}:*`."
+        )
+    };
+    let sentences: Vec<String> = facts.untagged.iter().map(describe).collect();
+    if !sentences.is_empty() {
+        found.add(catalog::UNTAGGED, &facts.node, sentences.join(" "));
     }
 }

@@ -44,6 +44,8 @@ pub struct Facts {
     pub second_clusters: Vec<String>,
     /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
     pub orphaned_intents: (u64, u64),
+    /// Key prefixes without a hash tag, each after the number of transactions that it has caused.
+    pub(crate) untagged: Vec<(u64, Box<[u8]>)>,
     /// Bytes of hints that are kept here, and at most.
     pub hint_bytes: (u64, u64),
     /// Deleted keys in memory that are remembered, until everybody is known to know.
@@ -202,6 +204,7 @@ impl Facts {
                 node.transactions.stats.orphans.load(Relaxed),
                 node.transactions.stats.oldest_orphan_ms.load(Relaxed),
             ),
+            untagged: node.stats.untagged.frequent(node.mono_ms()),
             dead: node.keyspace.sums.dead.load(Relaxed),
             hint_bytes: (hints.bytes, HintLimits::default().max_bytes),
             change: change(node, &view),

@@ -94,6 +94,7 @@ const CHECKS: &[Check] = &[
     cluster::versions,
     cluster::second_clusters,
     cluster::intents,
+    cluster::hash_tags,
 ];
 
 /// Everything that is not well, the worst first.

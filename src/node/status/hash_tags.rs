@@ -1,0 +1,137 @@
+//! Finds the key prefixes that cause many transactions across partitions, for the doctor. With a hash tag in such a
+//! prefix, those commands would run at one seat.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use crate::types::hash_tag;
+
+/// One of so many transactions is examined. A prime does not fall in step with an application's cycle of scripts.
+const SAMPLE_EVERY: u64 = 61;
+
+/// The counters of the Misra-Gries summary. A prefix with more than 1/17 of the samples always has one.
+const PREFIXES_MAX: usize = 16;
+
+/// Only this much of a key can be its prefix.
+const PREFIX_BYTES_MAX: usize = 100;
+
+/// About a thousand transactions. Fewer are not worth renaming keys for.
+const SAMPLES_MIN: u64 = 17;
+
+/// A prefix without a sample for this long is dropped, so the advice ends once it has been followed.
+const QUIET_MS: u64 = 10 * 60 * 1_000;
+
+#[derive(Debug, Default)]
+struct Count {
+    samples: u64,
+    last_ms: u64,
+}
+
+/// The frequent prefixes of the transactions that this node's clients run.
+#[derive(Debug, Default)]
+pub(crate) struct UntaggedPrefixes {
+    transactions: AtomicU64,
+    counts: Mutex<BTreeMap<Box<[u8]>, Count>>,
+}
+
+impl UntaggedPrefixes {
+    /// Counts a transaction. Its keys and the monotonic clock are read only if it is sampled.
+    pub(crate) fn note<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        now_ms: impl FnOnce() -> u64,
+    ) {
+        if !self
+            .transactions
+            .fetch_add(1, Relaxed)
+            .is_multiple_of(SAMPLE_EVERY)
+        {
+            return;
+        }
+        let Some(prefix) = shared_prefix(keys) else {
+            return;
+        };
+        let (mut counts, now_ms) = (self.counts.lock(), now_ms());
+        counts.retain(|_, count| count.samples > 0 && now_ms < count.last_ms + QUIET_MS);
+        if counts.len() < PREFIXES_MAX || counts.contains_key(prefix) {
+            let count = counts.entry(prefix.into()).or_default();
+            (count.samples, count.last_ms) = (count.samples + 1, now_ms);
+        } else {
+            counts.values_mut().for_each(|count| count.samples -= 1);
+        }
+    }
+
+    /// The prefixes that are worth a hash tag, each with an estimate of its transactions. The busiest is first.
+    pub(crate) fn frequent(&self, now_ms: u64) -> Vec<(u64, Box<[u8]>)> {
+        let mut found = Vec::new();
+        for (prefix, count) in &*self.counts.lock() {
+            if count.samples >= SAMPLES_MIN && now_ms < count.last_ms + QUIET_MS {
+                found.push((count.samples * SAMPLE_EVERY, prefix.clone()));
+            }
+        }
+        found.sort_by(|a, b| b.cmp(a));
+        found
+    }
+}
+
+/// What several keys have in common, up to its last colon. `None` if a key has a hash tag already.
+fn shared_prefix<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
+    let mut keys = keys.peekable();
+    let first = *keys.peek()?;
+    let (mut shared, mut are_several) = (PREFIX_BYTES_MAX, false);
+    for key in keys {
+        if hash_tag(key).len() < key.len() {
+            return None;
+        }
+        shared = first
+            .iter()
+            .zip(key)
+            .take(shared)
+            .take_while(|(a, b)| a == b)
+            .count();
+        are_several |= key != first;
+    }
+    let colon = first
+        .get(..shared)?
+        .iter()
+        .rposition(|byte| *byte == b':')?;
+    first
+        .get(..colon)
+        .filter(|prefix| are_several && !prefix.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(line: &str) -> impl Iterator<Item = &[u8]> {
+        line.split(' ').map(str::as_bytes)
+    }
+
+    #[test]
+    fn a_prefix_ends_at_a_colon_and_is_shared_by_untagged_keys() {
+        let prefix = shared_prefix(keys("bull:mail:wait bull:mail:waiting bull:mail:w"));
+        assert_eq!(prefix.unwrap(), b"bull:mail");
+        for line in ["a:1", "a:1 a:1", "a:1 b:1", "a1 a2", ":1 :2", "a:{1} a:{2}"] {
+            assert_eq!(shared_prefix(keys(line)), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_busy_prefix_is_found_among_many_rare_ones_until_it_goes_quiet() {
+        let prefixes = UntaggedPrefixes::default();
+        for number in 0..20_000 {
+            let rare = format!("order:{number}:a order:{number}:b");
+            prefixes.note(keys(if number % 4 == 3 { "q:a q:b" } else { &rare }), || 5);
+        }
+        assert!(prefixes.counts.lock().len() <= PREFIXES_MAX);
+        let found = prefixes.frequent(5);
+        assert!(
+            matches!(&found[..], [(4_000..=5_100, prefix)] if **prefix == *b"q"),
+            "{found:?}"
+        );
+        assert_eq!(prefixes.frequent(5 + QUIET_MS), []);
+    }
+}
