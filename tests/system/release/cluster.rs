@@ -4,6 +4,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use dynamo::membership::{Item, Persisted};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -21,10 +22,15 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the nodes `n1` to `n3` and waits until all are members.
     pub(crate) fn start(program: &Path, settings: &[&str]) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), program, settings)
+    }
+
+    /// The same in a directory that may hold the nodes' data already.
+    pub(crate) fn start_in(directory: TempDir, program: &Path, settings: &[&str]) -> Self {
         let mut cluster = Self {
             launches: Vec::new(),
             servers: Vec::new(),
-            directory: tempfile::tempdir().unwrap(),
+            directory,
         };
         for n in 1..=NODES {
             let data = cluster.directory.path().join(format!("n{n}"));
@@ -40,8 +46,11 @@ impl Cluster {
                 Some(first) => launch.set(&format!("peer.seeds=127.0.0.1:{}", first.port + 10_000)),
             };
             program.clone_into(&mut launch.program);
-            cluster.servers.push(Some(launch.start()));
             cluster.launches.push(launch);
+        }
+        for launch in &cluster.launches {
+            move_members(&launch.data.join("cluster.bin"), &cluster.launches);
+            cluster.servers.push(Some(launch.start()));
         }
         cluster.wait_until_healthy();
         cluster
@@ -55,6 +64,14 @@ impl Cluster {
     pub(crate) fn stop(&mut self, n: usize) {
         let (status, output) = self.servers[n].take().unwrap().terminate();
         assert!(status.success(), "{status}\n{output}");
+    }
+
+    /// Kills all nodes at nearly the same moment.
+    pub(crate) fn kill_all(&mut self) {
+        for server in self.servers.iter().flatten() {
+            server.signal(rustix::process::Signal::KILL);
+        }
+        self.servers.fill_with(|| None);
     }
 
     pub(crate) fn restart(&mut self, n: usize, program: &Path) {
@@ -79,6 +96,21 @@ impl Cluster {
             });
         }
     }
+}
+
+/// Gives the members in a saved cluster state this run's peer ports. Their recorded ports may be in use by now.
+fn move_members(file: &Path, launches: &[Launch]) {
+    let Ok(bytes) = std::fs::read(file) else {
+        return;
+    };
+    let mut saved = Persisted::decode(&bytes).unwrap();
+    for mut member in saved.state.members().iter().cloned().collect::<Vec<_>>() {
+        let launch = launches.iter().find(|it| it.data.ends_with(&member.name));
+        member.peer_address = format!("127.0.0.1:{}", launch.unwrap().port + 10_000);
+        member.incarnation += 1;
+        saved.state.merge_item(Item::Member(member));
+    }
+    std::fs::write(file, saved.encode()).unwrap();
 }
 
 impl Drop for Cluster {

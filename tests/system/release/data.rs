@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::{admin, releases, run, words};
+use super::{FIRST_RELEASE, admin, pack, releases, run, unpack, words};
 use crate::common::server::{Launch, Server, binary};
 use crate::common::wire::Wire;
 
@@ -35,6 +35,14 @@ ZINCRBY @zset 2 a
 PEXPIREAT @zset 4102444800005
 RPUSH @list a b c
 PEXPIREAT @list 4102444800006
+HSET @field-ttl a 1 b 2 c 3
+HPEXPIREAT @field-ttl 4102444800007 FIELDS 2 a b
+XADD @stream 1-1 f a
+XADD @stream 2-1 f b
+XADD @stream 3-1 f c g d
+XGROUP CREATE @stream group 0
+XREADGROUP GROUP group first COUNT 2 STREAMS @stream >
+XGROUP CREATE @empty-stream group $ MKSTREAM
 SADD @retyped a
 PUTCTX @siblings  milk
 PUTCTX @siblings  bread
@@ -58,6 +66,13 @@ SREM @set b
 ZREM @zset b
 LPOP @list
 LINSERT @list BEFORE c inserted
+HPERSIST @field-ttl FIELDS 1 a
+HPEXPIREAT @field-ttl 4102444800008 FIELDS 1 c
+XADD @stream 4-1 f e
+XDEL @stream 3-1
+XACK @stream group 1-1
+XCLAIM @stream group second 0 2-1
+XDEL @large-stream 77-1
 SET @retyped string
 PUTCTX @siblings  eggs
 HSET @large-hash 77 changed
@@ -76,12 +91,34 @@ ZRANK @large-zset 1050
 ZRANGEBYSCORE @large-zset 700 702
 LINDEX @large-list 1050";
 
+/// Reads of what the releases after the first one store. They also run while the collections are on disk.
+const LATER_READS: &str = "\
+XRANGE @large-stream 76 78
+XPENDING @stream group
+XINFO GROUPS @stream
+XINFO GROUPS @empty-stream
+HPEXPIRETIME @field-ttl FIELDS 3 a b c
+HPEXPIRETIME @large-field-ttl FIELDS 2 77 78
+HKEYS @hash
+FCALL read 1 @string";
+
+/// A user with every kind of rule, and a deleted one.
+const USERS: &str = "\
+ACL SETUSER shop on >secret ~shop:* %R~shared:* &shop:* +get +config|get (~other:* +set) max-connections=7
+ACL SETUSER deleted on nopass
+ACL DELUSER deleted";
+
+const LIBRARY: &str = "#!lua name=fixture
+redis.register_function('read', function(keys) return redis.call('GET', keys[1]) end)";
+
+const ARCHIVE: &str = "stored.tar.xz";
+
 const PREFIXES: [&str; 3] = ["tree:", "both:", "log:"];
 
 #[test]
 fn a_data_directory_of_each_release_opens_with_all_its_data() {
     for release in releases() {
-        let directory = unpack(&release);
+        let directory = unpack(&release.join(ARCHIVE));
         let data = directory.path().join("data");
         run(Command::new(binary())
             .args(["check", "--data-dir"])
@@ -113,7 +150,7 @@ fn a_data_directory_of_each_release_opens_with_all_its_data() {
 #[test]
 fn a_backup_of_each_release_restores_all_its_data() {
     for release in releases() {
-        let directory = unpack(&release);
+        let directory = unpack(&release.join(ARCHIVE));
         let backup = directory.path().join("backup");
         run(Command::new(binary())
             .args(["check", "--backup"])
@@ -133,6 +170,13 @@ pub(crate) fn record(program: &Path, release: &Path) {
     let server = launch.start();
     let wire = &mut server.connect();
     ask(wire, "POLICY SET cart: SIBLINGS");
+    execute(wire, USERS, "");
+    // The comment makes the library longer than one gossiped record.
+    let library = format!("{LIBRARY}\n{}", "-".repeat(40_000));
+    words(
+        wire.call(&[b"FUNCTION", b"LOAD", library.as_bytes()])
+            .unwrap(),
+    );
     create(wire, "tree:");
     create(wire, "both:");
     ask(wire, "SAVE");
@@ -146,15 +190,14 @@ pub(crate) fn record(program: &Path, release: &Path) {
     run(admin(program, server.port)
         .arg("backup")
         .arg(directory.path().join("backup")));
-    fs::write(release.join("contents.txt"), contents(wire)).unwrap();
+    fs::write(release.join("contents.txt"), contents(wire, release)).unwrap();
     assert!(flushes(wire) == flushes_before && info(wire, "log_undrained_bytes") > 0);
     server.kill();
-    let mut tar = Command::new("tar");
-    tar.args(["--sparse", "--numeric-owner", "-cJf"])
-        .arg(release.join("stored.tar.xz"));
-    run(tar
-        .args(["data", "backup", "context"])
-        .current_dir(&directory));
+    pack(
+        directory.path(),
+        &["data", "backup", "context"],
+        &release.join(ARCHIVE),
+    );
 }
 
 fn create(wire: &mut Wire, prefix: &str) {
@@ -166,6 +209,16 @@ fn create(wire: &mut Wire, prefix: &str) {
         "HSET @large-hash {pairs}\nSADD @large-set {singles}\nZADD @large-zset {pairs}\nRPUSH @large-list {singles}"
     );
     execute(wire, &commands, prefix);
+    ask(wire, &format!("HSET {prefix}large-field-ttl {pairs}"));
+    ask(
+        wire,
+        &format!("HPEXPIREAT {prefix}large-field-ttl 4102444800009 FIELDS 1 77"),
+    );
+    ask(wire, "MULTI");
+    for n in 0..LARGE {
+        ask(wire, &format!("XADD {prefix}large-stream {n}-1 f {n}"));
+    }
+    ask(wire, "EXEC");
     let key = [prefix.as_bytes(), b"binary\0\xff"].concat();
     words(wire.call(&[b"SET", &key, b"\0\r\n\xff"]).unwrap());
 }
@@ -177,11 +230,11 @@ fn execute(wire: &mut Wire, commands: &str, prefix: &str) -> Vec<String> {
     commands.lines().map(with_reply).collect()
 }
 
-fn ask(wire: &mut Wire, command: &str) -> Vec<String> {
+pub(super) fn ask(wire: &mut Wire, command: &str) -> Vec<String> {
     words(wire.ask(command).unwrap())
 }
 
-fn info(wire: &mut Wire, field: &str) -> u64 {
+pub(super) fn info(wire: &mut Wire, field: &str) -> u64 {
     let text = String::from_utf8(wire.ask("INFO").unwrap().bytes().unwrap()).unwrap();
     let value = text
         .lines()
@@ -189,30 +242,28 @@ fn info(wire: &mut Wire, field: &str) -> u64 {
     value.unwrap().parse().unwrap()
 }
 
-fn unpack(release: &Path) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    let archive = release.join("stored.tar.xz");
-    run(Command::new("tar")
-        .arg("-xJf")
-        .arg(archive)
-        .current_dir(&directory));
-    directory
-}
-
 fn expect_contents(server: &Server, release: &Path) {
     let expected = fs::read_to_string(release.join("contents.txt")).unwrap();
-    let found = contents(&mut server.connect());
+    let found = contents(&mut server.connect(), release);
     for (found, expected) in found.lines().zip(expected.lines()) {
         assert_eq!(found, expected, "{}", release.display());
     }
     assert_eq!(found.lines().count(), expected.lines().count());
 }
 
-/// The replies to `PARTIAL_READS`, then one line for each key of each database.
-fn contents(wire: &mut Wire) -> String {
+/// The replies to the reads above, the users, and then one line for each key of each database.
+fn contents(wire: &mut Wire, release: &Path) -> String {
     let mut lines = PREFIXES
         .map(|prefix| execute(wire, PARTIAL_READS, prefix))
         .concat();
+    if !release.ends_with(FIRST_RELEASE) {
+        lines.extend(
+            PREFIXES
+                .map(|prefix| execute(wire, LATER_READS, prefix))
+                .concat(),
+        );
+        lines.extend(ask(wire, "ACL LIST"));
+    }
     for database in 0..16 {
         ask(wire, &format!("SELECT {database}"));
         let super::Reply::Array(keys) = wire.ask("KEYS *").unwrap() else {
@@ -246,6 +297,7 @@ fn describe(wire: &mut Wire, key: &[u8]) -> String {
         "set" => read("SMEMBERS"),
         "zset" => vec![read("ZRANGE 0 -1 WITHSCORES").join(" ")],
         "list" => vec![read("LRANGE 0 -1").join(" ")],
+        "stream" => vec![read("XRANGE - +").join(" ")],
         other => panic!("unknown type {other}"),
     };
     value.sort();

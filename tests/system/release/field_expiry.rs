@@ -1,13 +1,13 @@
-//! Field TTLs in a cluster with a node of the release, which would not expire them.
+//! Field TTLs in a cluster with a node of 0.1.0, which would not expire them.
 
 use super::cluster::{Cluster, NODES};
-use super::release_binary;
 use super::users::until;
+use super::{FIRST_RELEASE, release_binary};
 use crate::common::server::binary;
 
 #[test]
 fn no_field_gets_a_ttl_until_every_node_is_upgraded() {
-    let mut cluster = Cluster::start(&release_binary(), &[]);
+    let mut cluster = Cluster::start(&release_binary(FIRST_RELEASE), &[]);
     for node in 0..NODES {
         // An old seat does not know the command, and a new one names the old nodes.
         for key in (0..10).filter(|_| node > 0) {

@@ -2,13 +2,14 @@
 //!
 //! `tests/fixtures/releases/COMMIT` holds what the release wrote. To record a new release, change `RELEASE` and run
 //! `cargo test --test system release:: -- --ignored`. Never change the files of an earlier release.
-//! `RELEASE_BINARY` names a ready binary of the release; without it, `.ci/build-release` builds one from git history.
+//! `RELEASE_BINARY` names a ready binary of the latest release. `.ci/build-release` builds any other from git history.
 
 mod cluster;
 mod data;
 mod field_expiry;
 mod interface;
 mod streams;
+mod transactions;
 mod upgrade;
 mod users;
 
@@ -19,7 +20,10 @@ use std::process::{Command, Stdio};
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "308fefee";
+const RELEASE: &str = "cbf02725";
+
+/// The commit of 0.1.0, which has no capabilities.
+const FIRST_RELEASE: &str = "308fefee";
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -30,8 +34,9 @@ fn record_the_release() {
         .join("tests/fixtures/releases")
         .join(RELEASE);
     fs::create_dir(&directory).expect("a release is recorded only once");
-    let program = release_binary();
+    let program = release_binary(RELEASE);
     data::record(&program, &directory);
+    transactions::record(&program, &directory);
     interface::record(&program, &directory);
 }
 
@@ -39,16 +44,35 @@ fn record_the_release() {
 fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(Path::new(ROOT).join("tests/fixtures/releases")).unwrap();
     let all: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    assert!(all.iter().any(|path| path.ends_with(RELEASE)));
+    for commit in [FIRST_RELEASE, RELEASE] {
+        assert!(all.iter().any(|path| path.ends_with(commit)));
+    }
     all
 }
 
-fn release_binary() -> PathBuf {
-    if let Some(path) = std::env::var_os("RELEASE_BINARY") {
+fn release_binary(commit: &str) -> PathBuf {
+    if let Some(path) = std::env::var_os("RELEASE_BINARY").filter(|_| commit == RELEASE) {
         return path.into();
     }
     let mut build = Command::new(Path::new(ROOT).join(".ci/build-release"));
-    run(build.arg(RELEASE)).trim().into()
+    run(build.arg(commit)).trim().into()
+}
+
+/// Writes an archive of some entries of a directory.
+fn pack(directory: &Path, entries: &[&str], archive: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--sparse", "--numeric-owner", "-cJf"])
+        .arg(archive);
+    run(tar.args(entries).current_dir(directory));
+}
+
+fn unpack(archive: &Path) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    run(Command::new("tar")
+        .arg("-xJf")
+        .arg(archive)
+        .current_dir(&directory));
+    directory
 }
 
 /// Runs a command that must succeed, and returns its standard output.

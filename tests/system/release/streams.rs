@@ -1,13 +1,13 @@
-//! Streams in a cluster with a node of the release, which cannot store them.
+//! Streams in a cluster with a node of 0.1.0, which cannot store them.
 
 use super::cluster::{Cluster, NODES};
-use super::release_binary;
 use super::users::until;
+use super::{FIRST_RELEASE, release_binary};
 use crate::common::server::binary;
 
 #[test]
 fn no_stream_is_written_until_every_node_is_upgraded() {
-    let mut cluster = Cluster::start(&release_binary(), &[]);
+    let mut cluster = Cluster::start(&release_binary(FIRST_RELEASE), &[]);
     for node in 0..NODES {
         // Some of these keys have their seat at an old node.
         for key in (0..10).filter(|_| node > 0) {

@@ -1,5 +1,5 @@
-//! A cluster of the latest release is upgraded node by node under load. No client gets a wrong reply, no write is
-//! lost, and an upgraded node returns no error.
+//! A cluster of each release is upgraded node by node under load. No client gets a wrong reply, no write is
+//! lost, and only a node of 0.1.0 may return an error.
 //!
 //! Clients use all nodes in turn, so each write passes between old and new nodes. Like a load balancer, the test takes
 //! a node out of service before it stops the node. Clients retry only the error of `Client::expect`.
@@ -10,7 +10,7 @@ use std::thread;
 use parking_lot::RwLock;
 
 use super::cluster::{Cluster, NODES, wait_until};
-use super::{admin, release_binary, run, words};
+use super::{FIRST_RELEASE, RELEASE, admin, release_binary, run, words};
 use crate::common::report::say;
 use crate::common::server::binary;
 use crate::common::wire::{Reply, Wire};
@@ -25,10 +25,33 @@ const SCRIPT: &str =
     "local r = {} for i, key in ipairs(KEYS) do r[i] = redis.call('INCR', key) end return r";
 
 #[test]
-fn a_cluster_is_upgraded_node_by_node_without_an_error_or_a_lost_write() {
-    let mut cluster = Cluster::start(&release_binary(), &[]);
+fn a_cluster_of_the_first_release_may_refuse_without_an_error_or_a_lost_write() {
+    upgrade(FIRST_RELEASE, "0.1.0");
+}
+
+#[test]
+fn a_cluster_of_the_latest_release_may_refuse_without_an_error_or_a_lost_write() {
+    upgrade(RELEASE, "0.2.0");
+}
+
+/// Waits until the first node, which is upgraded first, shows the version of every node.
+fn expect_versions(cluster: &Cluster, upgraded: usize, old: &str) {
+    let mut expected = [old; NODES];
+    expected[..upgraded].fill(env!("CARGO_PKG_VERSION"));
+    wait_until(|| {
+        let done = admin(&binary(), cluster.port(0)).arg("status").output();
+        let mut status: serde_json::Value = serde_json::from_slice(&done.unwrap().stdout).unwrap();
+        let nodes = status["nodes"].as_array_mut().unwrap();
+        nodes.sort_by_key(|node| node["name"].to_string());
+        let is_right = nodes.iter().map(|node| &node["version"]).eq(expected);
+        is_right.then_some(()).ok_or(status.to_string())
+    });
+}
+
+fn upgrade(commit: &str, version: &str) {
+    let mut cluster = Cluster::start(&release_binary(commit), &[]);
     let load = Load {
-        in_service: std::array::from_fn(|n| RwLock::new(Node::released(cluster.port(n)))),
+        in_service: std::array::from_fn(|n| RwLock::new(Node::released(cluster.port(n), commit))),
         rounds: Default::default(),
         is_stopped: AtomicBool::new(false),
     };
@@ -45,7 +68,8 @@ fn a_cluster_is_upgraded_node_by_node_without_an_error_or_a_lost_write() {
             load.wait_for_progress();
             cluster.restart(n, &binary());
             cluster.wait_until_healthy();
-            out_of_service.is_upgraded = true;
+            expect_versions(&cluster, n + 1, version);
+            out_of_service.may_refuse = false;
             drop(out_of_service);
             load.wait_for_progress();
         }
@@ -114,36 +138,36 @@ impl Load {
 
 struct Node {
     port: u16,
-    is_upgraded: bool,
+    may_refuse: bool,
 }
 
 impl Node {
-    fn released(port: u16) -> Self {
+    fn released(port: u16, commit: &str) -> Self {
         Self {
             port,
-            is_upgraded: false,
+            may_refuse: commit == FIRST_RELEASE,
         }
     }
 
     fn connect(&self) -> Client {
         Client {
             wire: Wire::connect(self.port).unwrap(),
-            is_upgraded: self.is_upgraded,
+            may_refuse: self.may_refuse,
         }
     }
 }
 
 struct Client {
     wire: Wire,
-    /// Whether the node of this connection runs the new build.
-    is_upgraded: bool,
+    /// Whether the node of this connection runs 0.1.0.
+    may_refuse: bool,
 }
 
 impl Client {
     /// Runs lines of the form `command => reply`. The word `SCRIPT` stands for that script.
     ///
-    /// A node of the release refuses a request if its keys had one seat when the node forwarded it, and have several
-    /// when it retries (`docs/upgrade.md`). That happens between two nodes of the release, so a later build cannot
+    /// A node of 0.1.0 refuses a request if its keys had one seat when the node forwarded it, and have several
+    /// when it retries (`docs/upgrade.md`). That happens between two nodes of that release, so a later build cannot
     /// prevent it. The client reports that refusal and retries once.
     fn expect(&mut self, lines: &str) {
         const REFUSAL: &str = "TRYAGAIN the command could not be run in time; nothing was written";
@@ -157,7 +181,7 @@ impl Client {
             let mut reply = self.run(request);
             let is_refused = matches!(&reply, Reply::Error(text) if text == REFUSAL);
             let (command, expected) = *request.last().unwrap();
-            if is_refused && !self.is_upgraded && may_span_seats(request) {
+            if is_refused && self.may_refuse && may_span_seats(request) {
                 say(&format!(
                     "upgrade: a node of the release refused {command}; retried"
                 ));
@@ -165,8 +189,8 @@ impl Client {
             }
             assert!(
                 !reply.is_error(),
-                "{command} (upgraded: {}): {reply:?}",
-                self.is_upgraded
+                "{command} (on 0.1.0: {}): {reply:?}",
+                self.may_refuse
             );
             assert_eq!(words(reply).join(" "), expected, "{command}");
         }

@@ -1,7 +1,7 @@
-//! Users in a cluster with a node of the release, which cannot enforce rules.
+//! Users in a cluster with a node of 0.1.0, which cannot enforce rules.
 
 use super::cluster::{Cluster, NODES, wait_until};
-use super::release_binary;
+use super::{FIRST_RELEASE, release_binary};
 use crate::common::server::binary;
 use crate::common::wire::Wire;
 
@@ -19,7 +19,7 @@ fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
     until(cluster.port(0), "ACL SETUSER u on >pw ~*own +@all", "OK");
     until(cluster.port(2), "AUTH u pw", "OK");
     cluster.stop(2);
-    cluster.restart(2, &release_binary());
+    cluster.restart(2, &release_binary(FIRST_RELEASE));
     cluster.wait_until_healthy();
     let mut probes = 0..;
     wait_until(|| {

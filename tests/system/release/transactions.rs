@@ -1,0 +1,104 @@
+//! A cluster of a release that was killed in the middle of transactions finishes them with this build.
+//!
+//! `cluster.tar.xz` has the three data directories, with their intents, decisions and receipts. Each client increments
+//! two counters and appends to a list in one transaction. `acknowledged.json` counts each client's commits.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::{fs, io, thread};
+
+use super::cluster::{Cluster, NODES, wait_until};
+use super::data::{ask, info};
+use super::{FIRST_RELEASE, pack, releases, unpack, words};
+use crate::common::server::binary;
+use crate::common::wire::{Reply, Wire};
+
+const ARCHIVE: &str = "cluster.tar.xz";
+const ACKNOWLEDGED: &str = "acknowledged.json";
+
+/// Enough that the kill finds transactions in every phase.
+const CLIENTS: usize = 24;
+
+#[test]
+fn the_open_transactions_of_each_release_end_whole_and_count_once() {
+    for release in releases().iter().filter(|it| !it.ends_with(FIRST_RELEASE)) {
+        recover(&binary(), release);
+    }
+}
+
+fn recover(program: &Path, release: &Path) {
+    let cluster = Cluster::start_in(unpack(&release.join(ARCHIVE)), program, &[]);
+    let counts = fs::read(cluster.directory.path().join(ACKNOWLEDGED)).unwrap();
+    let counts: [usize; CLIENTS] = serde_json::from_slice(&counts).unwrap();
+    let connect = |n: usize| Wire::connect(cluster.port(n % NODES)).unwrap();
+    let total = |field| {
+        (0..NODES)
+            .map(|n| info(&mut connect(n), field))
+            .sum::<u64>()
+    };
+    wait_until(
+        || match ["transaction_intents_recovered", "transaction_intents"].map(total) {
+            [recovered, 0] if recovered > 0 => Ok(()),
+            other => Err(format!("recovered and open intents: {other:?}")),
+        },
+    );
+    for (client, count) in counts.into_iter().enumerate() {
+        let found = words(transact(&mut connect(client), client).unwrap());
+        // The transaction that was in flight may have committed.
+        let is_whole = |next: usize| found == vec![next.to_string(); 3];
+        assert!(
+            is_whole(count + 1) || is_whole(count + 2),
+            "client {client}: {found:?} after {count}"
+        );
+    }
+}
+
+fn transact(wire: &mut Wire, client: usize) -> io::Result<Reply> {
+    wire.ask("MULTI")?;
+    wire.ask(&format!("INCR {client}:first"))?;
+    wire.ask(&format!("INCR {client}:second"))?;
+    wire.ask(&format!("RPUSH {client}:list x"))?;
+    wire.ask("EXEC")
+}
+
+/// Writes `cluster.tar.xz` with the binary of a release, and checks that the release itself recovers from it.
+pub(super) fn record(program: &Path, release: &Path) {
+    let mut cluster = Cluster::start(program, &[]);
+    let counts: [AtomicUsize; CLIENTS] = Default::default();
+    let wait_for_commits = || {
+        for (count, goal) in counts.each_ref().map(|it| (it, it.load(SeqCst) + 5)) {
+            wait_until(|| {
+                (count.load(SeqCst) >= goal)
+                    .then_some(())
+                    .ok_or("a client has failed".to_owned())
+            });
+        }
+    };
+    thread::scope(|scope| {
+        for (client, count) in counts.iter().enumerate() {
+            let mut wire = Wire::connect(cluster.port(client % NODES)).unwrap();
+            scope.spawn(move || {
+                while let Ok(Reply::Array(_)) = transact(&mut wire, client) {
+                    count.fetch_add(1, SeqCst);
+                }
+            });
+        }
+        wait_for_commits();
+        // One node has these formats in its LSM tree too.
+        ask(&mut Wire::connect(cluster.port(0)).unwrap(), "SAVE");
+        wait_for_commits();
+        cluster.kill_all();
+    });
+    let directory = cluster.directory.path();
+    fs::write(
+        directory.join(ACKNOWLEDGED),
+        serde_json::to_vec(&counts).unwrap(),
+    )
+    .unwrap();
+    pack(
+        directory,
+        &["n1", "n2", "n3", ACKNOWLEDGED],
+        &release.join(ARCHIVE),
+    );
+    recover(program, release);
+}
