@@ -179,6 +179,16 @@ impl Record {
         true
     }
 
+    /// Ranks a string version at `stamp`, if there is one. No other node and no log may have the version yet.
+    pub(crate) fn backdate(&mut self, dot: Dot, stamp: Option<Hlc>) {
+        if let Some(stamp) = stamp
+            && let Some(cell) = self.cells.first_mut()
+            && let Some(version) = cell.versions.iter_mut().find(|it| it.dot == dot)
+        {
+            version.stamp = stamp;
+        }
+    }
+
     /// Drops expired values, and returns whether there were any. Their dots and expiry times stay until the floor
     /// covers them.
     ///

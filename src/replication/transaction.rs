@@ -83,7 +83,7 @@ pub(crate) struct Participant {
     consulted: Consulted,
     /// How many keys that read has covered.
     consulted_keys: usize,
-    /// R replicas have shown their copies.
+    /// Other replicas have shown their copies. A resolve sets it when it asks them, and ends if they do not answer.
     is_confirmed: bool,
     /// The answer counts only if this still holds.
     tenure: Option<Tenure>,
@@ -287,9 +287,18 @@ impl Participant {
         (terms, is_logged): (&Terms, bool),
     ) {
         for (index, settled) in pass.take_settled() {
-            let Some(one) = all.get_mut(index).filter(|one| one.answer.is_some()) else {
+            let Some(one) = all.get_mut(index) else {
                 continue;
             };
+            if one.is_confirmed && !one.releases && matches!(one.step, Step::Resolve { .. }) {
+                if matches!(settled, Settled::Error(_) | Settled::Retry) {
+                    one.answer = Some(Answer::retry(UNANSWERED));
+                }
+                continue;
+            }
+            if one.answer.is_none() {
+                continue;
+            }
             let reads = matches!(one.step, Step::Validate { .. });
             match settled {
                 Settled::Stands | Settled::Reply(_) => {}

@@ -14,6 +14,7 @@
 mod deadlines;
 mod deletes;
 mod flushes;
+mod late_applies;
 mod late_writes;
 mod merges;
 mod oracle;

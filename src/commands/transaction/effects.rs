@@ -45,6 +45,7 @@ pub(crate) fn apply_effects<'e, 'a>(
         context.keys.now = if effect.existed { then } else { now.max(then) };
         for operation in &effect.operations {
             let name = select(&mut context.keys, &effect.key);
+            context.keys.backdated = applier.rank(operation);
             if let Operation::Replay {
                 number,
                 protocol,
@@ -57,7 +58,7 @@ pub(crate) fn apply_effects<'e, 'a>(
             }
         }
     }
-    context.keys.now = now;
+    (context.keys.now, context.keys.backdated) = (now, None);
     finish(&mut context.keys);
     replies
 }

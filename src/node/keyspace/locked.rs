@@ -67,6 +67,8 @@ pub struct Locked<'a> {
     /// The packed collections that the last read has opened.
     pub(super) opened: Vec<Collection>,
     pinned: Option<Pinned>,
+    /// While this is set, new values rank at this earlier time instead of at their dots.
+    pub(crate) backdated: Option<Hlc>,
 }
 
 /// A key as plain commands see it.
@@ -101,6 +103,7 @@ impl<'a> Locked<'a> {
             general: None,
             opened: Vec::new(),
             pinned: None,
+            backdated: None,
         }
     }
 

@@ -148,6 +148,7 @@ impl Locked<'_> {
         if let Some(draft) = self.stage.draft.as_mut().filter(|_| stamp.is_none()) {
             draft.replaced(self.database, key);
         }
+        let stamp = stamp.or(self.backdated);
         if !self.is_short_way(place, key)? {
             if self.overwrite_plain(place, key, value, expiry, stamp)? {
                 return Ok(());
@@ -276,7 +277,10 @@ impl Locked<'_> {
                 };
                 record.overwrite(mint, Kind::String, Bytes::new(), payload);
             }
-            None => record.delete_all(mint),
+            None => {
+                record.delete_all(mint);
+                record.backdate(mint.dot, stamp);
+            }
         }
         self.note_siblings(key, before, record.sibling_count());
         // The clock of a collection speaks for all its parts.

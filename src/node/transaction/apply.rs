@@ -3,70 +3,82 @@
 //! Normally the key is as it was when the transaction validated it. An apply is *late* if it is not: a repair has
 //! merged a concurrent write, the key was opened, or an earlier seat has applied the effect already. A late effect
 //! acts like a concurrent write. It supersedes only what the transaction had seen.
+//!
+//! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
+//! the time of the prepare, below every write that followed the transaction.
 
 use super::snapshot;
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::policy::Conflict;
 use crate::node::{Change, Deadline, Locked, Node, Refusal};
 use crate::protocol::transaction::effect::{Operation, Text};
-use crate::protocol::transaction::ledger::Intent;
 use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
-/// What a late apply knows of the moment of the prepare.
-#[derive(Debug)]
-struct Late {
-    hlc: Hlc,
-    history: History,
-}
-
-impl Late {
-    /// Is this version a value or a tombstone that was written after the prepare? An increment is neither.
-    fn precedes(&self, version: &Version) -> bool {
-        version.stamp > self.hlc && version.counts.run.is_none()
-    }
+/// One apply of an intent, which another seat may have applied too.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resolution {
+    /// Increments carry it, so that they count once.
+    pub(crate) receipt: Receipt,
+    /// The hybrid time of the prepare.
+    pub(crate) prepared: Hlc,
+    /// The hybrid time before the apply. Later dots are its own.
+    pub(crate) began: Hlc,
+    /// The seat that prepared the intent applies it, sooner than another node could replace that seat.
+    pub(crate) is_prompt: bool,
 }
 
 /// Applies the operations of one effect.
 #[derive(Debug)]
 pub(crate) struct Applier {
-    /// Set if the effect comes from an intent. Another seat may have applied that too, so increments carry the receipt.
-    /// Clients may have written since, so a version that turns out to be hidden must not be restamped.
-    receipt: Option<Receipt>,
-    late: Option<Late>,
+    /// Set if the effect comes from an intent. Clients may have written since, so a version that turns out to be
+    /// shadowed must not be restamped.
+    resolution: Option<Resolution>,
+    /// Set for a late apply: the key's causal history at the prepare.
+    late: Option<History>,
 }
 
 impl Applier {
     /// For a commit in one phase.
     pub(crate) const DIRECT: Self = Self {
-        receipt: None,
+        resolution: None,
         late: None,
     };
 
     /// For an intent whose key has not changed.
-    pub(crate) fn on_time(receipt: Receipt) -> Self {
+    pub(crate) fn unchanged(resolution: Resolution) -> Self {
         Self {
-            receipt: Some(receipt),
+            resolution: Some(resolution),
             late: None,
         }
     }
 
-    /// For a key that has changed since `intent` was prepared. All of the key must be loaded.
-    pub(crate) fn late(node: &Node, intent: &Intent, history: &[u8], receipt: Receipt) -> Self {
+    /// For a key that has changed since it had this `history`. All of the key must be loaded.
+    pub(crate) fn late(node: &Node, history: &[u8], resolution: Resolution) -> Self {
         let record = snapshot::decode(history, |actor| node.intern_actor(actor).ok());
-        let late = Late {
-            hlc: intent.hlc,
-            history: record
-                .map(|record| record.into_parts().0)
-                .unwrap_or_default(),
-        };
         Self {
-            receipt: Some(receipt),
-            late: Some(late),
+            resolution: Some(resolution),
+            late: Some(record.unwrap_or_default().into_parts().0),
         }
+    }
+
+    /// The time at which the values of an operation rank. `None`: that of their dots.
+    ///
+    /// A rank costs a string 8 bytes, but takes an element out of its compact form. So a prompt apply gives elements
+    /// none.
+    pub(crate) fn rank(&self, operation: &Operation) -> Option<Hlc> {
+        let resolution = self.resolution?;
+        let replaces = matches!(operation, Operation::Set { .. } | Operation::Delete);
+        let is_ranked = replaces || !resolution.is_prompt;
+        (is_ranked && !is_planted(Wrong::LateApplyIsANewWrite)).then(|| resolution.prepared.next())
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        self.resolution.map(|resolution| resolution.receipt)
     }
 
     /// Applies one operation. A replayed command is the caller's to run.
@@ -76,7 +88,7 @@ impl Applier {
         key: &[u8],
         operation: &Operation,
     ) -> Result<(), Refusal> {
-        keys.stage.exact(self.receipt.is_some());
+        keys.stage.exact(self.resolution.is_some());
         let applied = self.perform(keys, key, operation);
         keys.stage.exact(false);
         applied
@@ -108,7 +120,7 @@ impl Applier {
                 to,
                 ..
             } => keys
-                .increment_general(key, self.receipt, |now| sum(now, (from, to)))
+                .increment_general(key, self.receipt(), |now| sum(now, (from, to)))
                 .map(drop),
             Operation::Increment {
                 kind,
@@ -118,7 +130,9 @@ impl Applier {
             } => self.add_to_element(keys, key, (*kind, name), (from, to)),
             Operation::Expire { at, is_changed } => {
                 let differs = keys.expiry_of(key)?.is_some_and(|now| now != *at);
-                if differs && (*is_changed || self.late.is_none()) {
+                if differs
+                    && (self.late.is_none() || *is_changed && !self.has_later_expiry(keys, key)?)
+                {
                     keys.set_expiry(key, *at)?;
                 }
                 Ok(())
@@ -138,10 +152,13 @@ impl Applier {
         at: Option<WallMs>,
     ) -> Result<(), Refusal> {
         let mut change = keys.change(key, Kind::Hash)?;
-        let is_overwritten = self.late.as_ref().is_some_and(|late| {
+        let is_overwritten = self.late.is_some() && {
             let versions = change.collection().versions(Kind::Hash, name);
-            versions.iter().any(|version| late.precedes(version))
-        });
+            versions.iter().any(|version| match value {
+                Some(_) => self.is_later_value(version),
+                None => self.is_later_expiry(version),
+            })
+        };
         match value {
             _ if is_overwritten => {}
             Some(value) => change.put_expiring(name, value, at),
@@ -157,19 +174,22 @@ impl Applier {
         value: Option<&[u8]>,
         expiry: Option<WallMs>,
     ) -> Result<(), Refusal> {
-        let Some(late) = &self.late else {
+        let Some(history) = &self.late else {
             return match value {
                 Some(value) => keys.set(key, value, expiry.map_or(Deadline::Never, Deadline::At)),
                 None => keys.delete(key).map(drop),
             };
         };
-        // Under LWW, the new version would have the latest timestamp and hide a write that came after the transaction.
-        // Under the other policies it hides nothing, so it is left out only if an earlier seat has written it.
+        // Under LWW, a write that came after the transaction would shadow the new version. Under the other policies it
+        // is a sibling, so it is left out only if an earlier seat has written it.
         let is_lww = keys.keyspace().policies.load().of(key).conflict == Conflict::Lww;
         let (record, _) = keys.versions(key)?;
-        let mut later = record.siblings().iter().filter(|it| late.precedes(it));
+        let mut later = record
+            .siblings()
+            .iter()
+            .filter(|it| self.is_later_value(it));
         if !later.any(|version| is_lww || version.value.as_deref() == value) {
-            keys.write_with_context(key, &late.history, value, expiry)?;
+            keys.write_with_context(key, history, value, expiry)?;
         }
         Ok(())
     }
@@ -235,14 +255,45 @@ impl Applier {
             let total = sum(now.map_or(b"0", Value::bytes), (from, to))?;
             Value::Bytes(itoa::Buffer::new().format(total).as_bytes().into())
         };
-        change.increment(name, &total, self.receipt);
+        change.increment(name, &total, self.receipt());
         Ok(())
+    }
+
+    /// Is `time` after the prepare, in a version that this apply did not write?
+    fn follows(&self, version: &Version, time: Hlc) -> bool {
+        self.resolution
+            .is_some_and(|it| time > it.prepared && version.dot.hlc <= it.began)
+    }
+
+    /// Is this a value or a tombstone from after the prepare? An increment is neither.
+    fn is_later_value(&self, version: &Version) -> bool {
+        self.follows(version, version.stamp) && version.counts.run.is_none()
+    }
+
+    /// Did this value get its expiry time after the prepare? EXPIRE keeps the stamp, so the dot decides.
+    fn is_later_expiry(&self, version: &Version) -> bool {
+        self.follows(version, version.dot.hlc) && version.counts.run.is_none()
+    }
+
+    /// Has a write set or cleared the key's TTL after the prepare?
+    fn has_later_expiry(&self, keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
+        if let Some(collection) = keys.shown_collection(key)? {
+            let versions = collection.versions(Kind::Deadline, b"");
+            return Ok(versions.iter().any(|it| self.is_later_value(it)));
+        }
+        let record = keys.record(key)?;
+        Ok(record.siblings().iter().any(|it| self.is_later_expiry(it)))
     }
 
     /// Was this element written after the prepare?
     fn is_newer(&self, element: Option<&Element>) -> bool {
-        let both = self.late.as_ref().zip(element);
-        both.is_some_and(|(late, element)| element.dots().any(|dot| dot.hlc > late.hlc))
+        let element = element.filter(|_| self.late.is_some());
+        element.is_some_and(|element| {
+            element
+                .versions()
+                .iter()
+                .any(|it| self.follows(it, it.stamp))
+        })
     }
 }
 
@@ -259,6 +310,27 @@ mod tests {
     use super::*;
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::policy::{Policies, Policy};
+    use crate::record::counter::IntentId;
+    use crate::types::Actor;
+
+    /// The applier of an intent that was prepared before `write`.
+    fn late_after(fixture: &mut Fixture, write: impl FnOnce(&mut Fixture)) -> Applier {
+        let prepared = fixture.keyspace.clock.last();
+        write(fixture);
+        let resolution = Resolution {
+            receipt: Receipt {
+                intent: IntentId::new(Actor(1), prepared),
+                is_permanent: true,
+            },
+            prepared,
+            began: fixture.keyspace.clock.last(),
+            is_prompt: false,
+        };
+        Applier {
+            resolution: Some(resolution),
+            late: Some(History::default()),
+        }
+    }
 
     #[test]
     fn a_late_write_becomes_a_sibling_unless_it_would_hide_a_later_one() {
@@ -270,15 +342,9 @@ mod tests {
             let (mut fixture, mut policies) = (Fixture::new(1, false), Policies::default());
             policies.set_with(b"k", Policy::parse("", conflict), None);
             fixture.keyspace.policies.store(Arc::new(policies));
-            let late = Late {
-                hlc: fixture.keyspace.clock.last(),
-                history: History::default(),
-            };
-            let applier = Applier {
-                receipt: None,
-                late: Some(late),
-            };
-            fixture.set("k", later, None);
+            let applier = late_after(&mut fixture, |fixture| {
+                fixture.set("k", later, None);
+            });
             let record = fixture.run(|keys| {
                 applier.replace(keys, b"k", Some(b"late"), None)?;
                 keys.record(b"k")

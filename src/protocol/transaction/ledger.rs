@@ -75,8 +75,8 @@ pub(crate) struct Intent {
     /// The seat that prepared it, and that seat's hybrid time.
     pub(crate) actor: Actor,
     pub(crate) hlc: Hlc,
-    /// It has increments, and a seated node has prepared it. An unseated node must not apply it: that node could have
-    /// missed an earlier apply, whose receipts are gone.
+    /// A seated node has prepared it. An unseated node must not apply it: that node could have missed an earlier
+    /// apply, and the writes that followed. Release 0.2.0 sets this only for increments.
     pub(crate) needs_seat: bool,
     pub(crate) effects: Vec<Prepared>,
 }

@@ -6,7 +6,8 @@ use super::packed::{Item, New, Packed, Replaced, Stamps};
 use super::{Brief, Collection, Element, Value};
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
-use crate::version::{Dot, Floor, Mint};
+use crate::types::Hlc;
+use crate::version::{ActorTable, Dot, Floor, Mint};
 
 /// What a write to an element replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +56,16 @@ impl Collection {
             Some(_) => Stood::Value,
             None => Stood::Nothing,
         }
+    }
+
+    /// Ranks the element or TTL that was just put at `stamp`. No other node and no log may have it yet.
+    #[cold]
+    pub(crate) fn backdate(&mut self, (kind, name): (Kind, &[u8]), stamp: Hlc) {
+        let mut versions = self.versions(kind, name);
+        for version in &mut versions {
+            version.stamp = stamp;
+        }
+        self.set_cell(kind, name, versions, &ActorTable::default());
     }
 
     /// The fast path of a write, which updates the element in place with one search. The collection must be fully

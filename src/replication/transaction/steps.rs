@@ -8,7 +8,7 @@ use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::View;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Applier, Ledger, Ticket, history_of, lock_id, own_actor, select, snapshot,
+    Applier, Ledger, Resolution, Ticket, history_of, lock_id, own_actor, select, snapshot,
 };
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::protocol::transaction::codec;
@@ -24,9 +24,13 @@ use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Hook;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{MonoMs, PartitionId};
+use crate::types::{Database, MonoMs, PartitionId};
 
 type Tried = Result<Answer, Pending>;
+
+/// An apply is prompt within this much hybrid time of its prepare, plus three round trips. The failure detector takes
+/// longer to replace a seat, and a successor whose clock only counts skips further (`control/silent_clocks.rs`).
+const PROMPT_MS: u64 = 200;
 
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
@@ -230,7 +234,6 @@ impl<'a> Seat<'a> {
             });
         }
         let keyspace = &self.node.keyspace;
-        let increments = effects.iter().any(|one| one.effect.increments());
         let intent = Intent {
             locks: effects
                 .iter()
@@ -240,7 +243,7 @@ impl<'a> Seat<'a> {
             now: writes.now,
             actor: own_actor(keyspace),
             hlc: keyspace.tick(keys.now),
-            needs_seat: increments && is_seated(self.view, partition),
+            needs_seat: is_seated(self.view, partition),
             effects,
         };
         Ledger::new(keys, partition).put(Field::Intent { id: self.id() }, &intent)
@@ -279,15 +282,15 @@ impl<'a> Seat<'a> {
         intent: Option<Intent>,
     ) -> Tried {
         let (partition, is_seated) = (one.partition, is_seated(self.view, one.partition));
+        let (locks, now) = (&self.node.transactions.locks, MonoMs(self.node.mono_ms()));
+        let has_lease = locks.is_active((partition, self.id()), now);
+        let is_unchecked = is_planted(Wrong::LateApplyIsANewWrite);
         let intent = match intent {
-            Some(intent) if is_seated || !intent.needs_seat => intent,
+            Some(intent) if is_seated || !intent.needs_seat || is_unchecked => intent,
             Some(_) => return Ok(Answer::retry(SEAT_MOVING)),
             None => {
                 // It has been applied, unless this node may have missed the intent or still waits for the replicas.
-                let (locks, now) = (&self.node.transactions.locks, MonoMs(self.node.mono_ms()));
-                let is_done = is_seated
-                    && !self.terms.is_sloppy
-                    && !locks.is_active((partition, self.id()), now);
+                let is_done = is_seated && !self.terms.is_sloppy && !has_lease;
                 return Ok(if is_done {
                     Answer::DONE
                 } else {
@@ -295,6 +298,11 @@ impl<'a> Seat<'a> {
                 });
             }
         };
+        if is_seated && !has_lease && !one.is_confirmed && !is_unchecked {
+            one.is_confirmed = true;
+            self.read_replicas(&mut keys, hook, partition, &intent);
+            return Err(Pending::Replicas);
+        }
         let is_late = |prepared: &Prepared| {
             let name = select(&mut keys, &prepared.effect.key);
             // Expiry alone makes nothing late: the effects are applied at the transaction's time.
@@ -308,13 +316,24 @@ impl<'a> Seat<'a> {
             effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
         )?;
         let receipt = self.receipt(one, &intent);
+        // A pause after this check must not give a prompt apply late timestamps.
+        keys.pin_timestamps();
+        let began = keys.tick();
+        let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
+        let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
+        let resolution = Resolution {
+            receipt,
+            prepared: intent.hlc,
+            began,
+            is_prompt: is_seated && has_lease && is_recent && !receipt.is_permanent,
+        };
         self.pin(partition, std::iter::empty());
         one.releases = true;
         let effects = effects().map(|(prepared, is_late)| {
             let applier = if is_late {
-                Applier::late(self.node, &intent, &prepared.history, receipt)
+                Applier::late(self.node, &prepared.history, resolution)
             } else {
-                Applier::on_time(receipt)
+                Applier::unchanged(resolution)
             };
             (&prepared.effect, applier)
         });
@@ -331,6 +350,22 @@ impl<'a> Seat<'a> {
             },
         );
         Ok(Answer::Done { replies })
+    }
+
+    /// Reads the ledger and the keys of an orphan from N − W + 1 owners. This node may have lost its seat without
+    /// knowing it. It then learns that its successor has applied the intent.
+    fn read_replicas(
+        &self,
+        keys: &mut Locked<'_>,
+        hook: &mut Hook<'_>,
+        partition: PartitionId,
+        intent: &Intent,
+    ) {
+        let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
+        let written = intent.effects.iter().map(|one| &one.effect.key);
+        let reachable = self.view.owners_up(self.view.route(partition)) as u8;
+        let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
+        hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
 
     /// The receipt for an intent's increments. Another node can have applied the intent if this one did not prepare it,

@@ -162,7 +162,9 @@ impl Change<'_, '_> {
         let is_first = self.is_heard && self.changed.is_empty() && !collection.keeps_order(kind);
         let kept = is_first.then(|| value.clone());
         let stood = collection.put((kind, element), value, mint, settled, gone);
-        if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
+        if let Some(stamp) = locked.backdated {
+            collection.backdate((kind, element), stamp);
+        } else if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
             self.plain = Some((mint.dot, value));
         }
         let new = stood == Stood::Nothing;

@@ -53,6 +53,7 @@ impl Locked<'_> {
             }
             None => record.delete(context, mint),
         }
+        record.backdate(mint.dot, self.backdated);
         self.note_siblings(key, before, after);
         self.trim(place, &mut record, &seen);
         self.stage.exact(true);
@@ -77,6 +78,7 @@ impl Locked<'_> {
             Some(payload) => record.overwrite(mint, Kind::String, Bytes::new(), payload),
             None => record.cover(mint),
         }
+        record.backdate(mint.dot, self.backdated);
         self.stage.exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
         self.stage.exact(false);

@@ -15,6 +15,9 @@ impl Change<'_, '_> {
         let mint = self.mint();
         let (collection, history) = self.parts();
         collection.put_deadline(expiry, seen, mint, |dot| history.insert_dot(dot));
+        if let Some(stamp) = self.locked.backdated {
+            self.parts().0.backdate((Kind::Deadline, b""), stamp);
+        }
         self.single.push(Kind::Deadline);
     }
 
