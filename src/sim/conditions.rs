@@ -16,6 +16,7 @@ thread_local! {
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
     static RELAYS: Cell<bool> = const { Cell::new(false) };
+    static OVERRIDE: Cell<Option<fn(&mut Config)>> = const { Cell::new(None) };
 }
 
 /// Like [`script`], with the defaults that other scripts turn off: relays, and a reserve on the disk. Node `i` is in
@@ -41,9 +42,17 @@ pub(super) fn begin(seed: u64) {
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
 }
 
+/// Changes the settings of every node that starts on this thread from now on.
+pub(super) fn override_settings(change: Option<fn(&mut Config)>) {
+    OVERRIDE.set(change);
+}
+
 /// Completes the settings of a node that starts.
 pub(super) fn configure(host: Host, config: &mut Config) {
     config.peer.relay = RELAYS.get();
+    if let Some(change) = OVERRIDE.get() {
+        change(config);
+    }
     if let Some(zones) = ZONES.get() {
         config.node.zone = format!("z{}", host % zones);
         config.storage.reserve_bytes = RESERVE_BYTES;

@@ -12,6 +12,7 @@
 //! only what clients saw and what owners show, so that no check knows the mechanism that it is for. One more oracle
 //! looks at dots, after every step.
 
+mod application;
 mod cache;
 mod client;
 mod conditions;
@@ -35,6 +36,7 @@ mod verdict;
 mod world;
 
 pub use crate::types::planted::Wrong;
+pub use application::{Workload, simulate_application};
 pub use cache::Cache;
 pub use conditions::deployment;
 pub use direct::{Outcome, simulate};

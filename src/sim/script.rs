@@ -17,8 +17,8 @@ use crate::store::disk::simulated::Survival;
 
 /// The nodes, and a hand on everything that may befall them.
 pub struct Cluster {
-    machines: Machines,
-    count: u8,
+    pub(super) machines: Machines,
+    pub(super) count: u8,
 }
 
 /// Runs a script on a cluster that has formed. The same each time.
@@ -168,7 +168,7 @@ impl Cluster {
         }
     }
 
-    fn across(&self, side: &[Host]) -> Vec<(Host, Host)> {
+    pub(super) fn across(&self, side: &[Host]) -> Vec<(Host, Host)> {
         let others = (0..self.count).filter(|host| !side.contains(host));
         others
             .flat_map(|other| side.iter().map(move |one| (*one, other)))

@@ -11,6 +11,7 @@
     reason = "a report for people, timed by the real clock"
 )]
 
+mod applications;
 mod deadlines;
 mod deletes;
 mod flushes;

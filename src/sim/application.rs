@@ -1,0 +1,328 @@
+//! Random runs of application workloads. Each checks the invariants that its application relies on, as far as
+//! `docs/consistency.md` promises them.
+//!
+//! The clients of [`simulate`](super::simulate) send a few requests a second, so a fault rarely meets a commit. These
+//! clients send without a pause whenever an outage begins or ends.
+
+mod balances;
+mod bank;
+mod cache;
+mod jobs;
+mod outage;
+mod overwrites;
+mod streams;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use self::outage::Outage;
+use super::direct::{Outcome, formed};
+use super::history::Ended;
+use super::link::{Link, Silence, ended};
+use super::machine::Shape;
+use super::oracle::Violation;
+use super::plan::{LARGE_CACHE_BYTES, PARTITIONS};
+use super::reply::{Reply, words};
+use super::script::{Cluster, shown};
+use super::verdict::DRAINED;
+use super::{conditions, world};
+use crate::config::{Config, Durability};
+use crate::env::clock::{simulated_ms, sleep};
+use crate::env::net::simulated::{Delay, Host, with};
+use crate::env::rng::Sampler;
+use crate::types::planted::{Wrong, plant};
+
+const CLIENTS: usize = 8;
+
+const OUTAGES: usize = 2;
+
+/// Clients send without a pause for this long before an outage, and again after it.
+const BURST_MS: u64 = 150;
+
+/// The application of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Plain writes over the keys of an earlier transaction.
+    Overwrites,
+    /// Transfers between accounts.
+    Bank,
+    /// A job queue of scripts over untagged keys.
+    Jobs,
+    /// Producers and a consumer group.
+    Streams,
+    /// Read-modify-write commands on old keys.
+    Balances,
+    /// A full cache. Its guarantees hold only in a healthy cluster, so it has no outages.
+    Cache,
+}
+
+impl Workload {
+    /// The workload of a seed. Consecutive seeds take turns.
+    pub fn of(seed: u64) -> Self {
+        match seed % 6 {
+            0 => Self::Overwrites,
+            1 => Self::Bank,
+            2 => Self::Jobs,
+            3 => Self::Streams,
+            4 => Self::Balances,
+            _ => Self::Cache,
+        }
+    }
+}
+
+/// Runs the workload of a seed, with an injected bug if one is given.
+pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
+    let (workload, mut random) = (Workload::of(seed), Sampler::seeded(seed ^ 0xa991));
+    let nodes = if random.below(2) == 0 { 3 } else { 5 };
+    let shape = Shape {
+        machines: nodes,
+        spares: 0,
+        durability: Durability::Always,
+        sloppy: true,
+        partitions: PARTITIONS,
+        cache_bytes: if random.below(4) == 0 {
+            4_096
+        } else {
+            LARGE_CACHE_BYTES
+        },
+    };
+    let delay = Delay {
+        least_ms: 1,
+        more_ms: random.below(3) as u64,
+    };
+    plant(wrong);
+    conditions::override_settings(Some(match workload {
+        Workload::Cache => cache::configure,
+        _ => keep_tombstones,
+    }));
+    let outcome = world::run(seed, shape, delay, move |machines| async move {
+        let run = Rc::new(Run {
+            cluster: Cluster {
+                machines,
+                count: nodes,
+            },
+            is_healthy: workload == Workload::Cache || random.below(5) == 0,
+            random: RefCell::new(random),
+            outcome: RefCell::new(Outcome {
+                seed,
+                ..Outcome::default()
+            }),
+            last_id: Cell::new(0),
+        });
+        run.log(&format!("{workload:?} on {nodes} nodes"));
+        run.form().await;
+        match workload {
+            Workload::Overwrites => overwrites::check(&run).await,
+            Workload::Bank => bank::check(&run).await,
+            Workload::Jobs => jobs::check(&run).await,
+            Workload::Streams => streams::check(&run).await,
+            Workload::Balances => balances::check(&run).await,
+            Workload::Cache => cache::check(&run).await,
+        }
+        run.finish()
+    });
+    conditions::override_settings(None);
+    plant(None);
+    outcome
+}
+
+/// Tombstones stay for as long as in a deployment.
+fn keep_tombstones(config: &mut Config) {
+    config.repair.forget_after_ms = Config::default().repair.forget_after_ms;
+}
+
+/// The reply to one command, if there was one.
+#[derive(Clone, Debug)]
+struct Response(Result<Reply, Silence>);
+
+impl Response {
+    fn ended(&self) -> Ended {
+        match &self.0 {
+            Ok(Reply::Error(text)) if text.starts_with("NOQUORUM R") => Ended::Refused,
+            reply => ended(reply),
+        }
+    }
+
+    fn is_ok(&self) -> bool {
+        self.ended() == Ended::Acknowledged
+    }
+
+    fn text(&self) -> String {
+        self.0
+            .as_ref()
+            .map_or_else(|silence| format!("{silence:?}"), shown)
+    }
+
+    /// The strings and numbers of a successful reply, without its nesting.
+    fn items(&self) -> Vec<String> {
+        fn flatten(reply: &Reply) -> Vec<String> {
+            match reply {
+                Reply::Array(parts) => parts.iter().flat_map(flatten).collect(),
+                Reply::Nil | Reply::Error(_) => Vec::new(),
+                other => vec![shown(other)],
+            }
+        }
+        self.0.iter().flat_map(flatten).collect()
+    }
+}
+
+/// An EVAL command. Spaces separate the words of a command, so the script gets tabs instead.
+fn eval(script: &str, arguments: &str) -> String {
+    format!("EVAL {} {arguments}", script.replace(' ', "\t"))
+}
+
+/// What the clients of one run share.
+struct Run {
+    cluster: Cluster,
+    /// The run has no outage, so the guarantees of a healthy cluster apply.
+    is_healthy: bool,
+    random: RefCell<Sampler>,
+    outcome: RefCell<Outcome>,
+    last_id: Cell<u64>,
+}
+
+impl Run {
+    fn below(&self, limit: usize) -> usize {
+        self.random.borrow_mut().below(limit)
+    }
+
+    fn any_node(&self) -> Host {
+        self.below(self.cluster.count.into()) as Host
+    }
+
+    fn next_id(&self) -> u64 {
+        self.last_id.replace(self.last_id.get() + 1)
+    }
+
+    fn log(&self, text: &str) {
+        let line = format!("{:>7} ms: {text}", simulated_ms());
+        self.outcome.borrow_mut().log.push(line);
+    }
+
+    fn require(&self, holds: bool, invariant: &'static str, details: impl std::fmt::Debug) {
+        if !holds {
+            let text = format!("{} ms: {details:?}", simulated_ms());
+            self.outcome
+                .borrow_mut()
+                .violations
+                .push(Violation { invariant, text });
+        }
+    }
+
+    async fn form(&self) {
+        (0..self.cluster.count).for_each(|node| self.cluster.join(node));
+        while !formed(&self.cluster.machines) && simulated_ms() < 60_000 {
+            self.cluster.wait_ms(100).await;
+        }
+        self.require(formed(&self.cluster.machines), "a cluster forms", ());
+        // The last seats move to their first owners.
+        self.cluster.wait_ms(10_000).await;
+    }
+
+    /// Sends commands together on a new connection. Returns one response for each.
+    async fn pipeline(&self, node: Host, commands: &[String]) -> Vec<Response> {
+        let requests: Vec<_> = commands.iter().map(|command| words(command)).collect();
+        let began = simulated_ms();
+        let responses = match Link::to(node).ask(&requests).await {
+            Ok(replies) => replies.into_iter().map(Ok).map(Response).collect(),
+            Err(silence) => vec![Response(Err(silence)); commands.len()],
+        };
+        for (command, response) in commands.iter().zip(&responses) {
+            let text = response.text();
+            tracing::debug!(
+                "{began} to {} ms, node {node}: {command}: {text}",
+                simulated_ms()
+            );
+            let is_invalid = text.starts_with("-ERR") || response.0 == Err(Silence::Endless);
+            // Contention can end with TRYAGAIN in a healthy cluster too.
+            let is_expected = response.is_ok() || !self.is_healthy || text.starts_with("-TRYAGAIN");
+            self.require(
+                is_expected && !is_invalid,
+                "every request gets a valid reply",
+                (command, text),
+            );
+            let outcome = &mut *self.outcome.borrow_mut();
+            outcome.requests += 1;
+            outcome.acknowledged += u64::from(response.is_ok());
+        }
+        responses
+    }
+
+    async fn last_response(&self, node: Host, commands: &[String]) -> Response {
+        let last = self.pipeline(node, commands).await.pop();
+        last.expect("a pipeline has a command")
+    }
+
+    async fn send(&self, node: Host, command: &str) -> Response {
+        self.last_response(node, &[command.to_owned()]).await
+    }
+
+    async fn exec(&self, node: Host, commands: &[String]) -> Response {
+        let all = [&["MULTI".to_owned()], commands, &["EXEC".to_owned()]].concat();
+        self.last_response(node, &all).await
+    }
+
+    /// Sends a command of the setup or of the final check, which must succeed.
+    async fn must(&self, command: &str) -> Response {
+        let response = self.send(self.any_node(), command).await;
+        self.require(
+            response.is_ok(),
+            "a healed cluster serves",
+            (command, &response),
+        );
+        response
+    }
+
+    /// Every client repeats `step` through the outages, each time at a random node. Returns what the steps returned,
+    /// once the cluster has recovered.
+    async fn drive<T: 'static>(
+        self: &Rc<Self>,
+        step: impl AsyncFn(&Self, Host) -> T + Copy + 'static,
+    ) -> Vec<T> {
+        let mut results = Vec::new();
+        for _ in 0..OUTAGES {
+            let lasts_ms = 300 + self.below(4_000) as u64;
+            let begins = simulated_ms() + BURST_MS;
+            let ends = begins + lasts_ms;
+            let client = |_| {
+                let run = Rc::clone(self);
+                tokio::task::spawn_local(async move {
+                    let mut results = Vec::new();
+                    while simulated_ms() < ends + 1_000 {
+                        run.cluster.wait_ms(run.below(20) as u64).await;
+                        results.push(step(&run, run.any_node()).await);
+                        let (now, pause_ms) = (simulated_ms(), run.below(800) as u64);
+                        if (begins..ends).contains(&now) {
+                            run.cluster.wait_ms(pause_ms.min(ends - now)).await;
+                        } else if now > ends + BURST_MS {
+                            run.cluster.wait_ms(pause_ms).await;
+                        }
+                    }
+                    results
+                })
+            };
+            let clients: Vec<_> = (0..CLIENTS).map(client).collect();
+            self.cluster.wait_ms(BURST_MS).await;
+            if !self.is_healthy {
+                Outage::draw(self).inflict(self, lasts_ms).await;
+            }
+            for client in clients {
+                results.extend(client.await.expect("a client does not panic"));
+            }
+            if !self.is_healthy {
+                sleep(DRAINED).await;
+            }
+        }
+        results
+    }
+
+    fn finish(&self) -> Outcome {
+        self.require(world::panics() == 0, "no node panics", world::panics());
+        self.require(!world::is_flooded(), "traffic is bounded", ());
+        let mut outcome = self.outcome.take();
+        outcome.violations.extend(world::wrong_copy());
+        outcome.simulated_ms = simulated_ms();
+        (outcome.trace, outcome.delivered) = with(|network| network.trace());
+        outcome
+    }
+}
