@@ -198,12 +198,11 @@ fn every_wrong_rule_is_caught() {
     ));
 }
 
-/// `SIM_CONTROLS=500`: the first fresh seed that catches each wrong rule; `SIM_WRONG` names some.
+/// Finds the first seed that catches each injected bug. `SIM_CONTROLS` limits the seeds, and `SIM_WRONG` the bugs.
 #[test]
+#[ignore = "a long search: cargo simulate wrong_rules --ignored"]
 fn wrong_rules_on_fresh_seeds() {
-    let Some(most) = number("SIM_CONTROLS") else {
-        return;
-    };
+    let most = number("SIM_CONTROLS").unwrap_or(FRESH);
     let first = number("SIM_FROM").unwrap_or(1);
     let only = std::env::var("SIM_WRONG").ok();
     let mut wanted = Wrong::ALL.to_vec();
