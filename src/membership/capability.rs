@@ -40,6 +40,8 @@ pub(crate) enum Capability {
     FieldExpiry = 12,
     /// CONFLICTS, and merge functions in policies.
     Conflicts = 14,
+    /// Requests to evict keys on all their owners.
+    SeatEviction = 17,
 }
 
 impl Capability {
@@ -55,6 +57,7 @@ impl Capability {
         Self::Tracking,
         Self::FieldExpiry,
         Self::Conflicts,
+        Self::SeatEviction,
     ];
 
     /// The name that operators see.
@@ -70,6 +73,7 @@ impl Capability {
             Self::Tracking => "tracking",
             Self::FieldExpiry => "field-expiry",
             Self::Conflicts => "conflicts",
+            Self::SeatEviction => "seat-eviction",
         }
     }
 
@@ -203,6 +207,10 @@ mod tests {
         assert_eq!(
             Capabilities::decode(&[0x80, 0x80, 1]).to_string(),
             "conflicts"
+        );
+        assert_eq!(
+            Capabilities::decode(&[0x80, 0x80, 8]).to_string(),
+            "seat-eviction"
         );
         let all = Capabilities::all();
         assert_eq!(Capabilities::decode(&all.encode()), all);

@@ -20,6 +20,7 @@
 //!   exchange OFFER HOW FLOOR   a page of a partition (`protocol::partition_sync`): a bulk string, its answer
 //!   cells QUESTION   what this node lacks of a large collection (`protocol::collection_sync`): a bulk string
 //!   txn REQUEST      steps of a transaction (`protocol::transaction::message`): a bulk string, their answers
+//!   evict KEYS       keys that a full node wants evicted: a bulk string, one verdict for each
 //!   audience NAMES   how many clients of this node listen to each channel: a bulk string
 //!   changes READER   this node's change feed from a position on (`protocol::tracking`): a bulk string
 //!   changed NODE     the feed of that node has grown
@@ -85,6 +86,8 @@ pub const EXCHANGE: &[u8] = b"exchange";
 pub const CELLS: &[u8] = b"cells";
 /// Steps of a transaction. The driver answers, because steps wait.
 pub(crate) const TRANSACTION: &[u8] = b"txn";
+/// Keys to evict. The driver answers, after it has sent their removals.
+pub(crate) const EVICT: &[u8] = b"evict";
 /// Subscribers of channels that a transaction publishes to.
 pub(crate) const AUDIENCE: &[u8] = b"audience";
 /// A read of the change feed.

@@ -194,6 +194,10 @@ impl Forwarded {
                     task::local("exchange", Rc::clone(self).exchange(ask));
                     continue;
                 }
+                Some(rpc::EVICT) => {
+                    task::local("evict", Rc::clone(self).evict(ask));
+                    continue;
+                }
                 Some(rpc::REACHED) => {
                     task::local("reached", Rc::clone(self).reached(ask));
                     continue;

@@ -371,6 +371,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                 // Only what is in memory alone is ever evicted.
                 if !worker.node.is_logged() {
                     task::local("reached", follow(Rc::clone(worker)));
+                    task::local("eviction", super::eviction::evict(Rc::clone(worker)));
                 }
             }
             task::local(

@@ -5,10 +5,12 @@
 //! - `peers`, `forwarded`: peer links and the commands that peers forward.
 //! - `retry`, `suspend`: the waits that both kinds of command share.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
+//! - `eviction`: eviction in a cluster.
 //! - `tracking`: client-side caching between nodes.
 
 pub(crate) mod connection;
 mod dialler;
+mod eviction;
 mod forwarded;
 mod housekeeping;
 mod idle_clients;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use super::script::{Cluster, script};
-use crate::config::Config;
+use crate::config::{Config, Engine};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
 use crate::node::sim_hooks::slow_disk;
@@ -32,6 +32,17 @@ where
     ZONES.set(Some(zones));
     let outcome = script(nodes, body);
     ZONES.set(None);
+    outcome
+}
+
+/// Like [`script`], with the memory engine.
+pub fn script_in_memory<T: 'static, F>(nodes: u8, body: impl FnOnce(Cluster) -> F + 'static) -> T
+where
+    F: Future<Output = T> + 'static,
+{
+    OVERRIDE.set(Some(|config| config.storage.engine = Engine::Memory));
+    let outcome = script(nodes, body);
+    OVERRIDE.set(None);
     outcome
 }
 

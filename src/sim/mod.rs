@@ -38,7 +38,7 @@ mod world;
 pub use crate::types::planted::Wrong;
 pub use application::{Workload, simulate_application};
 pub use cache::Cache;
-pub use conditions::deployment;
+pub use conditions::{deployment, script_in_memory};
 pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
 pub use oracle::Violation;

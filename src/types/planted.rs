@@ -80,6 +80,8 @@ wrong! {
     SegmentGoesEarly "a log segment is deleted before its records are in the tree"
     EvictsDuringFlush "a record is evicted once the flusher has collected it"
     FilterMissesEvictions "an evicted key is not added to the filter of cold keys"
+    SeatEvictsAlone "each owner evicts only its own copy, and the seat takes an evicted key for missing"
+    UnreadKeyIsMissing "a key of which no owner can be read counts as missing"
     FeedGapsAreIgnored "a node that has missed notices of a peer invalidates nothing"
     LaggingReplicaIsSilent "a replica that has shown an old value does not report the write that replaces it"
     RedirectOvertakesReply "a redirected invalidation does not wait for the replies that it covers"

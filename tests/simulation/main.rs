@@ -14,6 +14,7 @@
 mod applications;
 mod deadlines;
 mod deletes;
+mod eviction;
 mod flushes;
 mod late_applies;
 mod late_writes;

@@ -1,9 +1,10 @@
 //! Eviction at `maxmemory`.
 //!
-//! The cache engine at its bound: whole keys go, by Redis's policies. Eviction is no delete: it never
-//! travels and leaves no tombstone, but it breaks the record's past, so the next mint on the key
-//! claims nothing but itself (counterexample F1c).
+//! The memory engine evicts whole keys, by Redis's policies. This file chooses them, and drops a node's own copy. That
+//! leaves no tombstone and breaks the record's history, so the next write of the key supersedes nothing else
+//! (counterexample F1c). A cluster evicts on all owners instead: see `replicated`.
 
+pub(crate) mod replicated;
 pub mod victims;
 
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ use crate::node::storage::batch::Stage;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
 use crate::record::collection::packed_deadline;
-use crate::record::{self, Peek, Simple};
+use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Slot, entry};
 use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 use victims::{EvictionPolicy, idleness};
@@ -47,6 +48,29 @@ struct Candidate {
     database: Database,
     token: Token,
     key: Box<[u8]>,
+    bytes: usize,
+}
+
+impl Candidate {
+    fn of(idle: u64, (id, database): (PartitionId, Database), space: &Space, slot: &Slot) -> Self {
+        let elements = space
+            .standing_for(&slot.entry)
+            .map_or(0, Collection::settled_bytes);
+        Self {
+            idle,
+            id,
+            database,
+            token: slot.token,
+            key: slot.entry.key().into(),
+            bytes: slot.entry.bytes() + elements,
+        }
+    }
+}
+
+/// The bytes that count against the limit, with those that this worker has not yet published.
+#[inline]
+pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &Stage) -> u64 {
+    (keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64).max(0) as u64
 }
 
 /// What came of an eviction.
@@ -71,8 +95,7 @@ pub fn evict_until(
     let policy = keyspace.eviction.policy();
     let (mut evicted, mut failures, mut is_crowded) = (0, 0, false);
     loop {
-        let used = keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64;
-        if used.max(0) as u64 <= bound {
+        if used_bytes(keyspace, stage) <= bound {
             return Room::Enough;
         }
         if failures > TRIES && keyspace.long_scripts.any_holder().is_some() {
@@ -85,15 +108,11 @@ pub fn evict_until(
         if evicted == most {
             return Room::Growing;
         }
-        let reach = if failures == TRIES {
-            Reach::Everywhere
-        } else {
-            Reach::Somewhere
-        };
+        let reach = Reach::after(failures);
         let dead = keyspace.sums.dead.load(Ordering::Relaxed);
         is_crowded |= dead.saturating_mul(DEAD_BYTES) > bound / DEAD_SHARE;
         if is_crowded && forget_oldest(keyspace, stage, sampler, Reach::Somewhere)
-            || evict_one(keyspace, stage, sampler, policy, reach)
+            || evict_one(keyspace, stage, sampler, reach)
         {
             (evicted, failures) = (evicted + 1, 0);
         } else if reach == Reach::Everywhere && forget_oldest(keyspace, stage, sampler, reach) {
@@ -115,6 +134,16 @@ enum Reach {
     Everywhere,
 }
 
+impl Reach {
+    fn after(failures: usize) -> Self {
+        if failures == TRIES {
+            Self::Everywhere
+        } else {
+            Self::Somewhere
+        }
+    }
+}
+
 /// Forgets what has been dead for longest in some partition, whoever may not have heard of it.
 fn forget_oldest(
     keyspace: &Keyspace,
@@ -129,66 +158,93 @@ fn forget_oldest(
         Reach::Everywhere => usize::from(partitions),
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
-    ids.take(asked).any(|id| forget_first(keyspace, stage, id))
+    ids.take(asked)
+        .any(|id| forget_first(keyspace, stage, id, Hlc(u64::MAX)))
 }
 
-fn evict_one(
-    keyspace: &Keyspace,
-    stage: &mut Stage,
-    sampler: &mut Sampler,
-    policy: EvictionPolicy,
+fn evict_one(keyspace: &Keyspace, stage: &mut Stage, sampler: &mut Sampler, reach: Reach) -> bool {
+    Search::anywhere(keyspace, sampler, reach).is_some_and(|chosen| {
+        let key = (chosen.database, chosen.token, &*chosen.key);
+        let partition = keyspace.lock_unless_busy(chosen.id);
+        partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, stage, key))
+    })
+}
+
+/// The search for one victim.
+struct Search<'k> {
+    keyspace: &'k Keyspace,
     reach: Reach,
-) -> bool {
-    let partitions = keyspace.partition_count();
-    let mut best: Option<Candidate> = None;
-    let mut ask = |id, sampler: &mut Sampler| {
-        let Ok(partition) = keyspace.lock_unless_busy(id) else {
+    best: Option<Candidate>,
+}
+
+impl<'k> Search<'k> {
+    fn new(keyspace: &'k Keyspace, reach: Reach) -> Self {
+        Self {
+            keyspace,
+            reach,
+            best: None,
+        }
+    }
+
+    /// Finds a victim in any partition.
+    fn anywhere(keyspace: &'k Keyspace, sampler: &mut Sampler, reach: Reach) -> Option<Candidate> {
+        let mut search = Self::new(keyspace, reach);
+        match reach {
+            Reach::Everywhere => keyspace
+                .partition_ids()
+                .for_each(|id| search.sample(id, sampler)),
+            Reach::Somewhere => {
+                for _ in 0..SAMPLED_PARTITIONS {
+                    let id = sampler.below(usize::from(keyspace.partition_count()));
+                    search.sample(PartitionId(id as u16), sampler);
+                }
+            }
+        }
+        search.best
+    }
+
+    /// Considers some keys of a partition.
+    fn sample(&mut self, id: PartitionId, sampler: &mut Sampler) {
+        let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;
         };
-        let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
+        let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces().take(Database::INTERNAL.0.into()) {
             let mut offer = |idle, slot: &Slot| {
                 let token = slot.token;
                 if !prepared.contains(&LockId { database, token })
-                    && best.as_ref().is_none_or(|best| idle > best.idle)
+                    && self.best.as_ref().is_none_or(|best| idle > best.idle)
                 {
-                    best = Some(Candidate {
-                        idle,
-                        id,
-                        database,
-                        token: slot.token,
-                        key: slot.entry.key().into(),
-                    });
+                    self.best = Some(Candidate::of(idle, (id, database), space, slot));
                 }
             };
-            sample(keyspace, space, sampler, policy, reach, &mut offer);
-        }
-    };
-    match reach {
-        Reach::Everywhere => keyspace.partition_ids().for_each(|id| ask(id, sampler)),
-        Reach::Somewhere => {
-            for _ in 0..SAMPLED_PARTITIONS {
-                let id = PartitionId(sampler.below(usize::from(partitions)) as u16);
-                ask(id, sampler);
-            }
+            sample(self.keyspace, space, sampler, self.reach, &mut offer);
         }
     }
-    best.is_some_and(|chosen| {
-        let partition = keyspace.lock_unless_busy(chosen.id);
-        partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, stage, &chosen))
-    })
+}
+
+/// The [`idleness`] of a key. `None`: the policy does not evict it.
+fn rate(keyspace: &Keyspace, space: &Space, slot: &Slot, sampler: &mut Sampler) -> Option<u64> {
+    let (policy, now) = (
+        keyspace.eviction.policy(),
+        keyspace.use_clock.load(Ordering::Relaxed),
+    );
+    let expiry = if policy.only_volatile() {
+        Some(expiry_of(space, slot)?.0)
+    } else {
+        None
+    };
+    Some(idleness(&slot.entry, expiry, policy, now, sampler))
 }
 
 fn sample(
     keyspace: &Keyspace,
     space: &Space,
     sampler: &mut Sampler,
-    policy: EvictionPolicy,
     reach: Reach,
     offer: &mut impl FnMut(u64, &Slot),
 ) {
-    let now = keyspace.use_clock.load(Ordering::Relaxed);
-    let volatile = policy.only_volatile();
+    let volatile = keyspace.eviction.policy().only_volatile();
     if space.keys == 0 || volatile && space.expiring.is_empty() {
         return;
     }
@@ -198,13 +254,9 @@ fn sample(
         .filter(|slot| is_candidate(slot))
         .collect();
     let mut judge = |slot: &Slot, sampler: &mut Sampler| {
-        let expiry = expiry_of(space, slot);
-        let fits = !volatile || expiry.is_some();
-        if fits {
-            let expiry = expiry.map(|at| at.0);
-            offer(idleness(&slot.entry, expiry, policy, now, sampler), slot);
-        }
-        fits
+        rate(keyspace, space, slot, sampler)
+            .map(|idle| offer(idle, slot))
+            .is_some()
     };
     let mut offered = false;
     for _ in 0..SAMPLES.min(page.len()) {
@@ -253,40 +305,38 @@ pub fn drop_overdue(keyspace: &Keyspace, stage: &mut Stage, overdue: &Overdue) {
         // It was written since.
         return;
     }
-    let chosen = Candidate {
-        idle: 0,
-        id: overdue.partition,
-        database: overdue.database,
-        token,
-        key: overdue.key.clone(),
-    };
-    drop_key(keyspace, &mut partition, stage, &chosen);
+    drop_key(
+        keyspace,
+        &mut partition,
+        stage,
+        (overdue.database, token, &overdue.key),
+    );
 }
 
 fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,
     stage: &mut Stage,
-    chosen: &Candidate,
+    (database, token, key): (Database, Token, &[u8]),
 ) -> bool {
-    let space = partition.space_mut(chosen.database);
-    let found = space.table.get(chosen.token, &chosen.key);
+    let space = partition.space_mut(database);
+    let found = space.table.get(token, key);
     if !found.is_some_and(|found| found.is(entry::COUNTED)) {
         return false;
     }
-    let Some(gone) = space.table.remove(chosen.token, &chosen.key) else {
+    let Some(gone) = space.table.remove(token, key) else {
         return false;
     };
-    unindex(&mut space.expiring, &gone, chosen.token);
+    unindex(&mut space.expiring, &gone, token);
     space.keys = space.keys.saturating_sub(1);
     stage.table_bytes -= gone.bytes() as isize;
     let last = if let Ok(Peek::Collection(number)) = record::peek(gone.record()) {
         let collection = space.collections.remove(number);
         collection.map_or(Hlc(0), |collection| {
-            space.hashes.leave(chosen.token, &collection);
+            space.hashes.leave(token, &collection);
             stage.table_bytes -= collection.settled_bytes() as isize;
             if let Some(at) = collection.indexed() {
-                space.expiring.remove(&(at, chosen.token));
+                space.expiring.remove(&(at, token));
             }
             let ends = collection.clock().iter().map(|(_, interval)| interval.to);
             let last = ends.max().unwrap_or_default();
@@ -294,7 +344,7 @@ fn drop_key(
             last
         })
     } else {
-        space.hashes.toggle(chosen.token, gone.record());
+        space.hashes.toggle(token, gone.record());
         match space.collections.of(gone.record(), keyspace.element_key()) {
             Some(packed) => packed.clock().last(),
             None => record::decode(gone.record())
@@ -309,8 +359,8 @@ fn drop_key(
         partition.floor = std::sync::Arc::default();
         keyspace.floors.lose();
     }
-    keyspace.events.note(EVICTED, chosen.database, &chosen.key);
-    stage.notices.removed(chosen.database, &chosen.key);
+    keyspace.events.note(EVICTED, database, key);
+    stage.notices.removed(database, key);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

@@ -250,8 +250,13 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
     looked
 }
 
-/// Forgets what has been dead for longest in a partition, whoever may not have heard of it. False: none was found.
-pub(super) fn forget_first(keyspace: &Keyspace, stage: &mut Stage, id: PartitionId) -> bool {
+/// Drops a partition's oldest tombstone, even if some owner lacks it. False: none was found up to `until`.
+pub(super) fn forget_first(
+    keyspace: &Keyspace,
+    stage: &mut Stage,
+    id: PartitionId,
+    until: Hlc,
+) -> bool {
     /// Keys that live again stand among them.
     const LOOKS: usize = 8;
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
@@ -262,12 +267,16 @@ pub(super) fn forget_first(keyspace: &Keyspace, stage: &mut Stage, id: Partition
         let mut looked = 0;
         while forgotten == 0
             && looked < LOOKS
-            && let Some(token) = space.dead.pop(Hlc(u64::MAX))
+            && let Some(token) = space.dead.pop(until)
         {
             looked += 1;
             for key in space.table.keys_of(token) {
-                let fate = forget_one(space, stage, token, &key, |_| true);
-                forgotten += u64::from(matches!(fate, Fate::Forgotten));
+                match forget_one(space, stage, token, &key, |it| it.history().last() <= until) {
+                    Fate::Forgotten => forgotten += 1,
+                    Fate::Alive => {}
+                    // The key has been deleted again since it was queued.
+                    Fate::Waits => space.dead.push(keyspace.clock.last(), token),
+                }
             }
         }
     }

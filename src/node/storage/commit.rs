@@ -12,8 +12,9 @@ use crate::config::Config;
 use crate::env::clock::sleep;
 use crate::env::log;
 use crate::env::rng::{self, Sampler};
+use crate::node::keyspace::eviction::replicated::Evictor;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
-use crate::node::keyspace::eviction::{Room, evict_until};
+use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
 use crate::node::{HeldPage, Locked, Node, Stage, Wanted};
 use crate::protocol::anti_entropy::Row;
 use crate::types::{Actor, ActorIndex, Database, Hlc};
@@ -215,11 +216,20 @@ impl Node {
     /// Evicts what the cache engine holds beyond its bound, as much as may go in one go.
     #[inline]
     pub fn make_room(&self, stage: &mut Stage) -> Room {
+        self.make_room_for(0, stage)
+    }
+
+    /// The same before a write of this length.
+    #[inline]
+    fn make_room_for(&self, length: usize, stage: &mut Stage) -> Room {
         /// Well under a millisecond.
         const MOST: usize = 500;
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
-        if bound == 0 || self.durable.is_some() {
+        if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, stage) <= bound {
             return Room::Enough;
+        }
+        if let Some(mut evictor) = Evictor::new(self, stage) {
+            return evictor.admit(length);
         }
         let Stage { sampler, .. } = stage;
         let mut sampler = std::mem::replace(sampler, Sampler::seeded(0));
@@ -239,7 +249,7 @@ impl Node {
         if let Some(durable) = &self.durable {
             return durable.may_take(length);
         }
-        stage.is_full = self.make_room(stage) == Room::Full;
+        stage.is_full = self.make_room_for(length, stage) == Room::Full;
         has_room(denyoom, stage)
     }
 

@@ -199,6 +199,7 @@ impl Served {
                 codec::put_said(&mut answers, number, Said::Equal);
                 continue;
             }
+            locked.note_remote_read(item.place, item.key);
             let digest = locked.digest_at(item.place, item.key, &plane.actors);
             let of_key = (item.place, item.key);
             // Of a large collection its head is enough.

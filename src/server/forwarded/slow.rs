@@ -13,7 +13,7 @@ use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::transaction;
+use crate::server::{eviction, transaction};
 
 impl Forwarded {
     /// A page of an exchange: answered by itself, once what the peer lacks has reached it.
@@ -50,6 +50,15 @@ impl Forwarded {
         }
         self.send(ask.number, &out);
         drop(serving);
+    }
+
+    /// Keys that the peer has nominated for eviction.
+    pub(super) async fn evict(self: Rc<Self>, ask: Ask) {
+        let body = ask.words.argv().get(1).unwrap_or_default();
+        let verdicts = eviction::serve(&self.worker, self.peer, body).await;
+        let mut out = Vec::new();
+        Reply::new(&mut out, protocol_of(&ask)).bulk(&verdicts);
+        self.send(ask.number, &out);
     }
 
     /// How far what was written here has come.

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use super::replicated::Pressure;
 use crate::env::rng::Sampler;
 use crate::store::table::{Entry, entry};
 
@@ -84,6 +85,7 @@ pub struct Eviction {
     policy: AtomicU8,
     /// Logical bytes the table may hold; 0: no bound.
     pub bound: AtomicU64,
+    pub(crate) pressure: Pressure,
 }
 
 impl Eviction {

@@ -1,0 +1,429 @@
+//! Eviction in a cluster: the seat of a key removes it for all owners.
+//!
+//! A seat decides writes on its own copy, so it must never lack a key that a replica still has. An eviction is
+//! therefore a replicated write. A full node *nominates* victims among all its keys, and their seats evict them
+//! (`server/eviction.rs`). If it evicted only its own partitions, the fullest node would empty them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use tokio::sync::Notify;
+
+use super::{
+    Candidate, DEAD_BYTES, DEAD_SHARE, Reach, Room, SAMPLED_PARTITIONS, Search, TRIES, drop_key,
+    used_bytes,
+};
+use crate::env::rng::Sampler;
+use crate::membership::Capability;
+use crate::node::keyspace::events::EVICTED;
+use crate::node::keyspace::expiry::{count_dead, forget_first};
+use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::node::transaction::{Key, LedgerView};
+use crate::node::{Locked, Node, Place, Stage};
+use crate::protocol::seat::Standing;
+use crate::protocol::transaction::LockId;
+use crate::record::Record;
+use crate::store::table::entry;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, NodeId, PartitionId, WallMs};
+
+/// The most keys that one round nominates. They take a few milliseconds.
+const ROUND_KEYS: usize = 512;
+
+/// A round frees this part of the limit beyond the excess, and at most these bytes, so that few writes start one.
+const SPARE_SHARE: u64 = 256;
+const SPARE_BYTES_MAX: u64 = 64 << 10;
+
+/// A node that exceeds its limit by this part of it stops waiting for other nodes.
+const OVERFLOW_SHARE: u64 = 8;
+
+/// Tombstones may take this part of the limit while no member has missed any.
+const HEALTHY_DEAD_SHARE: u64 = 16;
+
+/// Surplus tombstones go by these ages, oldest first. A younger one may not have reached all owners.
+const TOMBSTONE_AGES_MS: [u64; 3] = [60_000, 4_000, 250];
+
+/// What writers share with the task that evicts.
+#[derive(Debug, Default)]
+pub(crate) struct Pressure {
+    /// Notified while the node is above its limit.
+    pub(crate) is_over: Notify,
+    /// The last round found nothing that the policy allows to evict.
+    is_exhausted: AtomicBool,
+    /// A moving average of the victims' key lengths. A tombstone keeps its key.
+    key_bytes: AtomicU64,
+}
+
+/// A seat's answer for one nominee. The discriminant is its byte on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The node does not hold the seat, or cannot evict the key now.
+    Declined = 0,
+    /// The removal of this key, or of an idler one, is on its way.
+    Evicted = 1,
+    /// The seat has no record of the key. The nominating node has missed its removal.
+    Unknown = 2,
+}
+
+impl Verdict {
+    pub(crate) fn from_byte(byte: Option<u8>) -> Self {
+        match byte {
+            Some(1) => Self::Evicted,
+            Some(2) => Self::Unknown,
+            _ => Self::Declined,
+        }
+    }
+}
+
+/// Evicts for one worker. The caller holds no partition, and sends the stage's operations afterwards.
+pub(crate) struct Evictor<'a> {
+    node: &'a Node,
+    stage: &'a mut Stage,
+    view: Arc<View>,
+    sampler: Sampler,
+    limit: u64,
+}
+
+impl<'a> Evictor<'a> {
+    /// `None`: this node evicts nothing, or only its own copies.
+    pub(crate) fn new(node: &'a Node, stage: &'a mut Stage) -> Option<Self> {
+        let (eviction, view) = (&node.keyspace.eviction, &stage.fanout.as_ref()?.view);
+        let applies = eviction.is_on()
+            && !node.is_logged()
+            && !view.alone
+            && view.supports(Capability::SeatEviction)
+            && !is_planted(Wrong::SeatEvictsAlone);
+        let view = applies.then(|| Arc::clone(view))?;
+        Some(Self {
+            node,
+            view,
+            sampler: Sampler::seeded(stage.sampler.bits()),
+            stage,
+            limit: eviction.bound.load(Relaxed),
+        })
+    }
+
+    /// The bytes above the limit.
+    fn excess(&self) -> u64 {
+        used_bytes(&self.node.keyspace, self.stage).saturating_sub(self.limit)
+    }
+
+    fn overflows(&self) -> bool {
+        self.excess() > self.limit / OVERFLOW_SHARE
+    }
+
+    /// Admits a write of this length at a node that is above its limit. If the rounds have fallen behind, the writer
+    /// frees as much as it adds.
+    pub(crate) fn admit(&mut self, length: usize) -> Room {
+        let keyspace = &self.node.keyspace;
+        let pressure = &keyspace.eviction.pressure;
+        pressure.is_over.notify_one();
+        // The keys or the policy may have changed since the last round.
+        if pressure.is_exhausted.load(Relaxed) && self.choose(1).is_empty() {
+            return Room::Full;
+        }
+        if length == 0 || !self.overflows() {
+            return Room::Growing;
+        }
+        let (seats, mut freed) = (self.seats_shared_with(NodeIndex::ME), 0);
+        for _ in 0..ROUND_KEYS {
+            let victim = (freed < length).then(|| self.search(&seats).best);
+            let Some(victim) = victim.flatten().filter(|victim| self.evict(victim)) else {
+                break;
+            };
+            freed += victim.bytes;
+            if self.surplus_tombstones() > 0 {
+                forget_first(keyspace, self.stage, victim.id, self.aged(0));
+            }
+        }
+        Room::Growing
+    }
+
+    /// Begins a round: drops surplus tombstones, and returns the nominees of each seat. `None`: there is no excess.
+    pub(crate) fn nominate(&mut self) -> Option<BTreeMap<NodeIndex, Vec<Key>>> {
+        if self.excess() == 0 {
+            return None;
+        }
+        let keyspace = &self.node.keyspace;
+        let pressure = &keyspace.eviction.pressure;
+        count_dead(keyspace);
+        // Surplus tombstones that must stay for a moment displace no keys.
+        let waiting = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
+        let wanted = match self
+            .excess()
+            .saturating_sub(waiting * self.tombstone_bytes())
+        {
+            0 => 0,
+            // The other owners are usually just as full, and nominate their shares.
+            excess => {
+                excess.div_ceil(self.view.n.max(1).into())
+                    + (self.limit / SPARE_SHARE).min(SPARE_BYTES_MAX)
+            }
+        };
+        let nominees = self.choose(wanted);
+        let mut is_exhausted = wanted > 0 && nominees.is_empty();
+        if is_exhausted {
+            // Tombstones never cause a write to be refused, and a script may hold all candidates.
+            let count = wanted.div_ceil(DEAD_BYTES);
+            is_exhausted = self.drop_tombstones(count, true) == count
+                && keyspace.long_scripts.any_holder().is_none();
+        }
+        pressure.is_exhausted.store(is_exhausted, Relaxed);
+        let mut by_seat: BTreeMap<NodeIndex, Vec<Key>> = BTreeMap::new();
+        for key in nominees {
+            let route = self.view.route(keyspace.partition_of(&key.name));
+            // A removal would not reach a node that is no owner.
+            let seat = route.seat.filter(|_| route.kept());
+            by_seat
+                .entry(seat.unwrap_or(NodeIndex::ME))
+                .or_default()
+                .push(key);
+        }
+        Some(by_seat)
+    }
+
+    /// Chooses victims of about this many bytes among all keys.
+    fn choose(&mut self, wanted: u64) -> BTreeSet<Key> {
+        let keyspace = &self.node.keyspace;
+        let (mut chosen, mut bytes, mut failures) = (BTreeSet::new(), 0, 0);
+        while bytes < wanted && chosen.len() < ROUND_KEYS && failures <= TRIES {
+            let victim = Search::anywhere(keyspace, &mut self.sampler, Reach::after(failures));
+            match victim.filter(|it| chosen.insert(Key::new(it.database, &it.key))) {
+                Some(victim) => {
+                    let average = &keyspace.eviction.pressure.key_bytes;
+                    average.store(
+                        (7 * average.load(Relaxed) + victim.key.len() as u64) / 8,
+                        Relaxed,
+                    );
+                    (bytes, failures) = (bytes + victim.bytes as u64, 0);
+                }
+                None => failures += 1,
+            }
+        }
+        chosen
+    }
+
+    /// Evicts a node's nominees. Only the seat sees the reads through all nodes, so it may choose an idler key of that
+    /// node instead.
+    pub(crate) fn serve(&mut self, from: NodeId, nominees: &[Key]) -> Vec<Verdict> {
+        let peer = self.view.index_of(from).filter(|it| *it != NodeIndex::ME);
+        let rivals = peer.map_or_else(Vec::new, |peer| self.seats_shared_with(peer));
+        let keyspace = &self.node.keyspace;
+        let decide = |key: &Key| {
+            if !is_seat(&self.view, keyspace.partition_of(&key.name)) {
+                return Verdict::Declined;
+            }
+            let mut search = self.search(&rivals);
+            match search.offer(key, &mut self.sampler) {
+                Ok(()) if search.best.is_some_and(|it| self.evict(&it)) => Verdict::Evicted,
+                Ok(()) => Verdict::Declined,
+                Err(verdict) => verdict,
+            }
+        };
+        nominees.iter().map(decide).collect()
+    }
+
+    /// Ends the round for a nominee. This node drops its own copy if no seat will remove it. False: the key stays.
+    pub(crate) fn conclude(&mut self, key: &Key, verdict: Verdict) -> bool {
+        let keyspace = &self.node.keyspace;
+        let place = keyspace.place(&key.name);
+        let (id, token) = (place.partition, place.token);
+        match verdict {
+            Verdict::Evicted => {
+                // If the seat has spared the key, it is in use elsewhere and must not be nominated in every round.
+                let mut keys =
+                    Locked::new(keyspace, key.database, self.node.clock.wall(), self.stage);
+                if keys.try_lock_one(&key.name, Some(place)).is_ok() {
+                    keys.note_remote_read(place, &key.name);
+                }
+                true
+            }
+            Verdict::Declined if !self.overflows() => false,
+            Verdict::Declined | Verdict::Unknown => {
+                keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
+                    let key = (key.database, token, &*key.name);
+                    !is_seat(&self.node.view.load(), id)
+                        && drop_key(keyspace, &mut partition, self.stage, key)
+                })
+            }
+        }
+    }
+
+    /// The partitions whose seat this node holds, and which `owner` stores.
+    fn seats_shared_with(&self, owner: NodeIndex) -> Vec<PartitionId> {
+        let ids = self.node.keyspace.partition_ids();
+        ids.filter(|id| {
+            is_seat(&self.view, *id) && self.view.route(*id).keepers().any(|it| it == owner)
+        })
+        .collect()
+    }
+
+    /// Samples a few of these partitions.
+    fn search(&mut self, among: &[PartitionId]) -> Search<'a> {
+        let mut search = Search::new(&self.node.keyspace, Reach::Somewhere);
+        for _ in 0..SAMPLED_PARTITIONS.min(among.len()) {
+            if let Some(id) = among.get(self.sampler.below(among.len())) {
+                search.sample(*id, &mut self.sampler);
+            }
+        }
+        search
+    }
+
+    /// Removes a key of a partition whose seat this node holds, on all owners.
+    fn evict(&mut self, victim: &Candidate) -> bool {
+        let (node, keyspace) = (self.node, &self.node.keyspace);
+        let Candidate {
+            database, token, ..
+        } = *victim;
+        let mut keys = Locked::new(keyspace, database, node.clock.wall(), self.stage);
+        // As for a command, the routing table must be current under the lock.
+        if keys.try_lock_one(&victim.key, None).is_err()
+            || !Arc::ptr_eq(&node.view.load(), &self.view)
+        {
+            return false;
+        }
+        let prepared =
+            LedgerView::of(keyspace, victim.id, keys.partition(victim.id)).prepared_keys();
+        if prepared.contains(&LockId { database, token }) {
+            return false;
+        }
+        // The removal is no part of the command that caused it, and no reply waits for it.
+        let (was_on, writes) = (
+            keys.stage.fanout.as_ref().is_some_and(|it| it.on),
+            keys.stage.writes,
+        );
+        keys.stage.fan_out(true);
+        let is_evicted = keys.evict(&victim.key);
+        keys.stage.fan_out(was_on);
+        keys.stage.writes = writes;
+        if is_evicted {
+            keyspace.events.note(EVICTED, database, &victim.key);
+            keys.stage.notices.removed(database, &victim.key);
+            keyspace.sums.evicted_keys.fetch_add(1, Relaxed);
+        }
+        is_evicted
+    }
+
+    fn tombstone_bytes(&self) -> u64 {
+        DEAD_BYTES + self.node.keyspace.eviction.pressure.key_bytes.load(Relaxed)
+    }
+
+    /// The number of tombstones beyond their share of the limit.
+    fn surplus_tombstones(&self) -> u64 {
+        let keyspace = &self.node.keyspace;
+        let share = if keyspace.floors.have_all_heard() {
+            HEALTHY_DEAD_SHARE
+        } else {
+            DEAD_SHARE
+        };
+        keyspace
+            .sums
+            .dead
+            .load(Relaxed)
+            .saturating_sub(self.limit / share / self.tombstone_bytes())
+    }
+
+    /// The latest timestamp that has this age.
+    fn aged(&self, age_ms: u64) -> Hlc {
+        let now = self.node.keyspace.tick(self.node.clock.wall());
+        match age_ms {
+            0 => now,
+            _ => Hlc::from_wall(WallMs(now.wall().0.saturating_sub(age_ms))),
+        }
+    }
+
+    /// Drops up to `count` of the oldest tombstones, and returns how many of them remain.
+    fn drop_tombstones(&mut self, count: u64, of_any_age: bool) -> u64 {
+        /// Several nodes' rounds create tombstones here.
+        const ROUND_TOMBSTONES: u64 = 8 * ROUND_KEYS as u64;
+        let keyspace = &self.node.keyspace;
+        let (most, mut dropped) = (count.min(ROUND_TOMBSTONES), 0);
+        for age_ms in TOMBSTONE_AGES_MS.into_iter().chain(of_any_age.then_some(0)) {
+            let (until, mut ids) = (
+                self.aged(age_ms),
+                keyspace.partition_ids().collect::<Vec<_>>(),
+            );
+            let first = self.sampler.below(ids.len());
+            ids.rotate_left(first);
+            while dropped < most && !ids.is_empty() {
+                ids.retain(|id| {
+                    let is_dropped =
+                        dropped < most && forget_first(keyspace, self.stage, *id, until);
+                    dropped += u64::from(is_dropped);
+                    is_dropped
+                });
+            }
+        }
+        count - dropped
+    }
+}
+
+fn is_seat(view: &View, id: PartitionId) -> bool {
+    view.route(id).seat == Some(NodeIndex::ME)
+        && matches!(view.seats.standing(id), Standing::Seated { .. })
+}
+
+impl Search<'_> {
+    /// Considers a nominee, which wins a tie. The error is the verdict if no key is to be evicted for it.
+    fn offer(&mut self, key: &Key, sampler: &mut Sampler) -> Result<(), Verdict> {
+        let keyspace = self.keyspace;
+        let Place {
+            partition: id,
+            token,
+        } = keyspace.place(&key.name);
+        let partition = keyspace
+            .lock_unless_busy(id)
+            .map_err(|_| Verdict::Declined)?;
+        let space = partition.space(key.database).ok_or(Verdict::Unknown)?;
+        let slot = space
+            .table
+            .slots_of(token)
+            .find(|slot| slot.entry.key() == &*key.name);
+        let slot = slot.ok_or(Verdict::Unknown)?;
+        if !super::is_candidate(slot) {
+            return Err(Verdict::Evicted);
+        }
+        if let Some(idle) = super::rate(keyspace, space, slot, sampler)
+            && self.best.as_ref().is_none_or(|best| idle >= best.idle)
+        {
+            self.best = Some(Candidate::of(idle, (id, key.database), space, slot));
+        }
+        Ok(())
+    }
+}
+
+impl Locked<'_> {
+    /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a sibling.
+    fn evict(&mut self, key: &[u8]) -> bool {
+        let place = self.place(key);
+        let space = self.partition(place.partition).space(self.database);
+        let found = space.and_then(|space| space.table.get(place.token, key));
+        if !found.is_some_and(|found| found.is(entry::COUNTED)) {
+            return false;
+        }
+        let Some(seen) = self
+            .collection_apart(place, key)
+            .or_else(|| self.record(key).ok())
+        else {
+            return false;
+        };
+        let mut removal = Record::from_parts(seen.history().clone(), Vec::new());
+        let mint = self.mint_for(place, key, removal.history());
+        removal.cover(mint);
+        self.put_record(place, key, &removal, mint.dot.hlc);
+        true
+    }
+
+    /// Counts another node's read as a use of the key.
+    #[inline]
+    pub(crate) fn note_remote_read(&mut self, place: Place, key: &[u8]) {
+        if self.keyspace.eviction.is_on() {
+            let (database, used) = (self.database, self.used);
+            let space = self.partition_mut(place.partition).space_mut(database);
+            if let Some(found) = space.table.get_mut(place.token, key, false) {
+                used.touch(found);
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! A full cache: a key is there whole, or it is gone on all owners and stays gone.
+
+use dynamo::sim::{Cluster, Wrong, script_in_memory};
+use dynamo::types::planted::plant;
+
+use super::scenarios::NOTICED_MS;
+
+const LIMIT: u64 = 600_000;
+
+async fn configure(cluster: &Cluster, policy: &str, limits: &[u64]) {
+    for (node, limit) in (0..).zip(limits) {
+        let command = format!("CONFIG SET maxmemory-policy {policy} maxmemory {limit}");
+        assert_eq!(cluster.ask(node, &command).await, "OK");
+    }
+    cluster.wait_ms(NOTICED_MS).await;
+}
+
+/// Sends a command for each number, which replaces its `#`.
+async fn each(cluster: &Cluster, node: u8, count: usize, template: &str) -> Vec<String> {
+    let commands: Vec<String> = (0..count)
+        .map(|n| template.replace('#', &n.to_string()))
+        .collect();
+    let (commands, mut replies) = (
+        commands.iter().map(String::as_str).collect::<Vec<_>>(),
+        Vec::new(),
+    );
+    for pipeline in commands.chunks(10) {
+        replies.extend(cluster.ask_all(node, pipeline).await);
+    }
+    replies
+}
+
+/// Writes this many keys of 1 KB.
+async fn fill(cluster: &Cluster, node: u8, prefix: &str, count: usize) {
+    let set = format!("SET {prefix}# {}", "x".repeat(1_000));
+    assert_eq!(each(cluster, node, count, &set).await, vec!["OK"; count]);
+    cluster.wait_ms(1_000).await;
+}
+
+async fn existing(cluster: &Cluster, node: u8, prefix: &str, count: usize) -> usize {
+    let replies = each(cluster, node, count, &format!("EXISTS {prefix}#")).await;
+    replies.iter().filter(|it| *it == "1").count()
+}
+
+async fn used(cluster: &Cluster, node: u8) -> u64 {
+    let info = cluster.ask(node, "INFO dynamo").await;
+    info.lines()
+        .find_map(|line| line.strip_prefix("table_bytes:"))
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+/// Counts the wrong reads of deleted strings, rebuilt hashes and incremented counters.
+fn wrong_reads(nodes: u8, bug: Option<Wrong>) -> [usize; 3] {
+    const KEYS: usize = 100;
+    script_in_memory(nodes, move |cluster| async move {
+        plant(bug);
+        configure(&cluster, "allkeys-random", &vec![LIMIT; nodes.into()]).await;
+        for command in ["SET s# old", "HSET h# old 1", "INCRBY c# 100"] {
+            each(&cluster, 0, KEYS, command).await;
+        }
+        fill(&cluster, 1, "fill", 300 * usize::from(nodes)).await;
+        // Nothing more is evicted, so every read below has one right answer.
+        configure(&cluster, "allkeys-random", &vec![9 * LIMIT; nodes.into()]).await;
+        for command in ["DEL s#", "DEL h#", "HSET h# new 1"] {
+            each(&cluster, 2, KEYS, command).await;
+        }
+        let sums = each(&cluster, 0, KEYS, "INCR c#").await;
+        assert!(
+            ["1", "101"]
+                .iter()
+                .all(|sum| sums.iter().any(|it| it == sum)),
+            "{sums:?}"
+        );
+        let mut wrong = [0; 3];
+        for node in 0..nodes {
+            wrong[0] += existing(&cluster, node, "s", KEYS).await;
+            let fields = each(&cluster, node, KEYS, "HKEYS h#").await;
+            wrong[1] += fields.iter().filter(|it| *it != "[new]").count();
+            let read = each(&cluster, node, KEYS, "GET c#").await;
+            wrong[2] += read
+                .iter()
+                .zip(&sums)
+                .filter(|(read, sum)| read != sum)
+                .count();
+        }
+        plant(None);
+        wrong
+    })
+}
+
+#[test]
+fn an_evicted_key_stays_gone() {
+    assert_eq!([3, 5].map(|nodes| wrong_reads(nodes, None)), [[0; 3]; 2]);
+    let injected = wrong_reads(3, Some(Wrong::SeatEvictsAlone));
+    assert!(!injected.contains(&0), "{injected:?}");
+}
+
+#[test]
+fn the_fullest_node_evicts_idle_keys_of_all_seats() {
+    script_in_memory(3, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT, 9 * LIMIT, 9 * LIMIT]).await;
+        fill(&cluster, 1, "hot", 50).await;
+        for round in 0..12 {
+            // The full node sees only the reads of its own partitions.
+            each(&cluster, 1, 50, "GET hot#").await;
+            fill(&cluster, 2, &format!("r{round}:"), 100).await;
+        }
+        let mut left = Vec::new();
+        for prefix in ["hot", "r11:", "r0:"] {
+            left.push(existing(&cluster, 0, prefix, 50).await);
+        }
+        assert!(left[0] >= 45 && left[1] >= 48 && left[2] <= 5, "{left:?}");
+        assert!((LIMIT * 9 / 10..=LIMIT).contains(&used(&cluster, 0).await));
+    });
+}
+
+/// A tombstone is as large as such a key.
+#[test]
+fn small_keys_are_not_displaced_by_their_tombstones() {
+    script_in_memory(3, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT / 10; 3]).await;
+        each(&cluster, 0, 100, "SET first# 1").await;
+        let capacity = LIMIT / 10 * 100 / used(&cluster, 0).await;
+        each(&cluster, 0, 3_000, "SET k# 1").await;
+        cluster.wait_ms(2_000).await;
+        let keys: u64 = cluster.ask(0, "DBSIZE").await.parse().unwrap();
+        assert!(keys > capacity / 2, "{keys} of {capacity}");
+        assert!(used(&cluster, 0).await <= LIMIT / 10);
+    });
+}
+
+#[test]
+fn writes_are_refused_only_while_no_key_may_be_evicted() {
+    script_in_memory(3, |cluster| async move {
+        fill(&cluster, 0, "k", 200).await;
+        configure(&cluster, "volatile-lru", &[150_000; 3]).await;
+        assert!(cluster.ask(0, "SET more 1").await.starts_with("-OOM"));
+        each(&cluster, 0, 150, "EXPIRE k# 1000").await;
+        assert_eq!(cluster.ask(0, "SET more 1").await, "OK");
+        let kept = each(&cluster, 1, 200, "EXISTS k#").await;
+        assert_eq!(kept[150..], ["1"; 50]);
+    });
+}
+
+#[test]
+fn the_limit_holds_on_both_sides_of_a_network_partition_and_afterwards() {
+    script_in_memory(3, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT; 3]).await;
+        fill(&cluster, 0, "before", 500).await;
+        cluster.part(&[0]);
+        cluster.wait_ms(NOTICED_MS).await;
+        fill(&cluster, 1, "during", 2_500).await;
+        assert!(used(&cluster, 1).await <= LIMIT);
+        cluster
+            .ask(0, &format!("CONFIG SET maxmemory {}", LIMIT / 2))
+            .await;
+        cluster.wait_ms(1_000).await;
+        assert!(used(&cluster, 0).await <= LIMIT / 2 * 9 / 8);
+        cluster.heal();
+        cluster.wait_ms(3 * NOTICED_MS).await;
+        fill(&cluster, 2, "after", 100).await;
+        assert!(used(&cluster, 0).await <= LIMIT / 2);
+        assert!(existing(&cluster, 0, "after", 100).await >= 80);
+    });
+}
