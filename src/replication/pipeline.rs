@@ -3,10 +3,12 @@
 
 mod forwarded;
 mod order;
+pub(super) mod overtime;
 mod publish;
 mod waits;
 
 use self::order::Order;
+use self::overtime::Overtime;
 pub(crate) use self::waits::Waits;
 use super::codec::forwarded::TOO_LATE;
 use super::data_plane::Plane;
@@ -95,6 +97,7 @@ pub struct Pass {
     pub(super) settled: Vec<Settled>,
     /// Of the replies that have come from other nodes.
     bytes: usize,
+    overtime: Overtime,
     /// Nodes that have yet to say that they were told what its commands published, by number.
     pub(super) told: Vec<(NodeIndex, u64)>,
 }
@@ -260,6 +263,8 @@ impl Pass {
             self.settled.reserve(self.items.len());
         }
         while let Some(item) = self.items.get_mut(self.settled.len()) {
+            let last =
+                last && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => {
                     super::quorum::check::written(plane, copies, *wanted, last)

@@ -137,6 +137,10 @@ impl<'a> Hook<'a> {
     fn push(&mut self, waits: Waits) {
         self.unplaced += 1;
         let (database, once) = self.asks;
+        // The node that has the client enforces its timeout.
+        if self.forwarded || once.is_none_or(|quorum| quorum.timeout_ms.is_none()) {
+            self.pass.allow_overtime();
+        }
         let asked = Asked {
             database,
             once,

@@ -93,7 +93,9 @@ impl Plane {
         context: &mut Context<'_>,
     ) -> Poll<()> {
         self.let_count();
-        let late = now >= deadline && now >= deadline + self.respite();
+        let late = now >= deadline
+            && now >= deadline + self.respite()
+            && pass.is_out_of_time(self, now, deadline);
         if pass.advance(self, late) {
             return Poll::Ready(());
         }

@@ -49,9 +49,12 @@ pub(super) trait Pipeline {
 ///
 /// The caller has committed the writes of the first run.
 pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Pipeline, deadline: Instant) {
+    let mut extended = None;
     while !pipeline.pending().is_empty() {
         let mut pass = std::mem::take(pipeline.pending());
-        worker.settle(&mut pass, deadline).await;
+        worker.settle(&mut pass, extended.unwrap_or(deadline)).await;
+        extended = extended.or(pass.retry_until());
+        let deadline = extended.unwrap_or(deadline);
         pipeline.settled(&mut pass);
         if pass.retries() {
             // Routes change only once a failure is detected, so an immediate retry would fail again.

@@ -1,0 +1,92 @@
+//! Lets a request outlast its timeout while a live node is working on it.
+//!
+//! A long script or a large merge occupies a worker, but the node's control task keeps answering probes. A peer answers
+//! every request unless the link breaks. So a request to a peer that is still reachable is slow, not lost.
+
+use std::time::{Duration, Instant};
+
+use super::{Pass, Waits};
+use crate::membership::DOWN_AFTER_MS;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::data_plane::Plane;
+
+/// The longest wait beyond the timeout.
+pub(in crate::replication) const OVERTIME_MAX: Duration = Duration::from_secs(30);
+
+/// A shorter timeout is final, because the failure detector may not have judged the peer by then.
+const TIMEOUT_MIN_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Overtime {
+    is_allowed: bool,
+    /// The timeout is over, and the limit is not.
+    pub(super) is_running: bool,
+    /// One timeout after an awaited peer was last seen busy. It may refuse the writes that queued behind its work.
+    retry_until: Option<Instant>,
+}
+
+impl Pass {
+    /// The client has set no timeout of its own.
+    #[inline]
+    pub(crate) fn allow_overtime(&mut self) {
+        self.overtime.is_allowed = true;
+    }
+
+    /// The deadline for retries, if a busy peer has used up their time.
+    pub(crate) fn retry_until(&self) -> Option<Instant> {
+        self.overtime.retry_until
+    }
+
+    /// Called once the deadline has passed. Returns whether the requests that no live node works on must end.
+    #[cold]
+    pub(in crate::replication) fn is_out_of_time(
+        &mut self,
+        plane: &Plane,
+        now: Instant,
+        deadline: Instant,
+    ) -> bool {
+        let (overtime, timeout_ms) = (&mut self.overtime, plane.view.request_timeout_ms);
+        overtime.is_running =
+            overtime.is_allowed && timeout_ms >= TIMEOUT_MIN_MS && now < deadline + OVERTIME_MAX;
+        if !overtime.is_running {
+            return true;
+        }
+        let is_busy = |to| {
+            let since_us = plane.link_of(to).and_then(|link| link.silent_since_us);
+            since_us.is_some_and(|since_us| plane.node.mono_us() > since_us + DOWN_AFTER_MS * 1_000)
+        };
+        let first = self.items.get(self.settled.len());
+        if first.is_some_and(|item| item.waits.is_owed_by(plane, is_busy)) {
+            overtime.retry_until = Some(now + Duration::from_millis(timeout_ms));
+        }
+        overtime.retry_until.is_none_or(|until| now >= until)
+    }
+}
+
+impl Waits {
+    /// Whether a live peer for which `is_meant` is true has yet to answer.
+    pub(super) fn is_owed_by(&self, plane: &Plane, is_meant: impl Fn(NodeIndex) -> bool) -> bool {
+        let live = |to| {
+            plane
+                .link_of(to)
+                .filter(|_| plane.is_up(to) && is_meant(to))
+        };
+        match self {
+            Self::Sent { to, number, .. } => {
+                live(*to).is_some_and(|link| link.commands.is_waiting(*number))
+            }
+            Self::Read(read) => read
+                .open()
+                .any(|(to, number)| live(to).is_some_and(|link| link.reads.is_waiting(number))),
+            Self::Written { copies, .. } => {
+                let mut sent = copies.iter().flat_map(|one| &one.sent);
+                sent.any(|(to, number)| live(*to).is_some_and(|link| !link.has_ended(*number)))
+            }
+            Self::Before(_)
+            | Self::Anew { .. }
+            | Self::Lock(_)
+            | Self::Replied(_)
+            | Self::Unlogged => false,
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Peers that are reachable, but whose workers answer nothing for longer than the timeout.
+
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use super::*;
+use crate::replication::pipeline::overtime::OVERTIME_MAX;
+
+const LATE: Duration = Duration::from_secs(5);
+
+/// A forwarded write, a write that waits for replicas, and a read: the node, the command and its reply.
+const REQUESTS: [(usize, &str, &str); 3] = [
+    (2, "INCR", ":1\r\n"),
+    (0, "INCR", ":1\r\n"),
+    (2, "GET", "$-1\r\n"),
+];
+
+/// Begins a request while the other nodes read nothing from this one.
+fn begin(world: &mut World, at: usize, command: &str) -> Running {
+    world.cut.extend((0..3).map(|other| (at, other)));
+    let mut running = Running::new(None, &[command, "k"]);
+    world.peers[at].advance(&mut running, false);
+    world.pump();
+    world.peers[at].pass_deadlines();
+    running
+}
+
+/// Whether the request ends if it is polled this long after its deadline.
+fn ends(peer: &mut Peer, running: &mut Running, late: Duration) -> bool {
+    let (deadline, context) = (
+        peer.node.clock.now(),
+        &mut Context::from_waker(Waker::noop()),
+    );
+    peer.plane
+        .poll(&mut running.pass, (deadline + late, deadline), context)
+        .is_ready()
+}
+
+#[test]
+fn a_request_waits_for_a_busy_peer() {
+    for (at, command, reply) in REQUESTS {
+        let mut world = World::of_three();
+        let mut running = begin(&mut world, at, command);
+        assert!(!ends(&mut world.peers[at], &mut running, LATE));
+        world.cut.clear();
+        (0..ROUNDS).for_each(|_| world.pump());
+        assert!(ends(&mut world.peers[at], &mut running, LATE));
+        world.peers[at].advance(&mut running, true);
+        assert_eq!(running.output, reply.as_bytes());
+    }
+}
+
+#[test]
+fn the_wait_ends_at_the_limit_or_at_the_clients_own_timeout() {
+    for (at, command, _) in REQUESTS {
+        for (timeout_ms, late) in [(None, OVERTIME_MAX), (Some(1_000), LATE)] {
+            let mut world = World::of_three();
+            world.peers[at].session.quorum.timeout_ms = timeout_ms;
+            let mut running = begin(&mut world, at, command);
+            assert!(ends(&mut world.peers[at], &mut running, late));
+            world.peers[at].advance(&mut running, true);
+            assert!(running.output.starts_with(b"-NOQUORUM"));
+        }
+    }
+}
+
+#[test]
+fn the_wait_ends_when_the_peers_are_marked_down() {
+    for (at, command, _) in REQUESTS {
+        let mut world = World::of_three();
+        let mut running = begin(&mut world, at, command);
+        assert!(!ends(&mut world.peers[at], &mut running, LATE));
+        world.set_view(at, &[at]);
+        assert!(ends(&mut world.peers[at], &mut running, 2 * LATE));
+    }
+}
