@@ -1,4 +1,4 @@
-//! Small files that are written whole: who the node is, and what it remembers of its cluster.
+//! Small files that are replaced atomically, such as the node's identity and its cluster state.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -13,7 +13,7 @@ pub(crate) fn create_privately() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// A file's bytes; `None`: there is none.
+/// Reads a file. Returns `None` if it does not exist.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     #[cfg(feature = "simulation")]
     if simulated::are_installed() {
@@ -26,8 +26,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Puts a file in the place of whatever was there, durably and whole or not at all. Its directory is
-/// made if it is not there.
+/// Creates or replaces a file, atomically and durably. Creates its directory if needed.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(path, bytes, None)
 }
@@ -58,11 +57,11 @@ fn replace_with_mode(path: &Path, bytes: &[u8], mode: Option<u32>) -> io::Result
     File::open(directory)?.sync_all()
 }
 
-/// The least space that a file beside an important one reserves for it. A large file gets twice its size.
+/// The minimum size of the file that reserves space for [`replace_always`]. It reserves at least twice the data's size.
 const ROOM_BYTES: usize = 1 << 20;
 
-/// [`replace`] that succeeds on a full disk, too: `room` is a file that is given up then. It comes back as soon as the
-/// disk has room for it.
+/// Like [`replace`], but also works on a full disk, by deleting the reserve file `room`. It recreates that file once
+/// there is space.
 pub fn replace_always(path: &Path, bytes: &[u8], room: &Path) -> io::Result<()> {
     match replace(path, bytes) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull && room.exists() => {
@@ -80,20 +79,20 @@ pub fn replace_always(path: &Path, bytes: &[u8], room: &Path) -> io::Result<()> 
         .max(ROOM_BYTES);
     let held = fs::metadata(room).map_or(0, |room| room.len());
     if held < wanted as u64 && hold(room, wanted).is_err() {
-        // There is none left; the next change looks again.
+        // There is no space for the reserve. The next call tries again.
         let _ = fs::remove_file(room);
     }
     Ok(())
 }
 
-/// Takes blocks of the disk, which a file without contents would not.
+/// Writes real data, because a sparse file would reserve no blocks.
 fn hold(room: &Path, bytes: usize) -> io::Result<()> {
     let mut file = File::create(room)?;
     file.write_all(&vec![0xFF; bytes])?;
     file.sync_all()
 }
 
-/// Takes a file away, durably; it need not be there.
+/// Durably deletes a file, if it exists.
 pub fn remove(path: &Path) -> io::Result<()> {
     #[cfg(feature = "simulation")]
     if simulated::remove(path) {
@@ -119,7 +118,7 @@ pub mod simulated {
         static FILES: RefCell<Option<Kept>> = const { RefCell::new(None) };
     }
 
-    /// This thread has files in memory from now on, none yet; or, `false`, the machine's again.
+    /// Switches this thread to an empty in-memory file system, or back to the real one if `installed` is false.
     pub fn install(installed: bool) {
         FILES.set(installed.then(Kept::default));
     }

@@ -1,22 +1,22 @@
-//! Wrong rules, planted on purpose: the negative controls of the simulator. Each names what a store like
-//! this one might do instead of the right thing; a checker that has caught them all is worth trusting.
+//! Injected (*planted*) bugs, which are the simulator's negative controls. Each is a plausible mistake in a store like
+//! this one. The checkers are trusted because they catch them all.
 //!
-//! What is always true: without the feature `simulation` every rule is the right one, by constant; with
-//! it, and in unit tests, only the thread that runs a simulation or a test ever plants one.
+//! Bugs can be injected only in unit tests or with the `simulation` feature, and affect only the injecting thread. In
+//! other builds, [`is_planted`] is the constant `false`.
 
 macro_rules! wrong {
     ($($name:ident $text:literal)*) => {
-        /// A rule that can be broken.
+        /// A bug that can be injected.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Wrong {
             $(#[doc = $text] $name,)*
         }
 
         impl Wrong {
-            /// All of them.
+            /// All injectable bugs.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// In words.
+            /// A description of the bug.
             pub const fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
@@ -107,40 +107,40 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Wrong>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a wrong rule on this thread, or takes it away.
+/// Injects a bug on this thread. `None` removes it.
 #[cfg(any(test, feature = "simulation"))]
 pub fn plant(wrong: Option<Wrong>) {
     PLANTED.set(wrong);
 }
 
-/// Is this rule to be broken here?
+/// Whether this bug is injected on this thread.
 #[inline]
 #[cfg(any(test, feature = "simulation"))]
 pub fn is_planted(wrong: Wrong) -> bool {
     PLANTED.get() == Some(wrong)
 }
 
-/// Is this rule to be broken here? Never.
+/// Always false, because this build cannot inject bugs.
 #[inline]
 #[cfg(not(any(test, feature = "simulation")))]
 pub const fn is_planted(_wrong: Wrong) -> bool {
     false
 }
 
-/// Elements that merges have taken from a collection and that [`Wrong::MergeMiscounts`] still counts. A server's build has
-/// no room for any.
+/// The number of elements that merges have removed but [`Wrong::MergeMiscounts`] still counts. It is zero-sized in a
+/// production build.
 #[derive(Clone, Debug, Default)]
 pub struct Miscount([usize; cfg!(any(test, feature = "simulation")) as usize]);
 
 impl Miscount {
-    /// A merge has changed an element; true: it is gone.
+    /// Records that a merge has changed an element, or removed it if `is_gone`.
     #[inline]
     pub fn note(&mut self, is_gone: bool) {
         let more = usize::from(is_gone && is_planted(Wrong::MergeMiscounts));
         self.0.iter_mut().for_each(|count| *count += more);
     }
 
-    /// How many.
+    /// The number of elements counted in excess.
     #[inline]
     pub fn get(&self) -> usize {
         self.0.iter().sum()
