@@ -161,7 +161,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_catalog_keeps_prometheus_custom() {
+    fn the_catalog_follows_prometheus_conventions() {
         let mut names = BTreeSet::new();
         for metric in METRICS {
             let name = metric.name;

@@ -34,7 +34,7 @@ pub const BYTES_FROM_STRANGER_MAX: usize = HELLO_BYTES + PROOF_BYTES;
 const _: () = assert!(BYTES_FROM_STRANGER_MAX <= 256);
 
 /// Rejected connections are logged at most once per interval.
-const COMPLAINT_INTERVAL: Duration = Duration::from_secs(1);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why an incoming connection was closed. The remote side is not told the reason.
 #[derive(Debug, thiserror::Error)]
@@ -111,20 +111,20 @@ async fn read_hello(stream: &mut Stream) -> Result<[u8; HELLO_BYTES], AcceptErro
 #[derive(Debug)]
 pub struct Door {
     listener: Listener,
-    unproven: Unproven,
+    pending: PendingHandshakes,
 }
 
 /// The handshakes in progress, oldest first. They are aborted when the listener is dropped.
 #[derive(Debug, Default)]
-struct Unproven(VecDeque<JoinHandle<()>>);
+struct PendingHandshakes(VecDeque<JoinHandle<()>>);
 
-impl Drop for Unproven {
+impl Drop for PendingHandshakes {
     fn drop(&mut self) {
         self.0.iter().for_each(JoinHandle::abort);
     }
 }
 
-impl Unproven {
+impl PendingHandshakes {
     /// Makes room for one more.
     fn make_room(&mut self) {
         self.0.retain(|handshake| !handshake.is_finished());
@@ -141,7 +141,7 @@ impl Door {
     pub fn new(listener: impl Into<Listener>) -> Self {
         Self {
             listener: listener.into(),
-            unproven: Unproven::default(),
+            pending: PendingHandshakes::default(),
         }
     }
 
@@ -163,7 +163,7 @@ impl Door {
         proven: mpsc::Sender<(Stream, Established)>,
         other_cluster: impl Fn(SocketAddr, ClusterId) + Clone + 'static,
     ) -> Infallible {
-        let complaints = Rc::new(Complaints::default());
+        let refusal_log = Rc::new(RefusalLog::default());
         loop {
             let (stream, from) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
@@ -174,10 +174,10 @@ impl Door {
                     continue;
                 }
             };
-            self.unproven.make_room();
+            self.pending.make_room();
             let local = local();
             let proven = proven.clone();
-            let complaints = Rc::clone(&complaints);
+            let refusal_log = Rc::clone(&refusal_log);
             let other_cluster = other_cluster.clone();
             let handshake = async move {
                 match accept(stream, &local, HANDSHAKE_TIMEOUT).await {
@@ -192,23 +192,23 @@ impl Door {
                     // This node is bootstrapping, and a member has dialled it for data.
                     Err(AcceptError::Refused(Refusal::Outsider { node, .. }))
                         if node == local.node => {}
-                    Err(error) => complaints.refused(from, &error),
+                    Err(error) => refusal_log.refused(from, &error),
                 }
             };
             let handshake = task::local("peer handshake", handshake);
-            self.unproven.0.push_back(handshake);
+            self.pending.0.push_back(handshake);
         }
     }
 }
 
 /// Rate-limited logging of rejected connections.
 #[derive(Debug, Default)]
-struct Complaints {
+struct RefusalLog {
     last: Cell<Option<Instant>>,
     suppressed: Cell<u64>,
 }
 
-impl Complaints {
+impl RefusalLog {
     fn refused(&self, from: SocketAddr, error: &AcceptError) {
         // Warn only about misconfigured nodes. Port scans, health checks and a node that is its own seed are harmless.
         let is_harmless = match error {
@@ -226,7 +226,7 @@ impl Complaints {
         }
         let now = Clock::System.now();
         let last = self.last.get();
-        if last.is_some_and(|last| now.duration_since(last) < COMPLAINT_INTERVAL) {
+        if last.is_some_and(|last| now.duration_since(last) < REFUSAL_LOG_INTERVAL) {
             self.suppressed.set(self.suppressed.get() + 1);
             return;
         }
