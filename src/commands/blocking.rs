@@ -67,8 +67,7 @@ impl Awaited {
                 timeout: (block_ms > 0).then(|| Duration::from_millis(block_ms)),
             });
         }
-        super::list::blocking::check_options(command.spec.name, argv)?;
-        super::zset::pop::check_options(command.spec.name, argv)?;
+        (command.spec.check_options)(argv)?;
         let at = match command.spec.keys {
             KeySpec::Counted { .. } => 1,
             _ => argv.len() - 1,

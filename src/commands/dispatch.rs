@@ -27,7 +27,7 @@ use super::context::{Context, Flow, Outcome, Wait};
 use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
-use super::spec::KeySpec;
+use super::spec::{KeySpec, Trait};
 use super::transaction;
 use super::{blocking, cluster, notifications, scripting, sort};
 use crate::node::status::stats::WorkerStats;
@@ -145,7 +145,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         {
             return Err(self.refuse(session, Some(command), &moved, out));
         }
-        if session.queue.is_some() && !transaction::runs_inside_multi(command) {
+        if session.queue.is_some() && !command.is(Trait::NotQueued) {
             // Among several nodes the memory of those that hold the keys counts: EXEC looks there.
             let room = if self.elsewhere.is_none() {
                 self.may_write(command, argv.span())

@@ -23,7 +23,7 @@ fn kind_of(command: &Command) -> Option<Kind> {
         None
     } else if command.write {
         Some(Kind::Write)
-    } else if command.spec.has(Flag::Readonly) {
+    } else if command.has(Flag::Readonly) {
         Some(Kind::Read)
     } else {
         (is_script(command) || transaction::is_exec(command)).then_some(Kind::Write)

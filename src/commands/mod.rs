@@ -55,7 +55,10 @@ pub(crate) use scripting::{
     placement, preload_script,
 };
 pub(crate) use server::SWAPDB_ON_CLUSTER;
-pub use spec::{Acl, Arg, ArgKind, Asking, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+pub use spec::{
+    Acl, Arg, ArgKind, Asking, Broadcast, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan,
+    Scan, Semantics, Trait,
+};
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{Complete, Executed, Job, Trial, Workspace};
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};

@@ -1,5 +1,6 @@
 //! Secrets in arguments: MONITOR and SLOWLOG show a command without them, as Redis does.
 
+use super::args::has_word;
 use super::registry::Command;
 use super::resolve;
 use crate::config::{Idle, settings};
@@ -19,42 +20,27 @@ fn is_secret_setting(name: &str) -> bool {
     }
 }
 
-/// May a call of this command carry a secret?
-pub(super) fn may_hold_secrets(full_name: &str) -> bool {
-    matches!(
-        full_name,
-        "auth" | "hello" | "migrate" | "config|set" | "acl|setuser" | "acl|dryrun"
-    )
+/// CONFIG SET: is this argument the value of a secret setting?
+pub(super) fn is_secret_value(argv: Argv<'_>, index: usize) -> bool {
+    let name = || String::from_utf8_lossy(argv.get(index - 1).unwrap_or_default());
+    index >= 3 && index % 2 == 1 && is_secret_setting(&name())
+}
+
+/// HELLO: is this argument the user or the password?
+pub(super) fn follows_auth(argv: Argv<'_>, index: usize) -> bool {
+    has_word(argv.first(index), index.saturating_sub(2), "auth")
+}
+
+/// ACL DRYRUN: is this an argument of a command that may hold secrets?
+pub(super) fn in_dry_run(argv: Argv<'_>, index: usize) -> bool {
+    index > 3 && resolve(argv.from(3)).is_none_or(|tried| tried.secrets)
 }
 
 /// The arguments as others may see them; `None`: as they are.
 pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
-    if !command.secrets {
-        return None;
-    }
-    let before = |index: usize, by: usize| {
-        let at = index.checked_sub(by).filter(|at| *at > 0);
-        at.and_then(|at| argv.get(at)).unwrap_or_default()
-    };
-    let is_secret = |index: usize| match command.spec.name {
-        "auth" => index > 0,
-        "migrate" => super::generic::migrate::is_secret(argv, index),
-        "setuser" => index > 1,
-        "dryrun" => index > 3 && resolve(argv.from(3)).is_none_or(|tried| tried.secrets),
-        "hello" => (1..=2).any(|by| before(index, by).eq_ignore_ascii_case(b"auth")),
-        _ => {
-            index >= 3
-                && index % 2 == 1
-                && is_secret_setting(&String::from_utf8_lossy(before(index, 1)))
-        }
-    };
-    let shown = argv.iter().enumerate();
-    let shown = shown.map(
-        |(index, argument)| {
-            if is_secret(index) { REDACTED } else { argument }
-        },
-    );
-    Some(OwnedArgv::from_words(shown))
+    let is_secret = command.spec.secrets?;
+    let show = |(at, word)| if is_secret(argv, at) { REDACTED } else { word };
+    Some(OwnedArgv::from_words(argv.iter().enumerate().map(show)))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 pub use self::keys::Keys;
 use self::name::Head;
 use super::FAMILIES;
-use super::spec::{CommandSpec, Flag, KeySpec};
+use super::spec::{CommandSpec, Flag, KeySpec, Trait};
 
 /// A command in the table: its spec, with what dispatch asks on every call worked out beforehand.
 pub struct Command {
@@ -49,6 +49,24 @@ pub struct Command {
     pub secrets: bool,
     /// Numbers of the subcommands.
     pub subcommands: Vec<u16>,
+    /// One bit for each trait, inherited ones included.
+    traits: u64,
+    /// One bit for each flag.
+    flags: u32,
+}
+
+impl Command {
+    /// Does the command or its container have this trait?
+    #[inline]
+    pub(crate) fn is(&self, wanted: Trait) -> bool {
+        self.traits & (1 << wanted as u8) != 0
+    }
+
+    /// A faster [`CommandSpec::has`].
+    #[inline]
+    pub(crate) fn has(&self, flag: Flag) -> bool {
+        self.flags & (1 << flag as u8) != 0
+    }
 }
 
 /// All commands.
@@ -100,24 +118,36 @@ impl Registry {
             } if last > 0 && u8::try_from(last) == Ok(first) => Some(usize::from(first)),
             _ => None,
         };
+        let traits = [spec.traits, container.map_or(&[], |it| it.traits)].concat();
+        let is = |wanted| traits.contains(&wanted);
+        // Redis counts the keys that are read, not a destination.
+        let overwrites = matches!(spec.keys, KeySpec::Range { usage, .. } if usage.contains(&"OW"));
+        let looked_up = match (is(Trait::LooksUp), is(Trait::StoresLast)) {
+            (false, _) => (0, 0),
+            (true, true) => (0, 1),
+            (true, false) => ((overwrites || is(Trait::StoresFirst)).into(), usize::MAX),
+        };
         self.commands.push(Command {
             spec,
             number,
-            is_cluster: full_name == "cluster",
-            secrets: super::redact::may_hold_secrets(&full_name),
-            looked_up: looked_up(&full_name),
+            traits: traits.iter().fold(0, |all, it| all | (1 << *it as u8)),
+            flags: spec.flags.iter().fold(0, |all, it| all | (1 << *it as u8)),
+            is_cluster: super::cluster::COMMANDS
+                .first()
+                .is_some_and(|it| it.name == full_name),
+            secrets: spec.secrets.is_some(),
+            looked_up,
             full_name,
             container: container.map(|container| container.name),
             write: spec.has(Flag::Write),
-            publishes: container.is_none() && matches!(spec.name, "publish" | "spublish"),
-            tells: container.is_none() && matches!(spec.name, "publish" | "spublish" | "pfcount"),
+            publishes: is(Trait::Publishes),
+            tells: is(Trait::Publishes) || is(Trait::PausedAsWrite),
             denyoom: spec.has(Flag::Denyoom),
             no_auth: spec.has(Flag::NoAuth),
             waits: spec.has(Flag::Blocking) && spec.keys != KeySpec::None,
             only_key,
-            own_copy: container.is_some_and(|container| container.name == "ring")
-                && !spec.has(Flag::Write),
-            crosses_databases: container.is_none() && matches!(spec.name, "copy" | "move"),
+            own_copy: is(Trait::RingAdmin) && !spec.has(Flag::Write),
+            crosses_databases: is(Trait::CrossesDatabases),
             subcommands: Vec::new(),
         });
         if container.is_none() {
@@ -184,21 +214,6 @@ impl Registry {
     /// Never: for clippy's sake.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
-    }
-}
-
-/// For `keyspace_hits` and `keyspace_misses`, as Redis counts: what is read, not what is written.
-fn looked_up(name: &str) -> (usize, usize) {
-    match name {
-        "bitcount" | "bitpos" | "dump" | "expiretime" | "getbit" | "getdel" | "getex"
-        | "getrange" | "getset" | "lcs" | "lindex" | "llen" | "lpos" | "lrange"
-        | "object|encoding" | "object|freq" | "object|idletime" | "object|refcount"
-        | "pexpiretime" | "pttl" | "strlen" | "substr" | "touch" | "ttl" | "type"
-        | "xinfo|consumers" | "xinfo|groups" | "xinfo|stream" | "xlen" | "xpending" | "xrange"
-        | "xread" | "xrevrange" => (0, usize::MAX),
-        "bitop" | "sdiffstore" | "sinterstore" | "sunionstore" => (1, usize::MAX),
-        "copy" => (0, 1),
-        _ => (0, 0),
     }
 }
 

@@ -15,7 +15,7 @@ use super::context::Context;
 use super::dispatch::{Ended, next_cold, run};
 use super::registry::Command;
 use super::spec::Group;
-use super::{generic, payload};
+use super::{Trait, generic, payload};
 use crate::env::rng::Sampler;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Founding, Keyspace, Locked, Node, Stage};
@@ -125,18 +125,13 @@ pub fn keys_of(
         .collect()
 }
 
-/// Is what a command writes united with whatever is there by then?
-fn unites(command: &Command) -> bool {
-    command.spec.name == "pfmerge"
-}
-
 /// Does a command write back what it has made of a key? Scripts do, and SUNIONSTORE a a b. Others replace a
 /// destination that they have not read.
 pub fn amends(command: &Command, argv: Argv<'_>) -> bool {
     let mut named = BTreeSet::new();
     let is_script = command.spec.group == Group::Scripting;
     let reads_it = is_script || !command.keys(argv).all(|key| named.insert(key));
-    command.write && reads_it && !unites(command)
+    command.write && reads_it && !command.is(Trait::Unites)
 }
 
 impl Scratch {
@@ -193,7 +188,7 @@ impl Scratch {
         let then = (held, &*before, again.chance);
         Ok(Some(Made {
             reply,
-            touched: changed(&keyspace, now, &mut stage, then, unites(command)),
+            touched: changed(&keyspace, now, &mut stage, then, command.is(Trait::Unites)),
             published: stage.published,
         }))
     }

@@ -1,7 +1,9 @@
 //! SENTINEL: the queries with which client libraries find their master. Every node is a sentinel.
 
 use super::spec::Run;
-use super::{Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome};
+use super::{
+    Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait,
+};
 use crate::node::Node;
 use crate::node::clients::sentinel::{Sentinels, ready_master};
 use crate::node::clients::slot_map::redis_id;
@@ -34,6 +36,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     arity: -2,
     summary: "Commands for Sentinel clients.",
     complexity: "By subcommand",
+    traits: &[Trait::UsesSession],
     subcommands: &[
         query(
             "get-master-addr-by-name",

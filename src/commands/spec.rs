@@ -1,14 +1,19 @@
-//! A command as data. Each family's table of these feeds dispatch, arity and key checks, the replies
-//! of COMMAND and its subcommands, and `docs/commands.md`: there is no second list.
+//! A command as data. The tables of these rows are the only list of commands. They drive dispatch, routing, the
+//! replies of COMMAND and the command reference.
 
 mod acl;
 mod arg;
 mod cells;
+mod plan;
+mod traits;
 
 pub use acl::Acl;
 pub use arg::{Arg, ArgKind};
 pub use cells::{Asking, Cells};
+pub use plan::{Broadcast, Join, Plan, Scan};
+pub use traits::Trait;
 
+use super::CommandError;
 use super::context::{Context, Outcome};
 use crate::resp::Argv;
 
@@ -49,6 +54,16 @@ pub struct CommandSpec {
     pub semantics: Semantics,
     /// Where it differs from Redis, in one sentence.
     pub divergence: Option<&'static str>,
+    /// How it runs when it needs several nodes.
+    pub plan: Plan,
+    /// What else the server must know about it.
+    pub traits: &'static [Trait],
+    /// Whether the argument at an index is a secret, which MONITOR and SLOWLOG hide.
+    pub secrets: Option<fn(Argv<'_>, usize) -> bool>,
+    /// How a call uses its key, if its options need less than `keys` declares.
+    pub narrower_usage: fn(Argv<'_>) -> Option<&'static [&'static str]>,
+    /// Checks a blocking call's arguments, other than its keys and its timeout, before the client blocks.
+    pub check_options: fn(Argv<'_>) -> Result<(), CommandError>,
     /// The code.
     pub run: Run,
 }
@@ -72,6 +87,11 @@ impl CommandSpec {
         subcommands: &[],
         semantics: Semantics::Local,
         divergence: None,
+        plan: Plan::Keyed,
+        traits: &[],
+        secrets: None,
+        narrower_usage: |_| None,
+        check_options: |_| Ok(()),
         run: super::container,
     };
 
@@ -80,9 +100,12 @@ impl CommandSpec {
         self.flags.contains(&flag)
     }
 
-    /// The distance between its [counted](KeySpec::Counted) keys. MSETEX has a value after each.
-    pub(crate) fn counted_step(&self) -> usize {
-        1 + usize::from(self.name == "msetex")
+    /// The distance between its keys.
+    pub(crate) fn key_step(&self) -> usize {
+        match self.keys {
+            KeySpec::Range { step, .. } => step.into(),
+            _ => 1 + usize::from(self.traits.contains(&Trait::Pairs)),
+        }
     }
 
     /// Does a call with `len` arguments, name included, fit the arity?

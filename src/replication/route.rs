@@ -11,7 +11,6 @@ pub(crate) mod reroute;
 mod retry;
 mod scripts;
 mod seat_check;
-mod session;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,7 +19,6 @@ use smallvec::SmallVec;
 use self::atomicity::needs_transaction;
 use self::locks::LockGate;
 use self::scripts::user_for_scripts;
-use self::session::{changes_replies, is_of_session};
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
 use super::codec::{PASSED_ON, UNIT, as_user, by_client};
@@ -30,7 +28,7 @@ use super::quorum::read_before_write::Consulted;
 use crate::commands::blocking::may_block;
 use crate::commands::elsewhere::{Before, Elsewhere, Routed};
 use crate::commands::sort::names_others;
-use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, queued};
+use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, Trait, queued};
 use crate::membership::Capability;
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
@@ -278,7 +276,7 @@ impl Elsewhere for Hook<'_> {
             Semantics::Local if command.spec.keys != KeySpec::None => {
                 return self.route_watch(command, argv);
             }
-            Semantics::Local if !self.pass.is_empty() && changes_replies(command) => {
+            Semantics::Local if !self.pass.is_empty() && command.is(Trait::ChangesReplies) => {
                 return Routed::Again;
             }
             Semantics::Local => return Routed::Here,
@@ -333,8 +331,8 @@ impl Elsewhere for Hook<'_> {
                     command.spec.semantics,
                     Semantics::Coverage | Semantics::NodeWide
                 );
-            of_session |= is_of_session(command);
-            if !self.pass.is_empty() && changes_replies(command) {
+            of_session |= command.own_copy || command.is(Trait::UsesSession);
+            if !self.pass.is_empty() && command.is(Trait::ChangesReplies) {
                 return Routed::Again;
             }
             let is_transaction =

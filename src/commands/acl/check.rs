@@ -5,7 +5,7 @@ use super::report::record;
 use crate::acl::{Access, Reason, Selector, User};
 use crate::commands::server::usage_of;
 use crate::commands::sort::Sort;
-use crate::commands::{Command, CommandError, Context, Flag, KeySpec, queued, resolve};
+use crate::commands::{Command, CommandError, Context, KeySpec, Trait, queued, resolve};
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::Session;
@@ -70,15 +70,11 @@ impl Denial<'_> {
 
 /// The channels of a call, and whether they are patterns. Unsubscribing is always allowed.
 pub(super) fn channels<'a>(command: &Command, argv: Argv<'a>) -> Option<(Argv<'a>, bool)> {
-    if !command.spec.has(Flag::Pubsub) {
-        return None;
+    if command.publishes {
+        return Some((argv.from(1).first(1), false));
     }
-    match command.full_name.as_str() {
-        "publish" | "spublish" => Some((argv.from(1).first(1), false)),
-        "subscribe" | "ssubscribe" => Some((argv.from(1), false)),
-        "psubscribe" => Some((argv.from(1), true)),
-        _ => None,
-    }
+    let subscribes = command.is(Trait::Subscribes);
+    subscribes.then(|| (argv.from(1), command.is(Trait::Patterns)))
 }
 
 fn needed(usage: &[&str]) -> Access {

@@ -1,7 +1,7 @@
 //! The table of ACL and its subcommands.
 
 use super::{file, manage, report};
-use crate::commands::{Arg, ArgKind, CommandSpec, Flag, Group, Semantics};
+use crate::commands::{Arg, ArgKind, CommandSpec, Flag, Group, Plan, Semantics, Trait, redact};
 
 const PLAIN: CommandSpec = CommandSpec {
     group: Group::Server,
@@ -24,6 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     flags: &[],
     summary: "Commands about access control.",
     complexity: "By subcommand",
+    traits: &[Trait::UsesSession],
     subcommands: &[
         CommandSpec {
             name: "whoami",
@@ -58,6 +59,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             complexity: "O(N), N rules",
             args: &[USERNAME, Arg::new("rule", ArgKind::String).maybe().many()],
             semantics: Semantics::NodeWide,
+            plan: Plan::ClusterSetting,
+            secrets: Some(|_, index| index > 1),
             run: manage::setuser,
             ..ADMIN
         },
@@ -67,6 +70,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Deletes users and closes their connections, on all nodes.",
             args: &[USERNAME.many()],
             semantics: Semantics::NodeWide,
+            plan: Plan::ClusterSetting,
             run: manage::deluser,
             ..ADMIN
         },
@@ -96,6 +100,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 Arg::new("command", ArgKind::String),
                 Arg::new("arg", ArgKind::String).maybe().many(),
             ],
+            secrets: Some(redact::in_dry_run),
             run: manage::dryrun,
             ..ADMIN
         },
@@ -121,6 +126,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             complexity: "O(N), N users",
             semantics: Semantics::NodeWide,
             divergence: Some("A file without the default user leaves that user unchanged."),
+            plan: Plan::ClusterSetting,
             run: file::load,
             ..ADMIN
         },

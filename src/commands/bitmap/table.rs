@@ -1,7 +1,8 @@
 //! Bitmaps: the table.
 
 use super::{bit, field};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::args::has_word;
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -44,6 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Reads one bit of a string.",
         args: &[Arg::key("key"), Arg::new("offset", ArgKind::Integer)],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: bit::getbit,
         ..CommandSpec::DEFAULT
     },
@@ -80,6 +82,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: bit::bitcount,
         ..CommandSpec::DEFAULT
     },
@@ -123,6 +126,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: bit::bitpos,
         ..CommandSpec::DEFAULT
     },
@@ -149,6 +153,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::key("key").many(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::LooksUp],
         run: bit::bitop,
         ..CommandSpec::DEFAULT
     },
@@ -224,6 +229,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .many(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        narrower_usage: |argv| {
+            let writes = has_word(argv, 2, "set") || has_word(argv, 2, "incrby");
+            (!writes).then_some(&["RO", "access"])
+        },
         run: field::bitfield,
         ..CommandSpec::DEFAULT
     },

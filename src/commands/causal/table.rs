@@ -2,7 +2,9 @@
 
 use super::{excerpts, export, policy, quorum, versions};
 use crate::commands::generic::walks;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Scan, Semantics, Trait,
+};
 
 const READ: CommandSpec = CommandSpec {
     group: Group::Dynamo,
@@ -72,6 +74,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("local", "LOCAL").maybe(),
         ],
         cells: Cells::Reach(versions::reach),
+        traits: &[Trait::ReadsVersions, Trait::Report],
         run: versions::getversions,
         ..READ
     },
@@ -88,6 +91,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N), N keys",
         args: &[Arg::key("key").many()],
         cells: Cells::None,
+        plan: Plan::PerKey(Join::Concat),
         run: versions::mgetversions,
         ..READ
     },
@@ -115,6 +119,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("return", "RETURN").maybe(),
         ],
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, true)),
+        traits: &[Trait::WritesVersions],
         run: versions::putctx,
         ..WRITE
     },
@@ -132,6 +137,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("return", "RETURN").maybe(),
         ],
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
+        traits: &[Trait::WritesVersions],
         run: versions::delctx,
         ..WRITE
     },
@@ -148,6 +154,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         tips: &["nondeterministic_output"],
         semantics: Semantics::Coverage,
+        plan: Plan::Scan(Scan::Conflicts),
         run: walks::conflicts,
         ..READ
     },
@@ -163,6 +170,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
             Arg::block("quorums", NUMBERS).maybe(),
         ],
+        traits: &[Trait::UsesSession, Trait::Unthrottled],
         run: quorum::quorum,
         ..LOCAL
     },
@@ -170,6 +178,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "readonly",
         arity: 1,
         summary: "Sets R to 1 for this connection.",
+        traits: &[Trait::UsesSession, Trait::Unthrottled],
         run: quorum::readonly,
         ..LOCAL
     },
@@ -177,6 +186,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "readwrite",
         arity: 1,
         summary: "Restores the default R for this connection.",
+        traits: &[Trait::UsesSession, Trait::Unthrottled],
         run: quorum::readwrite,
         ..LOCAL
     },
@@ -208,6 +218,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     READS,
                 ],
                 semantics: Semantics::NodeWide,
+                plan: Plan::ClusterSetting,
                 run: policy::set,
                 ..LOCAL
             },
@@ -226,6 +237,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Removes the policy of a prefix.",
                 args: &[Arg::new("prefix", ArgKind::String)],
                 semantics: Semantics::NodeWide,
+                plan: Plan::ClusterSetting,
                 run: policy::del,
                 ..LOCAL
             },

@@ -2,7 +2,7 @@
 
 use super::{asking, help, slots, topology, unsupported};
 use crate::commands::spec::Run;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec};
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Trait};
 
 const VARIES: &[&str] = &["nondeterministic_output"];
 const ADMIN: &[Flag] = &[Flag::Admin, Flag::Stale];
@@ -175,6 +175,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -2,
         summary: "Commands for Redis Cluster clients. They work only on client.cluster_port.",
         complexity: "By subcommand",
+        traits: &[Trait::UsesSession],
         subcommands: SUBCOMMANDS,
         ..CommandSpec::DEFAULT
     },
@@ -185,6 +186,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Fast],
         acl: &[Acl::Connection],
         summary: "Follows an ASK redirection. It has no effect, because no node sends one.",
+        traits: &[Trait::UsesSession],
         run: asking,
         ..CommandSpec::DEFAULT
     },

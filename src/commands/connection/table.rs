@@ -1,7 +1,7 @@
 //! The connection: the table.
 
 use super::{basic, hello, identity, kill, list, tracking};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group};
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, Trait, redact};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -39,6 +39,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             ],
         )
         .maybe()],
+        traits: &[Trait::UsesSession, Trait::ChangesReplies],
+        secrets: Some(redact::follows_auth),
         run: hello::hello,
         ..CommandSpec::DEFAULT
     },
@@ -61,6 +63,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("username", ArgKind::String).maybe().since("6.0.0"),
             Arg::new("password", ArgKind::String),
         ],
+        traits: &[Trait::UsesSession, Trait::ChangesReplies],
+        secrets: Some(|_, index| index > 0),
         run: hello::auth,
         ..CommandSpec::DEFAULT
     },
@@ -73,6 +77,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns PONG, or the given message.",
         args: &[Arg::new("message", ArgKind::String).maybe()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
+        traits: &[Trait::WhileSubscribed],
         run: basic::ping,
         ..CommandSpec::DEFAULT
     },
@@ -95,6 +100,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         acl: &[Acl::Connection],
         summary: "Chooses the connection's database.",
         args: &[Arg::new("index", ArgKind::Integer)],
+        traits: &[Trait::SelectsDatabase],
         run: basic::select,
         ..CommandSpec::DEFAULT
     },
@@ -112,6 +118,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         acl: &[Acl::Connection],
         summary: "Closes the connection after an OK.",
+        traits: &[Trait::WhileSubscribed, Trait::NotQueued],
         run: basic::quit,
         ..CommandSpec::DEFAULT
     },
@@ -130,6 +137,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         acl: &[Acl::Connection],
         summary: "Resets the connection to its initial state.",
+        traits: &[
+            Trait::ChangesReplies,
+            Trait::WhileSubscribed,
+            Trait::NotQueued,
+            Trait::EndsMonitor,
+        ],
         run: basic::reset,
         ..CommandSpec::DEFAULT
     },
@@ -140,6 +153,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -2,
         summary: "Commands about client connections.",
         complexity: "By subcommand",
+        traits: &[Trait::UsesSession, Trait::KeepsCaching],
         subcommands: &[
             CommandSpec {
                 name: "id",
@@ -426,6 +440,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "mode",
                     &[Arg::word("yes", "YES"), Arg::word("no", "NO")],
                 )],
+                traits: &[Trait::SetsCaching],
                 run: tracking::client_caching,
                 ..CommandSpec::DEFAULT
             },

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use self::walked::{first_unwalked, limit};
 use super::known;
+use crate::commands::args::has_word;
 use crate::commands::registry::Command;
 use crate::commands::scratch::replaced;
-use crate::commands::{Asking, Cells, Group, generic, sort};
+use crate::commands::{Asking, Cells, Group, Trait, generic, sort};
 use crate::node::storage::LoadBatch;
 use crate::node::{Locked, Node};
 use crate::record::Kind;
@@ -47,7 +48,7 @@ impl<'a> Earlier<'a> {
         });
         keys.database = here;
         keys.forget_places();
-        let deletes = matches!(command.spec.name, "del" | "unlink");
+        let deletes = command.is(Trait::Deletes);
         for of in named(node, command, argv, here).filter(|_| command.write) {
             *self.0.entry(of).or_default() |= deletes || replaced(command, argv) == Some(of.1);
         }
@@ -183,15 +184,10 @@ fn first_source<'a>(
 
 /// Is it a RENAME, a COPY or a MOVE that does nothing: its destination is its source, or exists and is to be spared?
 fn is_idle(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>) -> bool {
-    let replaces = match command.spec.name {
-        "rename" => true,
-        "copy" => argv
-            .from(3)
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(b"REPLACE")),
-        "renamenx" | "move" => false,
-        _ => return false,
-    };
+    if !command.is(Trait::Transfers) {
+        return false;
+    }
+    let replaces = !command.is(Trait::SparesDestination) || has_word(argv, 3, "replace");
     let here = keys.database;
     let Some((database, key)) = named(node, command, argv, here).last() else {
         return false;

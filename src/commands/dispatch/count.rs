@@ -13,7 +13,7 @@ use crate::commands::error::CommandError;
 use crate::commands::redact::redacted;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::Flag;
-use crate::commands::{latency_totals, transaction};
+use crate::commands::{Trait, latency_totals, transaction};
 use crate::metrics::Histogram;
 use crate::node::Node;
 use crate::node::status::stats::WorkerStats;
@@ -65,10 +65,9 @@ impl<E> Dispatch<'_, E> {
 /// Shows a command to the clients that monitor this node.
 #[inline]
 pub(crate) fn show(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
-    if node.is_monitored() && !command.spec.has(Flag::SkipMonitor) && !command.spec.has(Flag::Admin)
-    {
+    if node.is_monitored() && !command.has(Flag::SkipMonitor) && !command.has(Flag::Admin) {
         // Redis shows a command after it has run, when RESET has ended its own MONITOR.
-        if command.full_name == "reset" {
+        if command.is(Trait::EndsMonitor) {
             node.stop_monitoring(session.handle.id);
         }
         let redacted = redacted(command, argv);
@@ -103,10 +102,7 @@ pub(super) fn count(
             latency_totals::defer(&mut session.unanswered, command);
         }
     }
-    if context.node.may_be_slow(nanos)
-        && !session.is_reported
-        && !command.spec.has(Flag::SkipSlowlog)
-    {
+    if context.node.may_be_slow(nanos) && !session.is_reported && !command.has(Flag::SkipSlowlog) {
         note_slow(context.node, session, (command, argv), nanos);
     }
 }
@@ -147,7 +143,7 @@ pub(crate) fn report_end(
     };
     // Redis logs the commands of an EXEC and not the EXEC. But the wait for the quorum belongs to none of them.
     let waited = transaction::is_exec(command) && timing.nanos > 0;
-    if waited || !command.spec.has(Flag::SkipSlowlog) {
+    if waited || !command.has(Flag::SkipSlowlog) {
         note_slow(node, session, (command, request.argv()), timing.nanos);
     }
 }
@@ -191,7 +187,7 @@ pub(crate) fn report_calls(
 fn note_slow(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>), nanos: u64) {
     let redacted = redacted(command, argv);
     let shown = redacted.as_ref().map_or(argv, OwnedArgv::argv);
-    let is_fast = command.spec.has(Flag::Fast);
+    let is_fast = command.has(Flag::Fast);
     let event = if is_fast { "fast-command" } else { "command" };
     node.note_slow(session, shown, event, nanos / 1_000);
 }
@@ -200,7 +196,7 @@ fn note_slow(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_
 fn count_run(stats: &WorkerStats, command: &Command) {
     if command.write {
         stats.ran_writes.add(1);
-    } else if command.spec.has(Flag::Readonly) {
+    } else if command.has(Flag::Readonly) {
         stats.ran_reads.add(1);
     } else {
         stats.ran_others.add(1);

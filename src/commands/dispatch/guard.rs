@@ -7,7 +7,7 @@ use super::{Dispatch, Ended, known};
 use crate::acl::Reason;
 use crate::commands::acl::{self, Origin};
 use crate::commands::elsewhere::Elsewhere;
-use crate::commands::{Acl, Command, CommandError, transaction};
+use crate::commands::{Acl, Command, CommandError, Trait, transaction};
 use crate::node::{Node, Place};
 use crate::resp::Argv;
 use crate::session::{Login, Session};
@@ -70,8 +70,7 @@ fn count(login: &mut Login, now: Instant) -> bool {
 /// Rejecting MULTI, SELECT or QUORUM would change the meaning of the rest of a pipeline, so these only pause.
 fn is_never_throttled(command: &Command) -> bool {
     let is_of_connection = |category: &Acl| matches!(category, Acl::Connection | Acl::Transaction);
-    command.spec.acl.iter().any(is_of_connection)
-        || matches!(command.spec.name, "quorum" | "readonly" | "readwrite")
+    command.spec.acl.iter().any(is_of_connection) || command.is(Trait::Unthrottled)
 }
 
 fn admit(

@@ -38,7 +38,7 @@ pub(super) fn check(
         return Err(CommandError::NO_AUTH);
     }
     transaction::allowed_while_subscribed(session, command)?;
-    let touches_keys = command.write || command.tells || command.spec.has(Flag::Readonly);
+    let touches_keys = command.write || command.tells || command.has(Flag::Readonly);
     if session.monitor && touches_keys {
         return Err(CommandError::text(
             "ERR Replica can't interact with the keyspace",

@@ -6,7 +6,7 @@
 use super::{Dispatch, Ended};
 use crate::commands::elsewhere::Elsewhere;
 use crate::commands::transaction::{is_exec, queued, resolve};
-use crate::commands::{Command, Context, Flag, is_script};
+use crate::commands::{Command, Context, Flag, Registry, Trait, is_script};
 use crate::node::clients::tracking::Cause;
 use crate::node::{Node, Place};
 use crate::resp::Argv;
@@ -50,7 +50,7 @@ pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
     };
     let may_read = |command: &Command| command.spec.has(Flag::Readonly) || is_script(command);
     if is_exec(command) {
-        let has_caching = queued(session).any(|(it, _)| it.full_name == "client|caching");
+        let has_caching = queued(session).any(|(it, _)| it.is(Trait::SetsCaching));
         for call in queued(session).filter(|(it, _)| may_read(it)) {
             remember(node, session, call, has_caching);
         }
@@ -90,11 +90,11 @@ fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>
 /// A request has ended. CLIENT CACHING covers one command or one transaction, and CLIENT commands do not count.
 #[inline(never)]
 pub(crate) fn end_caching(session: &Session, argv: Argv<'_>) {
-    let is_client = |name: &[u8]| name.eq_ignore_ascii_case(b"client");
+    let command = || Registry::get().find(argv.get(0)?);
     if session.is_tracking
         && !session.is_reported
         && session.queue.is_none()
-        && !argv.get(0).is_some_and(is_client)
+        && !command().is_some_and(|it| it.is(Trait::KeepsCaching))
     {
         session.handle.with_tracker(|it| it.has_caching = false);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::commands::args::{Args, integer};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandError, CommandSpec, Flag, KeySpec, Semantics,
+    Acl, Arg, ArgKind, Cells, CommandError, CommandSpec, Flag, KeySpec, Plan, Semantics,
 };
 use crate::resp::Argv;
 
@@ -65,6 +65,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         "Other clients keep running. A key that one of them changes meanwhile is not deleted, and the reply is a \
          TRYAGAIN error. Not allowed in MULTI or scripts. The connection to the target has no TLS.",
     ),
+    plan: Plan::Migrate,
+    secrets: Some(is_secret),
     run: |_, _| {
         Err(CommandError::text(
             "ERR Command not allowed inside a transaction",
@@ -152,6 +154,6 @@ pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
 }
 
 /// Is this argument a user name or a password?
-pub(in crate::commands) fn is_secret(argv: Argv<'_>, index: usize) -> bool {
+fn is_secret(argv: Argv<'_>, index: usize) -> bool {
     options(argv).any(|(at, word)| at < index && index <= at + secrets_after(word))
 }

@@ -1,7 +1,9 @@
 //! Deadlines.
 
 use super::expiry;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -157,6 +159,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: expiry::ttl,
         ..CommandSpec::DEFAULT
     },
@@ -178,6 +181,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: expiry::pttl,
         ..CommandSpec::DEFAULT
     },
@@ -198,6 +202,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the Unix time in seconds at which a key expires.",
         args: &[Arg::key("key")],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: expiry::expiretime,
         ..CommandSpec::DEFAULT
     },
@@ -218,6 +223,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the Unix time in milliseconds at which a key expires.",
         args: &[Arg::key("key")],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: expiry::pexpiretime,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,9 @@
 //! Keys of any type: whether they are there, under which name, and all of them.
 
 use super::{existing, walks};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Scan, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -23,6 +25,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         semantics: Semantics::QuorumWrite,
+        plan: Plan::PerKey(Join::Sum),
+        traits: &[Trait::Deletes],
         run: existing::del,
         ..CommandSpec::DEFAULT
     },
@@ -45,6 +49,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         semantics: Semantics::QuorumWrite,
+        plan: Plan::PerKey(Join::Sum),
+        traits: &[Trait::Deletes],
         run: existing::unlink,
         ..CommandSpec::DEFAULT
     },
@@ -66,6 +72,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         semantics: Semantics::QuorumRead,
+        plan: Plan::PerKey(Join::Sum),
         run: existing::exists,
         ..CommandSpec::DEFAULT
     },
@@ -85,6 +92,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the type of the value.",
         args: &[Arg::key("key")],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: existing::type_of,
         ..CommandSpec::DEFAULT
     },
@@ -107,6 +115,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         semantics: Semantics::QuorumRead,
+        plan: Plan::PerKey(Join::Sum),
+        traits: &[Trait::LooksUp],
         run: existing::touch,
         ..CommandSpec::DEFAULT
     },
@@ -127,6 +137,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Renames a key, overwriting the destination.",
         args: &[Arg::key("key"), Arg::key("newkey")],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::StoresLast, Trait::Transfers],
         run: existing::rename,
         ..CommandSpec::DEFAULT
     },
@@ -147,6 +158,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Renames a key unless the new name is taken.",
         args: &[Arg::key("key"), Arg::key("newkey")],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[
+            Trait::StoresLast,
+            Trait::Transfers,
+            Trait::SparesDestination,
+        ],
         run: existing::renamenx,
         ..CommandSpec::DEFAULT
     },
@@ -176,6 +192,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("replace", "REPLACE").maybe(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[
+            Trait::LooksUp,
+            Trait::StoresLast,
+            Trait::Transfers,
+            Trait::SparesDestination,
+            Trait::CrossesDatabases,
+        ],
         run: existing::copy,
         ..CommandSpec::DEFAULT
     },
@@ -194,6 +217,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Moves a key to another database.",
         args: &[Arg::key("key"), Arg::new("db", ArgKind::Integer)],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[
+            Trait::Transfers,
+            Trait::SparesDestination,
+            Trait::CrossesDatabases,
+        ],
         run: existing::move_key,
         ..CommandSpec::DEFAULT
     },
@@ -210,6 +238,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "It fails with NOQUORUM if the reachable nodes have no key and some partition has no reachable owner.",
         ),
+        plan: Plan::Scan(Scan::Random),
         run: walks::randomkey,
         ..CommandSpec::DEFAULT
     },
@@ -229,6 +258,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
              too few are reachable.",
         ),
+        plan: Plan::Scan(Scan::Keys),
         run: walks::keys,
         ..CommandSpec::DEFAULT
     },
@@ -257,6 +287,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
              too few are reachable.",
         ),
+        plan: Plan::Scan(Scan::Page),
         run: walks::scan,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,9 @@
 //! What a value is inside, its serialized form, and waiting for its replicas.
 
 use super::{dump, object, wait};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -31,6 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
                 cells: Cells::Reach(object::reach_of_encoding),
+                traits: &[Trait::LooksUp],
                 run: object::object_encoding,
                 ..CommandSpec::DEFAULT
             },
@@ -52,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
                 cells: Cells::None,
+                traits: &[Trait::LooksUp],
                 run: object::object_freq,
                 ..CommandSpec::DEFAULT
             },
@@ -84,6 +88,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
                 cells: Cells::None,
+                traits: &[Trait::LooksUp],
                 run: object::object_idletime,
                 ..CommandSpec::DEFAULT
             },
@@ -105,6 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,
                 cells: Cells::None,
+                traits: &[Trait::LooksUp],
                 run: object::object_refcount,
                 ..CommandSpec::DEFAULT
             },
@@ -129,6 +135,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: dump::dump,
         ..CommandSpec::DEFAULT
     },

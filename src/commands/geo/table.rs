@@ -1,7 +1,9 @@
 //! Places: the table.
 
 use super::{places, search};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 use crate::record::Kind;
 
 /// The table.
@@ -301,6 +303,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(|asking| search::reach(asking, true)),
+        traits: &[Trait::StoresFirst],
         run: search::geosearchstore,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,9 @@
 //! Places within a radius, as they were asked for before GEOSEARCH: the table.
 
 use super::radius;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 const UNIT: Arg = Arg::one_of(
     "unit",
@@ -107,6 +109,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns or stores the locations within a radius of a point.",
         args: AROUND_A_POINT,
         cells: Cells::Reach(radius::reach_of_point),
+        traits: &[Trait::StoresLast],
         run: radius::georadius,
         ..STORED
     },
@@ -131,6 +134,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns or stores the locations within a radius of a member.",
         args: AROUND_A_MEMBER,
         cells: Cells::Reach(radius::reach_of_member),
+        traits: &[Trait::StoresLast],
         run: radius::georadiusbymember,
         ..STORED
     },

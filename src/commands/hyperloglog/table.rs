@@ -1,6 +1,6 @@
 //! `HyperLogLogs`: the table.
 
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -44,6 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of keys, each of 16384 registers.",
         args: &[Arg::key("key").many()],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::PausedAsWrite],
         run: super::pfcount,
         ..CommandSpec::DEFAULT
     },
@@ -65,6 +66,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
         args: &[Arg::key("destkey"), Arg::key("sourcekey").maybe().many()],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::Unites],
         run: super::pfmerge,
         ..CommandSpec::DEFAULT
     },

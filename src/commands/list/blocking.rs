@@ -56,24 +56,16 @@ fn shift_or_wait(context: &mut Context<'_>, argv: Argv<'_>, (from, to): (Side, S
     Ok(Flow::Done)
 }
 
-pub(super) fn blmove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+/// The ends that BLMOVE pops from and pushes to.
+pub(super) fn sides(argv: Argv<'_>) -> Result<(Side, Side), CommandError> {
     let mut args = Args::new(argv, 3);
-    let sides = (Side::take(&mut args)?, Side::take(&mut args)?);
-    shift_or_wait(context, argv, sides)
+    Ok((Side::take(&mut args)?, Side::take(&mut args)?))
+}
+
+pub(super) fn blmove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    shift_or_wait(context, argv, sides(argv)?)
 }
 
 pub(super) fn brpoplpush(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     shift_or_wait(context, argv, (Side::Right, Side::Left))
-}
-
-/// Checks the arguments of a blocking list command, other than its keys and its timeout.
-pub(in crate::commands) fn check_options(name: &str, argv: Argv<'_>) -> Result<(), CommandError> {
-    let mut sides = Args::new(argv, 3);
-    match name {
-        "blmpop" => Several::parse(argv, 2).map(drop),
-        "blmove" => Side::take(&mut sides)
-            .and_then(|_| Side::take(&mut sides))
-            .map(drop),
-        _ => Ok(()),
-    }
 }

@@ -1,7 +1,9 @@
 //! Lists: the table of what pushes, reads and changes elements; what takes them is in `table_ends`.
 
 use super::{ends, items};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -65,6 +67,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1)",
         args: &[Arg::key("key")],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: items::llen,
         ..CommandSpec::DEFAULT
     },
@@ -90,6 +93,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("stop", ArgKind::Integer),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: items::lrange,
         ..CommandSpec::DEFAULT
     },
@@ -111,6 +115,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).",
         args: &[Arg::key("key"), Arg::new("index", ArgKind::Integer)],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: items::lindex,
         ..CommandSpec::DEFAULT
     },
@@ -244,6 +249,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumRead,
         cells: Cells::Reach(items::reach_of_found),
+        traits: &[Trait::LooksUp],
         run: items::lpos,
         ..CommandSpec::DEFAULT
     },

@@ -82,6 +82,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             Arg::one_of("where", SIDES),
             Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
         ],
+        check_options: |argv| ends::Several::parse(argv, 2).map(drop),
         run: blocking::blmpop,
         ..POP
     },
@@ -97,6 +98,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             Arg::one_of("whereto", SIDES),
             Arg::new("timeout", ArgKind::Double),
         ],
+        check_options: |argv| blocking::sides(argv).map(drop),
         run: blocking::blmove,
         ..MOVE
     },

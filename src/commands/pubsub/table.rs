@@ -1,7 +1,7 @@
 //! Publish and subscribe: the table.
 
 use super::{channels, inspect};
-use crate::commands::{Arg, ArgKind, CommandSpec, Flag, Group, Semantics};
+use crate::commands::{Arg, ArgKind, Broadcast, CommandSpec, Flag, Group, Plan, Semantics, Trait};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -14,6 +14,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Subscribes to channels.",
         complexity: "O(N), N channels",
         args: &[Arg::new("channel", ArgKind::String).many()],
+        traits: &[
+            Trait::UsesSession,
+            Trait::ChangesReplies,
+            Trait::WhileSubscribed,
+            Trait::Subscribes,
+        ],
         run: channels::subscribe,
         ..CommandSpec::DEFAULT
     },
@@ -26,6 +32,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Unsubscribes from channels.",
         complexity: "O(N), N channels of the connection",
         args: &[Arg::new("channel", ArgKind::String).maybe().many()],
+        traits: &[Trait::UsesSession, Trait::WhileSubscribed],
         run: channels::unsubscribe,
         ..CommandSpec::DEFAULT
     },
@@ -38,6 +45,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Subscribes to the channels that match patterns.",
         complexity: "O(N), N patterns",
         args: &[Arg::block("pattern", &[Arg::new("pattern", ArgKind::Pattern)]).many()],
+        traits: &[
+            Trait::UsesSession,
+            Trait::ChangesReplies,
+            Trait::WhileSubscribed,
+            Trait::Subscribes,
+            Trait::Patterns,
+        ],
         run: channels::psubscribe,
         ..CommandSpec::DEFAULT
     },
@@ -50,6 +64,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Unsubscribes from patterns.",
         complexity: "O(N), N patterns of the connection",
         args: &[Arg::new("pattern", ArgKind::Pattern).maybe().many()],
+        traits: &[Trait::UsesSession, Trait::WhileSubscribed, Trait::Patterns],
         run: channels::punsubscribe,
         ..CommandSpec::DEFAULT
     },
@@ -70,6 +85,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "Subscribers on a node that is unreachable or far behind miss the message and are not counted. In a \
              script, or an EXEC that runs on one node, only that node's subscribers are counted.",
         ),
+        plan: Plan::Broadcast(Broadcast::PubSub),
+        traits: &[Trait::Publishes],
         run: channels::publish,
         ..CommandSpec::DEFAULT
     },
@@ -83,6 +100,13 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Subscribes to shard channels.",
         complexity: "O(N), N channels",
         args: &[Arg::new("shardchannel", ArgKind::String).many()],
+        traits: &[
+            Trait::UsesSession,
+            Trait::ChangesReplies,
+            Trait::WhileSubscribed,
+            Trait::Subscribes,
+            Trait::Sharded,
+        ],
         run: channels::ssubscribe,
         ..CommandSpec::DEFAULT
     },
@@ -95,6 +119,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Unsubscribes from shard channels.",
         complexity: "O(N), N channels",
         args: &[Arg::new("shardchannel", ArgKind::String).maybe().many()],
+        traits: &[Trait::UsesSession, Trait::WhileSubscribed, Trait::Sharded],
         run: channels::sunsubscribe,
         ..CommandSpec::DEFAULT
     },
@@ -114,6 +139,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("shardchannel", ArgKind::String),
             Arg::new("message", ArgKind::String),
         ],
+        plan: Plan::Broadcast(Broadcast::PubSub),
+        traits: &[Trait::Publishes, Trait::Sharded],
         run: channels::publish,
         ..CommandSpec::DEFAULT
     },
@@ -135,6 +162,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Lists channels that have subscribers.",
                 complexity: "O(N), N channels with subscribers",
                 args: &[Arg::new("pattern", ArgKind::Pattern).maybe()],
+                plan: Plan::Broadcast(Broadcast::PubSub),
                 run: inspect::pubsub_channels,
                 ..CommandSpec::DEFAULT
             },
@@ -148,6 +176,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Counts the subscribers of channels.",
                 complexity: "O(N), N channels asked for",
                 args: &[Arg::new("channel", ArgKind::String).maybe().many()],
+                plan: Plan::Broadcast(Broadcast::PubSub),
                 run: inspect::pubsub_numsub,
                 ..CommandSpec::DEFAULT
             },
@@ -162,6 +191,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 divergence: Some(
                     "A pattern counts once for each node that has a subscriber to it.",
                 ),
+                plan: Plan::Broadcast(Broadcast::PubSub),
                 run: inspect::pubsub_numpat,
                 ..CommandSpec::DEFAULT
             },
@@ -175,6 +205,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Lists shard channels that have subscribers.",
                 complexity: "O(N), N channels with subscribers",
                 args: &[Arg::new("pattern", ArgKind::Pattern).maybe()],
+                plan: Plan::Broadcast(Broadcast::PubSub),
                 run: inspect::pubsub_shardchannels,
                 ..CommandSpec::DEFAULT
             },
@@ -188,6 +219,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 summary: "Counts the subscribers of shard channels.",
                 complexity: "O(N), N channels asked for",
                 args: &[Arg::new("shardchannel", ArgKind::String).maybe().many()],
+                plan: Plan::Broadcast(Broadcast::PubSub),
                 run: inspect::pubsub_shardnumsub,
                 ..CommandSpec::DEFAULT
             },

@@ -72,7 +72,7 @@ impl Command {
             // The name, what is before the number, the number, one key.
             KeySpec::Counted { count, .. } => {
                 let least = usize::from(self.spec.arity.unsigned_abs());
-                least.saturating_sub(usize::from(count) + 1 + self.spec.counted_step())
+                least.saturating_sub(usize::from(count) + 1 + self.spec.key_step())
             }
             _ => 0,
         };
@@ -111,7 +111,7 @@ impl Command {
             } => {
                 let count = usize::from(count);
                 keys.destination = usize::from(destination);
-                let step = self.spec.counted_step();
+                let step = self.spec.key_step();
                 keys.together = together(
                     count + 1,
                     count + counted(argv, (count, step), behind),

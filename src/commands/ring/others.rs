@@ -1,22 +1,9 @@
 //! RING OTHERS: runs a command that only reports on every other node. The connection does the asking.
 
-use crate::commands::{CommandError, Context, Flow, Outcome, acl, resolve};
+use crate::commands::{CommandError, Context, Flow, Outcome, Registry, Trait, acl, resolve};
 use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::Session;
-
-/// These change nothing, and answer from the state of the node that runs them.
-const REPORTS: [&str; 9] = [
-    "getversions",
-    "info",
-    "ring|aae",
-    "ring|compared",
-    "ring|doctor",
-    "ring|explain",
-    "ring|hints",
-    "ring|links",
-    "ring|status",
-];
 
 /// Checks that a call is a report, and that the session's user may run it. The other nodes do not check again.
 pub(crate) fn check_report(
@@ -24,8 +11,14 @@ pub(crate) fn check_report(
     session: &mut Session,
     call: Argv<'_>,
 ) -> Result<(), CommandError> {
-    let Some(command) = resolve(call).filter(|it| REPORTS.contains(&it.full_name.as_str())) else {
-        return Err(format!("ERR RING OTHERS runs only {}", REPORTS.join(", ")).into());
+    let Some(command) = resolve(call).filter(|it| it.is(Trait::Report)) else {
+        let reports = Registry::get()
+            .all()
+            .iter()
+            .filter(|it| it.is(Trait::Report));
+        let mut names: Vec<&str> = reports.map(|it| it.full_name.as_str()).collect();
+        names.sort_unstable();
+        return Err(format!("ERR RING OTHERS runs only {}", names.join(", ")).into());
     };
     if !command.spec.fits(call.len()) {
         return Err(CommandError::Arity(command.full_name.as_str().into()));

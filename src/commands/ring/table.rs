@@ -1,7 +1,9 @@
 //! The ring as an operator sees it: the table.
 
 use super::{backup, cut, doctor, explain, others, plan, repair, status};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, help};
+use crate::commands::{
+    Acl, Arg, ArgKind, Broadcast, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait, help,
+};
 
 const RING: CommandSpec = CommandSpec {
     group: Group::Dynamo,
@@ -36,12 +38,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     arity: -2,
     summary: "Commands that inspect and change the cluster.",
     complexity: "Depends on subcommand.",
+    traits: &[Trait::RingAdmin],
     subcommands: &[
         CommandSpec {
             name: "status",
             arity: 2,
             summary: "Returns the members, quorums and health of the cluster, as this node sees them.",
             complexity: "O(P + H), P partitions, H hints",
+            traits: &[Trait::Report],
             run: status::status,
             ..RING
         },
@@ -68,6 +72,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Returns a key's placement, its write targets and this node's record of it.",
             complexity: "O(V), V versions",
             args: &[Arg::key("key")],
+            traits: &[Trait::Report],
             run: explain::explain,
             ..RING
         },
@@ -76,6 +81,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns the hints and missed keys that this node holds for other nodes.",
             complexity: "O(H), H hints",
+            traits: &[Trait::Report],
             run: status::hints,
             ..RING
         },
@@ -84,6 +90,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns the state and the round trip of this node's link to each other node.",
             complexity: "O(N), N nodes",
+            traits: &[Trait::Report],
             run: status::links,
             ..RING
         },
@@ -103,6 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                 Arg::new("arg", ArgKind::String).many().maybe(),
             ],
             semantics: Semantics::NodeWide,
+            plan: Plan::Broadcast(Broadcast::Others),
             run: others::others,
             ..RING
         },
@@ -177,6 +185,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns the partition transfers in progress on all reachable nodes.",
             semantics: Semantics::NodeWide,
+            plan: Plan::Broadcast(Broadcast::Transfers),
             run: plan::transfers,
             ..RING
         },
@@ -216,6 +225,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns the state of anti-entropy (Merkle tree repair) on this node.",
             complexity: "O(P + N), P partitions, N nodes",
+            traits: &[Trait::Report],
             run: repair::aae,
             ..RING
         },
@@ -224,6 +234,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns how long ago this node compared each of its partitions with another owner.",
             complexity: "O(P), P partitions",
+            traits: &[Trait::Report],
             run: repair::compared,
             ..RING
         },
@@ -249,6 +260,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             arity: 2,
             summary: "Returns the problems that this node sees, with advice.",
             complexity: "O(P + H), P partitions, H hints",
+            traits: &[Trait::Report],
             run: doctor::doctor,
             ..RING
         },

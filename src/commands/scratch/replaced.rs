@@ -1,18 +1,18 @@
 //! Of a destination a command needs to know no more than that it is there.
 
 use super::amends;
-use crate::commands::Command;
+use crate::commands::{Command, Trait};
 use crate::rdb;
 use crate::resp::Argv;
 
 /// The key whose value a call replaces without looking at it.
 pub fn replaced<'a>(command: &Command, argv: Argv<'a>) -> Option<&'a [u8]> {
-    let key = match command.spec.name {
-        "sinterstore" | "sunionstore" | "sdiffstore" | "zinterstore" | "zunionstore"
-        | "zdiffstore" | "zrangestore" | "geosearchstore" => argv.get(1),
-        "rename" | "renamenx" | "copy" => argv.get(2),
-        "georadius" | "georadiusbymember" | "sort" => command.keys(argv).skip(1).last(),
-        _ => None,
+    let key = if command.is(Trait::StoresLast) {
+        command.keys(argv).skip(1).last()
+    } else if command.is(Trait::StoresFirst) {
+        command.keys(argv).next()
+    } else {
+        None
     };
     key.filter(|_| !amends(command, argv))
 }

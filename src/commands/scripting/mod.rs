@@ -43,7 +43,7 @@ pub(super) use self::table::COMMANDS;
 pub(crate) use self::watchdog::begin_worker;
 use self::watchdog::{Stop, Watchdog};
 use super::args::integer;
-use super::{Command, CommandError, Context, Flow, Outcome};
+use super::{Broadcast, Command, CommandError, Context, Flow, Outcome, Plan, Registry, Trait};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
 use crate::node::clients::script_cache::{Name, Scripts};
@@ -112,29 +112,28 @@ fn name_of_text(text: &[u8]) -> Name {
 /// Does this call run a script that says that it only reads?
 pub(super) fn says_it_only_reads(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     let script = argv.get(1).unwrap_or_default();
-    let flags = match command.spec.name {
-        "eval" => header::flags(script),
-        "evalsha" => match name_of(script).and_then(|name| node.scripts.get(&name)) {
-            Some(text) => header::flags(&text),
-            None => return false,
-        },
-        "fcall" => match node.functions.find(script) {
-            Some(callable) => Program::Function(&callable).flags(),
-            None => return false,
-        },
-        _ => return false,
+    let flags = if !command.write || !is_script(command) {
+        None
+    } else if command.is(Trait::ByFunction) {
+        let callable = node.functions.find(script);
+        callable.map(|callable| Program::Function(&callable).flags())
+    } else if command.is(Trait::ByHash) {
+        let text = name_of(script).and_then(|name| node.scripts.get(&name));
+        text.map(|text| header::flags(&text))
+    } else {
+        Some(header::flags(script))
     };
-    matches!(flags, Ok(Some(flags)) if flags.only_reads)
+    matches!(flags, Some(Ok(Some(flags))) if flags.only_reads)
 }
 
 /// The script that a command calls by its name, if its text is known here. That of EVAL is from now on.
 pub fn named_script(scripts: &Scripts, argv: Argv<'_>) -> Option<(Name, Arc<[u8]>)> {
-    let (command, script) = (argv.get(0)?, argv.get(1)?);
-    let is = |name: &str| command.eq_ignore_ascii_case(name.as_bytes());
-    if is("eval") || is("eval_ro") {
-        scripts.pass(name_of_text(script), script);
+    let (command, script) = (Registry::get().find(argv.get(0)?)?, argv.get(1)?);
+    if !is_script(command) || !command.subcommands.is_empty() || command.is(Trait::ByFunction) {
+        return None;
     }
-    if !is("evalsha") && !is("evalsha_ro") {
+    if !command.is(Trait::ByHash) {
+        scripts.pass(name_of_text(script), script);
         return None;
     }
     let name = name_of(script)?;
@@ -144,7 +143,8 @@ pub fn named_script(scripts: &Scripts, argv: Argv<'_>) -> Option<(Name, Arc<[u8]
 /// If these words are SCRIPT LOAD, makes the script known here: a later command of the same EXEC may call it.
 pub(crate) fn preload_script(node: &Node, argv: Argv<'_>) {
     if let Some(text) = argv.get(2)
-        && super::resolve(argv).is_some_and(|command| command.full_name == "script|load")
+        && super::resolve(argv)
+            .is_some_and(|command| command.spec.plan == Plan::Broadcast(Broadcast::LoadScript))
     {
         node.scripts.pass(library::sha1hex(text), text);
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use self::scan::scan;
 use super::{name_of, name_of_text};
-use crate::commands::{Command, Group, transaction};
+use crate::commands::{Command, Group, Trait, transaction};
 use crate::node::Node;
 use crate::node::clients::script_cache::Name;
 use crate::node::clients::script_traits::{Pace, ScriptReach, Traits};
@@ -38,19 +38,11 @@ pub(crate) fn is_script(command: &Command) -> bool {
     command.spec.group == Group::Scripting && command.container.is_none()
 }
 
-fn is_by_name(command: &Command) -> bool {
-    command.spec.name.starts_with("evalsha")
-}
-
-fn is_function(command: &Command) -> bool {
-    command.spec.name.starts_with("fcall")
-}
-
 fn name(node: &Node, command: &Command, argv: Argv<'_>) -> Option<Name> {
     let script = argv.get(1)?;
-    if is_function(command) {
+    if command.is(Trait::ByFunction) {
         node.functions.find(script).map(|callable| callable.id)
-    } else if is_by_name(command) {
+    } else if command.is(Trait::ByHash) {
         name_of(script)
     } else {
         Some(name_of_text(script))
@@ -61,9 +53,9 @@ fn name(node: &Node, command: &Command, argv: Argv<'_>) -> Option<Name> {
 fn traits(node: &Node, command: &Command, argv: Argv<'_>) -> Option<(Name, Traits)> {
     let (name, scripts) = (name(node, command, argv)?, &node.scripts);
     let traits = scripts.traits.get(&name).or_else(|| {
-        let scanned = if is_function(command) {
+        let scanned = if command.is(Trait::ByFunction) {
             scan(&node.functions.find(argv.get(1)?)?.library.code)
-        } else if is_by_name(command) {
+        } else if command.is(Trait::ByHash) {
             scan(&scripts.get(&name)?)
         } else {
             scan(argv.get(1)?)

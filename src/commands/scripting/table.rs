@@ -3,7 +3,9 @@
 use super::cache::{exists, flush, help, kill, load};
 use super::{eval, eval_ro, evalsha, evalsha_ro, fcall, fcall_ro, functions};
 use crate::commands::spec::Run;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
+};
 
 /// The arguments of a call. The first is the script or its hash.
 const fn called(first: &'static str) -> [Arg; 4] {
@@ -15,14 +17,17 @@ const fn called(first: &'static str) -> [Arg; 4] {
     ]
 }
 
-const BY_TEXT: &[Arg] = &called("script");
-const BY_FUNCTION: &[Arg] = &called("function");
-const BY_HASH: &[Arg] = &called("sha1");
+/// How a call names its script.
+type Source = (&'static [Arg], &'static [Trait]);
+
+const BY_TEXT: Source = (&called("script"), &[]);
+const BY_FUNCTION: Source = (&called("function"), &[Trait::ByFunction]);
+const BY_HASH: Source = (&called("sha1"), &[Trait::ByHash]);
 
 const DIVERGENCE: &str = "It is stopped after 5 s. In a cluster, it cannot flush a database, and it may run more than once before it commits.";
 
 const fn runs(
-    (name, args): (&'static str, &'static [Arg]),
+    (name, (args, traits)): (&'static str, Source),
     since: &'static str,
     summary: &'static str,
     run: Run,
@@ -48,6 +53,7 @@ const fn runs(
         summary,
         complexity: "Depends on the script",
         args,
+        traits,
         cells: Cells::None,
         semantics: Semantics::ReadModifyWrite,
         divergence: Some(DIVERGENCE),
@@ -117,6 +123,7 @@ const fn changes_functions(
         flags: &[Flag::Write, Flag::Noscript],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
+        plan: Plan::ClusterSetting,
         ..of_functions(name, arity, summary, run)
     }
 }
@@ -197,6 +204,7 @@ const FUNCTION: &[CommandSpec] = &[
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         semantics: Semantics::NodeWide,
         divergence: Some("The same as SCRIPT KILL. Both stop scripts and functions."),
+        plan: Plan::Broadcast(Broadcast::KillScript),
         ..of_functions("kill", 2, "Stops a function that has not written.", kill)
     },
     CommandSpec {
@@ -269,6 +277,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 .maybe()],
                 tips: EVERYWHERE,
                 semantics: Semantics::NodeWide,
+                plan: Plan::Broadcast(Broadcast::FlushScripts),
                 ..about("flush", -2, "Empties the script cache.", flush)
             },
             CommandSpec {
@@ -283,6 +292,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 divergence: Some(
                     "Scripts run in parallel. Each node stops its oldest one that has not written.",
                 ),
+                plan: Plan::Broadcast(Broadcast::KillScript),
                 ..about("kill", 2, "Stops a script that has not written.", kill)
             },
             CommandSpec {
@@ -291,6 +301,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 args: &[Arg::new("script", ArgKind::String)],
                 tips: EVERYWHERE,
                 semantics: Semantics::NodeWide,
+                plan: Plan::Broadcast(Broadcast::LoadScript),
                 ..about("load", 3, "Caches a script on every node.", load)
             },
         ],

@@ -3,7 +3,7 @@
 
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::{CommandSpec, Flag, KeySpec};
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{CommandError, Context, Flow, Outcome, Trait};
 use crate::resp::{Argv, Reply};
 
 /// How a key that STORE writes is used.
@@ -19,11 +19,11 @@ const ONE_KEY: [(&str, i64); 3] = [("lastkey", 0), ("keystep", 1), ("limit", 0)]
 
 /// What a cluster client routes a command by: its keys, or its shard channels.
 pub(super) fn routing_keys(spec: &CommandSpec) -> KeySpec {
-    let last = match spec.name {
-        "spublish" => 1,
-        "ssubscribe" | "sunsubscribe" => -1,
-        _ => return spec.keys,
-    };
+    if !spec.traits.contains(&Trait::Sharded) {
+        return spec.keys;
+    }
+    let has_message = spec.traits.contains(&Trait::Publishes);
+    let last = if has_message { 1 } else { -1 };
     KeySpec::Range {
         first: 1,
         last,
@@ -102,7 +102,7 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
                 &[
                     ("keynumidx", 0),
                     ("firstkey", 1),
-                    ("keystep", spec.counted_step() as i64),
+                    ("keystep", spec.key_step() as i64),
                 ],
                 reply,
             );
@@ -246,15 +246,7 @@ pub(in crate::commands) fn usage_of(
     match spec.keys {
         KeySpec::Range { .. } if number > 0 && !spec.others.is_empty() => spec.others,
         KeySpec::Range { usage, .. } if usage.contains(&"variable_flags") => {
-            let has = |from: usize, word: &str| {
-                let mut words = argv.from(from).iter();
-                words.any(|one| one.eq_ignore_ascii_case(word.as_bytes()))
-            };
-            match spec.name {
-                "set" if !has(3, "get") => DESTINATION,
-                "bitfield" if !has(2, "set") && !has(2, "incrby") => READ,
-                _ => CHANGED,
-            }
+            (spec.narrower_usage)(argv).unwrap_or(CHANGED)
         }
         KeySpec::Range { usage, .. } => usage,
         KeySpec::Streams { .. } => READ,

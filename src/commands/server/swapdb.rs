@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::commands::args::integer;
 use crate::commands::{
     Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, KeySpec, Outcome,
-    Semantics,
+    Plan, Semantics,
 };
 use crate::node::keyspace::collection::views::Whole;
 use crate::node::{Deadline, Locked, Node, Refusal};
@@ -49,6 +49,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         "Only on a single node. It reads both databases into memory and writes every key again while other clients wait, \
          and refuses more than 1 GiB. As with RENAME, only the visible version of a key moves.",
     ),
+    plan: Plan::SwapDb,
     run: swapdb,
     ..CommandSpec::DEFAULT
 }];

@@ -1,7 +1,9 @@
 //! The server: what it is and how it is set; the table.
 
 use super::{config, info, introspect, keys, node};
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Plan, Scan, Semantics, Trait, redact,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -20,6 +22,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "request_policy:all_shards",
             "response_policy:special",
         ],
+        traits: &[Trait::Report],
         run: info::info,
         ..CommandSpec::DEFAULT
     },
@@ -61,6 +64,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 .many()],
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 semantics: Semantics::NodeWide,
+                plan: Plan::ClusterSetting,
+                secrets: Some(redact::is_secret_value),
                 run: config::config_set,
                 ..CommandSpec::DEFAULT
             },
@@ -224,6 +229,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "Each partition is counted on one reachable owner. It fails with NOQUORUM if a partition has none.",
         ),
+        plan: Plan::Scan(Scan::Count),
         run: node::dbsize,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,9 @@
 //! The server: what is done to it and seen of it; the table.
 
 use super::{latency, memory, node, slow, snapshot};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -109,6 +111,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "An unreachable member is flushed only up to its last contact. Its later writes survive.",
         ),
+        plan: Plan::Broadcast(Broadcast::FlushDb),
         run: node::flushdb,
         ..CommandSpec::DEFAULT
     },
@@ -134,6 +137,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "An unreachable member is flushed only up to its last contact. Its later writes survive.",
         ),
+        plan: Plan::Broadcast(Broadcast::FlushAll),
         run: node::flushall,
         ..CommandSpec::DEFAULT
     },
@@ -416,6 +420,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: 1,
         flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
         summary: "Streams every command that the server receives.",
+        traits: &[Trait::ChangesReplies],
         run: node::monitor,
         ..CommandSpec::DEFAULT
     },

@@ -1,7 +1,9 @@
 //! Sets: the table of what concerns several of them.
 
 use super::several;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -46,6 +48,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::common(true),
+        traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: several::sinterstore,
         ..CommandSpec::DEFAULT
     },
@@ -88,6 +91,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the total number of elements in all given sets.",
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: several::sunionstore,
         ..CommandSpec::DEFAULT
     },
@@ -132,6 +136,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("destination"), Arg::key("key").many()],
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::except(true),
+        traits: &[Trait::LooksUp, Trait::StoresFirst],
         run: several::sdiffstore,
         ..CommandSpec::DEFAULT
     },
@@ -156,6 +161,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
+        traits: &[Trait::Limited],
         run: several::sintercard,
         ..CommandSpec::DEFAULT
     },

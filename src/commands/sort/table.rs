@@ -1,7 +1,9 @@
 //! SORT and `SORT_RO`: the table.
 
 use super::first_named_cold;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 const ORDER: &[Arg] = &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")];
 
@@ -41,6 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::Own(|keys, argv| first_named_cold(keys, argv, true)),
+        traits: &[Trait::StoresLast],
         run: super::sort,
         ..SORT
     },

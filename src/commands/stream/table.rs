@@ -1,7 +1,9 @@
 //! Streams: the table of the commands on entries.
 
 use super::{add, range, reach_of_state, read};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 pub(super) const KEY: Arg = Arg::key("key");
 pub(super) const ID: Arg = Arg::new("id", ArgKind::String);
@@ -108,6 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: key_at(1, &["RO"]),
         summary: "Returns the number of entries in a stream.",
         args: &[KEY],
+        traits: &[Trait::LooksUp],
         run: range::xlen,
         ..READ
     },
@@ -118,6 +121,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the entries of a stream between two IDs.",
         complexity: "O(log(N)+M) where M is the number of entries returned.",
         args: &[KEY, START, END, COUNT],
+        traits: &[Trait::LooksUp],
         run: range::range::<false>,
         ..READ
     },
@@ -133,6 +137,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "After a network partition it can skip entries that merge in behind the given ID.",
         ),
+        traits: &[Trait::LooksUp],
         run: read::read,
         ..READ
     },
@@ -143,6 +148,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the entries of a stream between two IDs, the last one first.",
         complexity: "O(log(N)+M) where M is the number of entries returned.",
         args: &[KEY, END, START, COUNT],
+        traits: &[Trait::LooksUp],
         run: range::range::<true>,
         ..READ
     },

@@ -2,7 +2,7 @@
 
 use super::table::{BLOCK, COUNT, END, ID, KEY, READ, START, STREAMS, VARIES, WRITE, key_at};
 use super::{claim, group, info, pending, read};
-use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics};
+use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics, Trait};
 
 const GROUP: Arg = Arg::new("group", ArgKind::String);
 const CONSUMER: Arg = Arg::new("consumer", ArgKind::String);
@@ -124,6 +124,7 @@ const XINFO: &[CommandSpec] = &[
         summary: "Lists the consumers of a group.",
         args: &[KEY, GROUP],
         tips: VARIES,
+        traits: &[Trait::LooksUp],
         run: info::xinfo_consumers,
         ..INFO
     },
@@ -133,6 +134,7 @@ const XINFO: &[CommandSpec] = &[
         cells: Cells::Reach(info::reach_of_groups),
         summary: "Lists the consumer groups of a stream.",
         args: &[KEY],
+        traits: &[Trait::LooksUp],
         run: info::xinfo_groups,
         ..INFO
     },
@@ -151,6 +153,7 @@ const XINFO: &[CommandSpec] = &[
             Arg::block("full-block", &[Arg::word("full", "FULL"), COUNT]).maybe(),
         ],
         divergence: Some("`radix-tree-keys` and `radix-tree-nodes` are estimated from the length."),
+        traits: &[Trait::LooksUp],
         run: info::xinfo_stream,
         ..INFO
     },
@@ -226,6 +229,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         complexity: ALL_PENDING,
         args: &[KEY, GROUP, Arg::block("filters", FILTERS).maybe()],
         tips: VARIES,
+        traits: &[Trait::LooksUp],
         run: pending::xpending,
         ..READ
     },

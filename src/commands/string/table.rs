@@ -1,7 +1,10 @@
 //! Strings: the table.
 
 use super::{change, read, set, several};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::args::has_word;
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -56,6 +59,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
+        narrower_usage: |argv| (!has_word(argv, 3, "get")).then_some(&["OW", "update"]),
         run: set::set,
         ..CommandSpec::DEFAULT
     },
@@ -93,6 +97,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Reads a string and deletes its key.",
         args: &[Arg::key("key")],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::LooksUp],
         run: set::getdel,
         ..CommandSpec::DEFAULT
     },
@@ -125,6 +130,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::LooksUp],
         run: set::getex,
         ..CommandSpec::DEFAULT
     },
@@ -143,6 +149,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Sets a string and returns its old value.",
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::LooksUp],
         run: set::getset,
         ..CommandSpec::DEFAULT
     },
@@ -167,6 +174,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("end", ArgKind::Integer),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: read::getrange,
         ..CommandSpec::DEFAULT
     },
@@ -190,6 +198,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("end", ArgKind::Integer),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: read::substr,
         ..CommandSpec::DEFAULT
     },
@@ -233,6 +242,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the length of a string.",
         args: &[Arg::key("key")],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: read::strlen,
         ..CommandSpec::DEFAULT
     },
@@ -364,6 +374,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard"],
         semantics: Semantics::QuorumRead,
+        plan: Plan::PerKey(Join::Concat),
         run: read::mget,
         ..CommandSpec::DEFAULT
     },
@@ -393,6 +404,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
+        plan: Plan::PerKey(Join::Ok),
         run: several::mset,
         ..CommandSpec::DEFAULT
     },
@@ -456,6 +468,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::Pairs],
         run: several::msetex,
         ..CommandSpec::DEFAULT
     },
@@ -570,6 +583,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("withmatchlen", "WITHMATCHLEN").maybe(),
         ],
         semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp],
         run: read::lcs,
         ..CommandSpec::DEFAULT
     },

@@ -8,7 +8,7 @@ use crate::commands::dispatch::{self, Dispatch, Ended, copy_ahead, run};
 use crate::commands::elsewhere::{Before, Elsewhere};
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
-use crate::commands::{CommandError, scripting, sort};
+use crate::commands::{CommandError, Trait, scripting, sort};
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
@@ -235,7 +235,7 @@ pub(super) fn in_databases<'q>(
     planned
         .iter()
         .scan(first, move |database, (command, argv)| {
-            if command.spec.name == "select" {
+            if command.is(Trait::SelectsDatabase) {
                 let chosen = database_of(*argv).filter(|chosen| chosen.0 < databases);
                 *database = chosen.unwrap_or(*database);
             }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use super::context::{Context, Flow, Outcome};
 use super::error::CommandError;
 use super::registry::Command;
-use super::spec::{Acl, Arg, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use super::spec::{Acl, Arg, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait};
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Queue, Session, Watched};
 use crate::types::Database;
@@ -34,6 +34,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ],
         acl: &[Acl::Transaction],
         summary: "Begins a transaction: the commands that follow are queued.",
+        traits: &[Trait::NotQueued],
         run: multi,
         ..CommandSpec::DEFAULT
     },
@@ -52,6 +53,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         summary: "Runs the queued commands as a transaction.",
         complexity: "Depends on commands in the transaction",
         semantics: Semantics::ReadModifyWrite,
+        plan: Plan::Exec,
+        traits: &[Trait::NotQueued],
         run: exec_without_multi,
         ..CommandSpec::DEFAULT
     },
@@ -70,6 +73,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         acl: &[Acl::Transaction],
         summary: "Discards the queued commands.",
         complexity: "O(N), when N is the number of queued commands",
+        traits: &[Trait::NotQueued],
         run: discard,
         ..CommandSpec::DEFAULT
     },
@@ -96,6 +100,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1) for every key.",
         args: &[Arg::key("key").many()],
         cells: Cells::None,
+        plan: Plan::Watch,
+        traits: &[Trait::NotQueued],
         run: watch,
         ..CommandSpec::DEFAULT
     },
@@ -120,13 +126,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 /// Is this EXEC itself?
 pub(super) fn is_exec(command: &Command) -> bool {
-    command.spec.name == "exec"
+    matches!(command.spec.plan, Plan::Exec)
 }
 
 /// The database that a transaction leaves its client in, if it chooses one: also where another node runs it.
 pub(super) fn database_after(queue: &Queue, databases: u8) -> Option<Database> {
     let mut chosen = queue.commands.iter().filter_map(|words| {
-        let is_select = words.argv().get(0)?.eq_ignore_ascii_case(b"select");
+        let is_select = resolve(words.argv())?.is(Trait::SelectsDatabase);
         super::connection::database_of(words.argv()).filter(|_| is_select)
     });
     chosen.rfind(|database| database.0 < databases)
@@ -144,15 +150,6 @@ pub(super) fn abort(session: &mut Session, error: &CommandError) -> CommandError
     let text = error.to_string();
     let text = text.strip_prefix("ERR ").unwrap_or(&text);
     format!("EXECABORT Transaction discarded because of: {text}").into()
-}
-
-/// Commands that run at once although MULTI is open.
-pub(super) fn runs_inside_multi(command: &Command) -> bool {
-    command.container.is_none()
-        && matches!(
-            command.spec.name,
-            "exec" | "discard" | "multi" | "watch" | "quit" | "reset"
-        )
 }
 
 /// Keeps a command for EXEC.
@@ -187,18 +184,7 @@ pub(super) fn allowed_while_subscribed(
     if session.subscriptions() == 0 || session.handle.resp.load(Ordering::Relaxed) == 3 {
         return Ok(());
     }
-    let allowed = [
-        "subscribe",
-        "unsubscribe",
-        "psubscribe",
-        "punsubscribe",
-        "ssubscribe",
-        "sunsubscribe",
-        "ping",
-        "quit",
-        "reset",
-    ];
-    if command.container.is_none() && allowed.contains(&command.spec.name) {
+    if command.is(Trait::WhileSubscribed) {
         return Ok(());
     }
     Err(format!(

@@ -205,10 +205,6 @@ fn positive(text: &[u8], least: i64, error: &'static str) -> Result<usize, Comma
         .ok_or(CommandError::text(error))
 }
 
-/// Checks the arguments of a blocking sorted-set command, other than its keys and its timeout.
-pub(in crate::commands) fn check_options(name: &str, argv: Argv<'_>) -> Result<(), CommandError> {
-    match name {
-        "bzmpop" => Several::parse(argv, 2).map(drop),
-        _ => Ok(()),
-    }
+pub(super) fn check_bzmpop(argv: Argv<'_>) -> Result<(), CommandError> {
+    Several::parse(argv, 2).map(drop)
 }

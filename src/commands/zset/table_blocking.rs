@@ -61,6 +61,7 @@ pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
             Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
         ],
         cells: Cells::Reach(pop::reach_of_count),
+        check_options: pop::check_bzmpop,
         run: pop::bzmpop,
         ..POP
     },

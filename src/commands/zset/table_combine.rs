@@ -1,7 +1,9 @@
 //! Sorted sets: the table of unions, intersections and differences.
 
 use super::combine;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -78,6 +80,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::StoresFirst],
         run: combine::zunionstore,
         ..CommandSpec::DEFAULT
     },
@@ -156,6 +159,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::common(true),
+        traits: &[Trait::StoresFirst],
         run: combine::zinterstore,
         ..CommandSpec::DEFAULT
     },
@@ -181,6 +185,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::QuorumRead,
         cells: Cells::common(false),
+        traits: &[Trait::Limited],
         run: combine::zintercard,
         ..CommandSpec::DEFAULT
     },
@@ -231,6 +236,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::except(true),
+        traits: &[Trait::StoresFirst],
         run: combine::zdiffstore,
         ..CommandSpec::DEFAULT
     },

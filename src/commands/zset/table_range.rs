@@ -1,7 +1,7 @@
 //! Sorted sets: the table of ranges.
 
 use super::range;
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -142,6 +142,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         cells: range::STORED,
+        traits: &[Trait::StoresFirst],
         run: range::zrangestore,
         ..CommandSpec::DEFAULT
     },

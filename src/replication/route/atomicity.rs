@@ -3,22 +3,13 @@
 //! A command runs in place if all that it can write is in one partition. Several partitions need a two-phase commit
 //! even at one seat, because their replicas differ.
 
-use crate::commands::{Command, Group, Placement, is_script, note_refusal, placement};
+use crate::commands::{Command, Group, Placement, Plan, is_script, note_refusal, placement};
 use crate::node::Node;
 use crate::resp::Argv;
 
 /// MGET, MSET, DEL and their like are atomic for each key, not as a whole.
 pub(super) fn is_per_key(command: &Command) -> bool {
-    let names = [
-        "mget",
-        "mset",
-        "del",
-        "unlink",
-        "exists",
-        "touch",
-        "mgetversions",
-    ];
-    command.only_key.is_some() || names.contains(&command.spec.name)
+    command.only_key.is_some() || matches!(command.spec.plan, Plan::PerKey(_))
 }
 
 /// Where a command runs if its declared keys are in one partition. `was_refused`: a seat has just refused it.

@@ -6,7 +6,7 @@ use super::Hook;
 use super::atomicity::{is_per_key, placement_of};
 use crate::commands::elsewhere::Routed;
 use crate::commands::{
-    Command, CommandError, Group, Placement, check_stream_capability, is_script,
+    Command, CommandError, Group, Placement, Trait, check_stream_capability, is_script,
 };
 use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::replication::Plane;
@@ -205,7 +205,7 @@ impl Hook<'_> {
 
 /// GETVERSIONS key LOCAL.
 pub(super) fn asks_here_only(command: &Command, argv: Argv<'_>) -> bool {
-    command.spec.name == "getversions"
+    command.is(Trait::ReadsVersions)
         && argv
             .from(2)
             .iter()

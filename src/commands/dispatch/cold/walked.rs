@@ -1,5 +1,6 @@
 //! What intersections and differences need: one set is walked, and the others are asked about its members.
 
+use crate::commands::Trait;
 use crate::commands::registry::Command;
 use crate::node::Locked;
 use crate::record::collection::{LEAST_CELLS, Reach};
@@ -11,7 +12,7 @@ type Members = Vec<Box<[u8]>>;
 
 /// At how many common members SINTERCARD or ZINTERCARD stops.
 pub(super) fn limit(command: &Command, argv: Argv<'_>) -> Option<usize> {
-    if !matches!(command.spec.name, "sintercard" | "zintercard") {
+    if !command.is(Trait::Limited) {
         return None;
     }
     let said = argv.iter().skip(2 + command.keys(argv).count()).last()?;

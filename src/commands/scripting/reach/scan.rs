@@ -4,7 +4,7 @@
 //! `KEYS[...]`, or a local variable that is only ever bound to a declared key. Anything else may touch any key.
 
 use super::tokens::{Token, tokens};
-use crate::commands::{Command, KeySpec, Registry, Semantics};
+use crate::commands::{Command, Group, KeySpec, Registry, Semantics, Trait};
 use crate::node::clients::script_traits::{Pace, ScriptReach, Traits};
 use crate::resp::OwnedArgv;
 use crate::types::MonoMs;
@@ -58,7 +58,8 @@ fn is_wide(command: &Command) -> bool {
         command.spec.semantics,
         Semantics::Coverage | Semantics::NodeWide
     );
-    is_wide || command.spec.keys == KeySpec::All || command.spec.name == "pubsub"
+    let counts_subscribers = command.spec.group == Group::PubSub && !command.subcommands.is_empty();
+    is_wide || command.spec.keys == KeySpec::All || counts_subscribers
 }
 
 #[derive(Clone, Copy)]
@@ -157,7 +158,7 @@ impl<'t> Script<'_, 't> {
         };
         match (command.spec.keys, command.only_key) {
             _ if command.crosses_databases || !command.subcommands.is_empty() => false,
-            (KeySpec::None, _) => command.spec.name != "select",
+            (KeySpec::None, _) => !command.is(Trait::SelectsDatabase),
             // `redis.call('del', unpack(KEYS))`
             (KeySpec::Range { .. }, _)
                 if close == open + 7 && self.is_passed_to(b"unpack", open + 5) =>

@@ -3,7 +3,7 @@
 use super::queries;
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
-use crate::commands::{Command, Context, Flag, sort};
+use crate::commands::{Command, Context, Flag, Trait, sort};
 use crate::node::transaction::{Call, Copies, Key, Text, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
@@ -45,7 +45,7 @@ pub(in crate::commands) fn call(
     }
     let (from, began) = (context.reply.len(), node.clock.now());
     let ended = if command.publishes {
-        publish(context, argv, command.spec.name == "spublish")
+        publish(context, argv, command.is(Trait::Sharded))
     } else if queries::is_query(command) {
         queries::answer(context, (command, argv), is_from_script).ok_or_else(|| no_key(database))?
     } else {
@@ -101,15 +101,17 @@ fn replayed_key(
     is_from_script: bool,
 ) -> Option<Key> {
     let key = || Some(Key::new(context.session.database, argv.get(1)?));
-    match command.spec.name {
-        "putctx" | "delctx" => key(),
-        "getversions" if !is_from_script => key().filter(|key| {
-            let keys = &mut context.keys;
-            let name = select(keys, key);
-            keys.partly(name).is_some() || Copies(keys).is_written(key)
-        }),
-        _ => None,
+    if command.is(Trait::WritesVersions) {
+        return key();
     }
+    if is_from_script || !command.is(Trait::ReadsVersions) {
+        return None;
+    }
+    key().filter(|key| {
+        let keys = &mut context.keys;
+        let name = select(keys, key);
+        keys.partly(name).is_some() || Copies(keys).is_written(key)
+    })
 }
 
 /// Keeps a message for after the commit, and answers with the subscribers on all nodes; for SPUBLISH, on this one.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::commands::acl::key_filter;
 use crate::commands::dispatch::Ended;
-use crate::commands::{Command, Context, KeySpec, SWAPDB_ON_CLUSTER, Semantics};
+use crate::commands::{Command, Context, KeySpec, Plan, SWAPDB_ON_CLUSTER, Scan, Semantics};
 use crate::glob;
 use crate::node::transaction::{Copies, Text};
 use crate::record::Kind;
@@ -36,14 +36,14 @@ pub(super) fn answer(
     is_from_script: bool,
 ) -> Option<Ended> {
     if command.write {
-        let is_swap = command.spec.name == "swapdb";
+        let is_swap = command.spec.plan == Plan::SwapDb;
         let refusal = if is_swap { SWAPDB_ON_CLUSTER } else { NO_FLUSH };
         context.reply.error(refusal);
         return Some(Ended::Replied);
     }
-    let (database, name) = (context.session.database, command.full_name.as_str());
+    let (database, plan) = (context.session.database, command.spec.plan);
     let mut words: Vec<Text> = argv.iter().map(Text::from).collect();
-    if name == "scan" && is_from_script && words.len().is_multiple_of(2) {
+    if plan == Plan::Scan(Scan::Page) && is_from_script && words.len().is_multiple_of(2) {
         words.extend(SCRIPT_SCAN_COUNT.map(Text::from));
     }
     let (query, draft) = ((database, words), context.keys.stage.draft());
@@ -54,28 +54,30 @@ pub(super) fn answer(
     };
     let mut known = Copies(&mut context.keys).known(database);
     // The copies include the keys of other clients' transactions in the same batch.
-    if let Some(user) = key_filter(context.node, context.session).filter(|_| name != "dbsize") {
+    if let Some(user) =
+        key_filter(context.node, context.session).filter(|_| plan != Plan::Scan(Scan::Count))
+    {
         known.retain(|key, _| user.sees(key));
     }
     let reply = &mut context.reply;
-    match name {
+    match plan {
         _ if answer.starts_with(b"-") => reply.raw(answer),
-        "dbsize" => {
+        Plan::Scan(Scan::Count) => {
             let before = split_line(answer).map_or(0, |(line, _)| line_number(line));
             let changes = known
                 .values()
                 .map(|(existed, now)| i64::from(now.is_some()) - i64::from(*existed));
             reply.integer((before + changes.sum::<i64>()).max(0));
         }
-        "keys" => {
+        Plan::Scan(Scan::Keys) => {
             let pattern = argv.get(1).unwrap_or_default();
             let mut names = bulks(answer);
             names.retain(|name| !known.contains_key(*name));
             names.extend(existing(&known).filter(|name| glob::matches(pattern, name)));
             write_names(reply, &names);
         }
-        "scan" => scan(reply, argv, answer, &known),
-        "randomkey" => {
+        Plan::Scan(Scan::Page) => scan(reply, argv, answer, &known),
+        Plan::Scan(Scan::Random) => {
             let drawn = bulks(answer).pop().filter(|name| !is_gone(&known, name));
             match drawn.or_else(|| existing(&known).next()) {
                 Some(name) => reply.bulk(name),

@@ -1,0 +1,67 @@
+//! Properties of commands that dispatch, routing and transactions depend on.
+
+/// A property that COMMAND does not show, unlike a [`Flag`](super::Flag). Subcommands inherit their container's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Trait {
+    /// Uses the state of the client's session or node, so no other node can run it.
+    UsesSession,
+    /// Changes the form of replies, or what the client may send. It waits for earlier requests, which may be retried.
+    ChangesReplies,
+    /// Is allowed while a RESP2 client is subscribed.
+    WhileSubscribed,
+    /// Runs at once although MULTI is open.
+    NotQueued,
+    /// Is never rejected by a rate limit.
+    Unthrottled,
+    /// Selects the database that its argument names.
+    SelectsDatabase,
+    /// Ends its client's MONITOR.
+    EndsMonitor,
+    /// Decides whether the keys of the next command are tracked.
+    SetsCaching,
+    /// Does not count as that next command.
+    KeepsCaching,
+    /// Publishes to the channel in its first argument.
+    Publishes,
+    /// Subscribes to all its arguments.
+    Subscribes,
+    /// Its channels are patterns.
+    Patterns,
+    /// Its channels are shard channels, which cluster clients route like keys.
+    Sharded,
+    /// Is held by CLIENT PAUSE WRITE although it only reads.
+    PausedAsWrite,
+    /// Dispatch counts its source keys in `keyspace_hits` and `keyspace_misses`. Other reads count their own.
+    LooksUp,
+    /// A value follows each of its counted keys.
+    Pairs,
+    /// Stops at a LIMIT, which is its last argument.
+    Limited,
+    /// Deletes all its keys.
+    Deletes,
+    /// Replaces its first key without reading it.
+    StoresFirst,
+    /// Replaces the last of two or more keys without reading it.
+    StoresLast,
+    /// Gives the value of its first key to another key.
+    Transfers,
+    /// Leaves an existing destination alone, unless the call has the option REPLACE.
+    SparesDestination,
+    /// May name a key in another database.
+    CrossesDatabases,
+    /// Merges its result into whatever the destination holds.
+    Unites,
+    /// Shows a key's versions, which a transaction's copy lacks.
+    ReadsVersions,
+    /// Writes under a causal context, which only the seat can apply.
+    WritesVersions,
+    /// Names its script by SHA-1.
+    ByHash,
+    /// Names a function of a library.
+    ByFunction,
+    /// Administers the ring. If it reads a key, it reads only this node's copy.
+    RingAdmin,
+    /// Only reports the state of the node that runs it, so RING OTHERS accepts it.
+    Report,
+}
