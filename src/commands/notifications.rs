@@ -1,19 +1,53 @@
-//! The keyspace notifications of commands, derived from a command's name and from its keys before and after it.
+//! The keyspace notifications of commands. A command emits its own events with [`Context::notify`]. This module adds
+//! `expired`, `new`, `del` and `keymiss` by comparing the command's keys before and after it.
 //!
-//! They travel like the messages that a script publishes: from the node that ran the command, and for a transaction
+//! Events travel like the messages that a script publishes: from the node that ran the command, and for a transaction
 //! after its commit. Dispatch comes here only while notifications are on.
 
 use std::collections::BTreeSet;
 
 use super::dispatch::named;
-use super::{Command, Context, Flag, Flow, Group, Outcome, is_script, pubsub};
+use super::{Command, Context, Flag, Flow, Group, Outcome, Trait, is_script, pubsub};
 use crate::node::Locked;
-use crate::node::keyspace::events::{DELETED, EXPIRED, EventKind, FIELD_EXPIRED, KEY_MISS};
+use crate::node::keyspace::events::{DELETED, EXPIRED, Event, EventKind, FIELD_EXPIRED, KEY_MISS};
 use crate::resp::Argv;
 use crate::types::Database;
 
-const EXPIRE: EventKind = ('g', "expire");
-const SET: EventKind = ('$', "set");
+pub(super) const EXPIRE: EventKind = ('g', "expire");
+pub(super) const PERSIST: EventKind = ('g', "persist");
+
+impl Context<'_> {
+    /// Emits an event for a key in the selected database. It is published if the command writes and succeeds.
+    #[inline]
+    pub(crate) fn notify(&mut self, kind: EventKind, key: &[u8]) {
+        self.notify_in(self.keys.database, kind, key);
+    }
+
+    #[inline]
+    pub(crate) fn notify_if(&mut self, has_changed: bool, kind: EventKind, key: &[u8]) {
+        if has_changed {
+            self.notify(kind, key);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn notify_in(&mut self, database: Database, kind: EventKind, key: &[u8]) {
+        if let Some(events) = &mut self.keys.stage.events {
+            events.push(Event::new(kind, database, key));
+        }
+    }
+
+    /// Emits the events of a string that was just written. Its TTL may come from a policy, or have passed already.
+    #[inline]
+    pub(crate) fn notify_set(&mut self, key: &[u8], keeps_ttl: bool) {
+        if self.keys.stage.events.is_some()
+            && let Some(expiry) = self.keys.expiry_of(key).unwrap_or(Some(None))
+        {
+            self.notify(('$', "set"), key);
+            self.notify_if(expiry.is_some() && !keeps_ttl, EXPIRE, key);
+        }
+    }
+}
 
 /// A key of the command.
 #[derive(Clone, Copy)]
@@ -25,18 +59,6 @@ struct Key<'a> {
     /// It had expired with the last of its hash fields.
     by_fields: bool,
     exists: bool,
-    has_ttl: bool,
-}
-
-/// A command that has written.
-struct Write<'a> {
-    command: &'static Command,
-    argv: Argv<'a>,
-    keys: &'a [Key<'a>],
-    replied_zero: bool,
-    only_rewrote: bool,
-    has_trimmed: bool,
-    field_events: &'static [&'static str],
 }
 
 /// Runs a command and publishes its events.
@@ -45,7 +67,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     let spec = command.spec;
     let is_data = (command.write
         || spec.has(Flag::Readonly) && context.node.keyspace.events.wants('m'))
-        && (spec.group != Group::Dynamo || matches!(spec.name, "putctx" | "delctx"));
+        && (spec.group != Group::Dynamo || command.is(Trait::WritesVersions));
     if !is_data || is_script(command) {
         return (spec.run)(context, argv);
     }
@@ -53,9 +75,10 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     let mut keys: Vec<Key<'_>> = named
         .map(|key| look_before(&mut context.keys, key))
         .collect();
-    let (writes, from) = (context.keys.stage.writes, context.reply.len());
-    context.session.only_rewrote = false;
+    let writes = context.keys.stage.writes;
+    context.keys.stage.events = Some(Vec::new());
     let outcome = (spec.run)(context, argv);
+    let emitted = context.keys.stage.events.take().unwrap_or_default();
     if outcome != Ok(Flow::Done) {
         return outcome;
     }
@@ -65,18 +88,22 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     }
     keys.iter_mut()
         .for_each(|key| look_after(&mut context.keys, key));
-    let write = Write {
-        command,
-        argv,
-        keys: &keys,
-        replied_zero: context.reply.written_from(from) == b":0\r\n",
-        only_rewrote: context.session.only_rewrote,
-        has_trimmed: context.session.has_trimmed,
-        field_events: context.session.field_events,
+    let mut seen = BTreeSet::new();
+    keys.retain(|key| seen.insert((key.database, key.name)));
+    let of = |kind, applies: fn(&Key<'_>) -> bool| {
+        let keys = keys.iter().filter(move |key| applies(key));
+        keys.map(move |key| Event::new(kind, key.database, key.name))
     };
-    for (kind, key) in write.events() {
-        publish(context, kind, &key);
-    }
+    // This is Redis's order. A key that is renamed or moved has no `del`.
+    of(EXPIRED, |key| key.was_unreaped && !key.by_fields)
+        .chain(of(FIELD_EXPIRED, |key| key.was_unreaped && key.by_fields))
+        .chain(of(DELETED, |key| key.was_unreaped && key.by_fields))
+        .chain(of(('n', "new"), |key| !key.existed && key.exists))
+        .chain(emitted)
+        .chain(
+            of(DELETED, |key| key.existed && !key.exists).filter(|_| !command.is(Trait::Transfers)),
+        )
+        .for_each(|event| publish(context, &event));
     outcome
 }
 
@@ -93,22 +120,20 @@ fn look_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8
         was_unreaped,
         by_fields,
         exists: existed,
-        has_ttl: false,
     }
 }
 
 fn look_after(locked: &mut Locked<'_>, key: &mut Key<'_>) {
     let selected = std::mem::replace(&mut locked.database, key.database);
-    let expiry = locked.expiry_of(key.name).unwrap_or(Some(None));
-    (key.exists, key.has_ttl) = (expiry.is_some(), expiry.flatten().is_some());
+    key.exists = locked.exists(key.name).unwrap_or(true);
     // If it still is, housekeeping announces it.
     key.was_unreaped = key.was_unreaped && !locked.is_unreaped(key.name);
     locked.database = selected;
 }
 
-fn publish(context: &mut Context<'_>, kind: EventKind, key: &Key<'_>) {
+fn publish(context: &mut Context<'_>, event: &Event) {
     let events = &context.node.keyspace.events;
-    for message in events.messages(kind, key.database, key.name) {
+    for message in events.messages(event.kind, event.database, &event.key) {
         pubsub::send(context, message.argv());
     }
 }
@@ -127,7 +152,7 @@ fn note_misses(context: &mut Context<'_>, command: &Command, keys: &[Key<'_>]) {
         .filter(|key| !key.existed)
     {
         if context.is_on_copies() {
-            publish(context, KEY_MISS, key);
+            publish(context, &Event::new(KEY_MISS, key.database, key.name));
         } else {
             context
                 .node
@@ -135,159 +160,6 @@ fn note_misses(context: &mut Context<'_>, command: &Command, keys: &[Key<'_>]) {
                 .events
                 .note(KEY_MISS, key.database, key.name);
         }
-    }
-}
-
-impl<'a> Write<'a> {
-    /// For each key in Redis's order: `expired`, `new`, the command's own events, and `del`.
-    fn events(&self) -> Vec<(EventKind, Key<'a>)> {
-        let mut seen = BTreeSet::new();
-        let distinct = self
-            .keys
-            .iter()
-            .filter(|key| seen.insert((key.database, key.name)));
-        let distinct: Vec<Key<'a>> = distinct.copied().collect();
-        let of = |kind, applies: fn(&Key<'_>) -> bool| {
-            let keys = distinct.iter().filter(move |key| applies(key));
-            keys.map(move |key| (kind, *key))
-        };
-        let is_moved = matches!(self.command.spec.name, "rename" | "renamenx" | "move");
-        let deleted = of(DELETED, |key| key.existed && !key.exists).filter(|_| !is_moved);
-        of(EXPIRED, |key| key.was_unreaped && !key.by_fields)
-            .chain(of(FIELD_EXPIRED, |key| key.was_unreaped && key.by_fields))
-            .chain(of(DELETED, |key| key.was_unreaped && key.by_fields))
-            .chain(of(('n', "new"), |key| !key.existed && key.exists))
-            .chain(self.own_events().unwrap_or_default())
-            .chain(deleted)
-            .collect()
-    }
-
-    fn has_word(&self, from: usize, word: &str) -> bool {
-        let mut words = self.argv.from(from).iter();
-        words.any(|one| one.eq_ignore_ascii_case(word.as_bytes()))
-    }
-
-    fn own_events(&self) -> Option<Vec<(EventKind, Key<'a>)>> {
-        let (first, last) = (*self.keys.first()?, *self.keys.last()?);
-        let end = |at: usize, left, right| {
-            let is_left = self
-                .argv
-                .get(at)
-                .is_some_and(|it| it.eq_ignore_ascii_case(b"left"));
-            ('l', if is_left { left } else { right })
-        };
-        Some(match self.command.spec.name {
-            "set" | "setex" | "psetex" | "setnx" | "getset" | "putctx" | "mset" | "msetnx"
-            | "msetex" => {
-                let is_kept = self.command.spec.name != "mset" && self.has_word(3, "keepttl");
-                let written = self.keys.iter().filter(|key| key.exists);
-                let events = written.flat_map(|key| {
-                    [
-                        Some((SET, *key)),
-                        (key.has_ttl && !is_kept).then_some((EXPIRE, *key)),
-                    ]
-                });
-                events.flatten().collect()
-            }
-            "rename" | "renamenx" => {
-                vec![(('g', "rename_from"), first), (('g', "rename_to"), last)]
-            }
-            "move" => vec![(('g', "move_from"), first), (('g', "move_to"), last)],
-            "copy" => vec![(('g', "copy_to"), last)],
-            "sort" if last.exists => vec![(('l', "sortstore"), last)],
-            "georadius" | "georadiusbymember" if last.exists => {
-                vec![(('z', "georadiusstore"), last)]
-            }
-            "rpoplpush" | "brpoplpush" => vec![(('l', "lpush"), last), (('l', "rpop"), first)],
-            "lmove" | "blmove" => vec![
-                (end(4, "lpush", "rpush"), last),
-                (end(3, "lpop", "rpop"), first),
-            ],
-            "smove" if self.only_rewrote => vec![(('s', "srem"), first)],
-            "smove" => vec![(('s', "srem"), first), (('s', "sadd"), last)],
-            "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hgetex"
-            | "hsetex" | "hgetdel" => {
-                let names = self.field_events.iter();
-                names.map(|name| (('h', *name), first)).collect()
-            }
-            "xadd" if self.has_trimmed => vec![(('t', "xadd"), first), (('t', "xtrim"), first)],
-            _ if self.command.full_name.starts_with('x') => {
-                vec![(('t', self.stream_event()?), first)]
-            }
-            _ => match self.pop_event() {
-                Some(kind) => vec![(kind, *self.keys.iter().find(|key| key.existed)?)],
-                None => vec![(self.first_key_event(first)?, first)],
-            },
-        })
-    }
-
-    /// Deliveries, acknowledgements and claims have no event.
-    fn stream_event(&self) -> Option<&'static str> {
-        Some(match self.command.full_name.as_str() {
-            "xadd" | "xsetid" => self.command.spec.name,
-            "xgroup|create" => "xgroup-create",
-            "xgroup|setid" => "xgroup-setid",
-            "xgroup|delconsumer" => "xgroup-delconsumer",
-            _ if self.replied_zero => return None,
-            "xtrim" | "xdel" => self.command.spec.name,
-            "xgroup|createconsumer" => "xgroup-createconsumer",
-            "xgroup|destroy" => "xgroup-destroy",
-            _ => return None,
-        })
-    }
-
-    /// These take from the first key that exists.
-    fn pop_event(&self) -> Option<EventKind> {
-        let name = self.command.spec.name;
-        // The direction follows the keys.
-        let after_keys = self.keys.len() + if name.starts_with('b') { 3 } else { 2 };
-        Some(match name {
-            "lmpop" | "blmpop" if self.has_word(after_keys, "left") => ('l', "lpop"),
-            "zmpop" | "bzmpop" if self.has_word(after_keys, "min") => ('z', "zpopmin"),
-            "lpop" | "blpop" => ('l', "lpop"),
-            "rpop" | "brpop" | "lmpop" | "blmpop" => ('l', "rpop"),
-            "zpopmin" | "bzpopmin" => ('z', "zpopmin"),
-            "zpopmax" | "bzpopmax" | "zmpop" | "bzmpop" => ('z', "zpopmax"),
-            "spop" => ('s', "spop"),
-            _ => return None,
-        })
-    }
-
-    fn first_key_event(&self, key: Key<'_>) -> Option<EventKind> {
-        let name = self.command.spec.name;
-        let class = match self.command.spec.group {
-            Group::String | Group::Bitmap | Group::HyperLogLog => '$',
-            Group::List => 'l',
-            Group::Set => 's',
-            Group::Hash => 'h',
-            Group::SortedSet | Group::Geo => 'z',
-            _ => 'g',
-        };
-        let options = self.argv.from(2).iter();
-        let mut options = options.take_while(|word| word.iter().all(u8::is_ascii_alphabetic));
-        let event = match name {
-            "sadd" | "srem" | "hdel" | "lrem" | "zrem" | "zremrangebyrank" | "zremrangebyscore"
-            | "zremrangebylex" | "pfadd" => (!self.replied_zero).then_some(name)?,
-            "ltrim" => name,
-            // What follows leaves the key in place, or else has only deleted it.
-            _ if !key.exists || self.only_rewrote => return None,
-            "expire" | "pexpire" | "expireat" | "pexpireat" => return Some(EXPIRE),
-            "getex" if key.has_ttl => return Some(EXPIRE),
-            "getex" | "persist" => return Some(('g', "persist")),
-            "incr" | "decr" | "decrby" => "incrby",
-            "bitfield" => "setbit",
-            "bitop" => "set",
-            "pfmerge" => "pfadd",
-            "lpushx" => "lpush",
-            "rpushx" => "rpush",
-            "hmset" | "hsetnx" => "hset",
-            "zadd" if options.any(|word| word.eq_ignore_ascii_case(b"incr")) => "zincr",
-            "zincrby" => "zincr",
-            "geoadd" => "zadd",
-            "del" | "unlink" | "delifeq" | "delctx" => return None,
-            _ => name,
-        };
-        Some((class, event))
     }
 }
 
@@ -348,6 +220,28 @@ mod tests {
         );
         pair[0].run("SET k c");
         assert!(heard(&pair[0]).is_empty());
+    }
+
+    #[test]
+    fn a_value_is_not_taken_for_an_option() {
+        let mut bench = listening("EA");
+        for line in [
+            "SETEX k 100 keepttl",
+            "SET k v IFEQ keepttl EX 100",
+            "MSETEX 1 k keepttl EX 100",
+        ] {
+            bench.run(line);
+            assert_eq!(heard(&bench), ["[set, k]", "[expire, k]"], "{line}");
+        }
+        bench.run("SET k v KEEPTTL");
+        assert_eq!(heard(&bench), ["[set, k]"]);
+    }
+
+    #[test]
+    fn a_write_with_a_context_is_announced() {
+        let mut bench = listening("EA");
+        bench.run("PUTCTX k '' keepttl EX 100");
+        assert_eq!(heard(&bench), ["[set, k]", "[expire, k]"]);
     }
 
     #[test]

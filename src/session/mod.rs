@@ -164,12 +164,6 @@ pub struct Session {
     /// The last command, if the connection is to complete its duration.
     pub(crate) timing: Option<Timing>,
     pub(crate) unanswered: Unanswered,
-    /// The last ZADD or SMOVE only wrote members that were there already, which is no keyspace event.
-    pub(crate) only_rewrote: bool,
-    /// The last XADD also removed entries, which is a keyspace event of its own.
-    pub(crate) has_trimmed: bool,
-    /// The keyspace events of the last command on the TTLs of hash fields.
-    pub(crate) field_events: &'static [&'static str],
     /// A script fails with the error of a command that it called, which INFO has counted already.
     pub(crate) is_error_counted: bool,
     /// Close after the replies so far are written.
@@ -208,9 +202,6 @@ impl Session {
             is_reported: false,
             timing: None,
             unanswered: Unanswered::default(),
-            only_rewrote: false,
-            has_trimmed: false,
-            field_events: &[],
             is_error_counted: false,
             closing: false,
         }

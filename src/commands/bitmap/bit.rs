@@ -22,6 +22,7 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     // As it is already: nothing is written.
     if byte.is_none() || before != on {
         context.keys.put_part(key, at, &[changed])?;
+        context.notify(('$', "setbit"), key);
     }
     context.reply.integer(i64::from(before));
     Ok(Flow::Done)
@@ -127,6 +128,7 @@ pub(super) fn bitop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.keys.delete(target)?;
     } else {
         context.keys.set(target, &combined, Deadline::Never)?;
+        context.notify(('$', "set"), target);
     }
     context.reply.integer(combined.len() as i64);
     Ok(Flow::Done)

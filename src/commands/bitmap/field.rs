@@ -20,6 +20,7 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
         // What failed, or left all as it was, is no change.
         if before.as_deref() != value.get(written.clone()) {
             context.keys.set_part(key, &value, written)?;
+            context.notify(('$', "setbit"), key);
         }
         results
     } else {

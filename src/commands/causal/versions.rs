@@ -268,7 +268,9 @@ pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         None if keep => context.keys.kept_expiry(key)?,
         None => context.keys.policy_expiry(key),
     };
-    write(context, key, token, Some(value), expiry, full)
+    let flow = write(context, key, token, Some(value), expiry, full)?;
+    context.notify_set(key, keep);
+    Ok(flow)
 }
 
 pub(super) fn delctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

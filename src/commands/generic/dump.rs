@@ -68,6 +68,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else {
         value.put(&mut context.keys, key, deadline)?;
         context.keys.set_usage(key, idle, frequency);
+        context.notify(('g', "restore"), key);
     }
     context.reply.ok();
     Ok(Flow::Done)

@@ -71,31 +71,15 @@ fn rename_to(
         argv.get(1).unwrap_or_default(),
         argv.get(2).unwrap_or_default(),
     );
-    if let Some(whole) = context.keys.whole(from)? {
-        if from == to {
-            return Ok(replace);
-        }
-        if !replace && context.keys.exists(to)? {
-            return Ok(false);
-        }
-        context.keys.put_all(to, whole)?;
-        context.keys.delete(from)?;
-        return Ok(true);
-    }
-    let Some(shown) = context.keys.get(from)? else {
+    if !context.keys.exists(from)? {
         return Err(CommandError::NoSuchKey);
-    };
-    let (value, expiry) = (shown.value.to_vec(), shown.expiry);
-    if from == to {
-        return Ok(replace);
     }
-    if !replace && context.keys.exists(to)? {
+    if from == to || !transfer(context, from, to, context.keys.database, replace)? {
         return Ok(false);
     }
-    context
-        .keys
-        .set(to, &value, expiry.map_or(Deadline::Never, Deadline::At))?;
     context.keys.delete(from)?;
+    context.notify(('g', "rename_from"), from);
+    context.notify(('g', "rename_to"), to);
     Ok(true)
 }
 
@@ -119,6 +103,9 @@ pub(super) fn copy(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         ));
     }
     let copied = transfer(context, from, to, database, replace)?;
+    if copied {
+        context.notify_in(database, ('g', "copy_to"), to);
+    }
     context.reply.integer(i64::from(copied));
     Ok(Flow::Done)
 }
@@ -135,6 +122,8 @@ pub(super) fn move_key(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let moved = transfer(context, key, key, database, false)?;
     if moved {
         context.keys.delete(key)?;
+        context.notify(('g', "move_from"), key);
+        context.notify_in(database, ('g', "move_to"), key);
     }
     context.reply.integer(i64::from(moved));
     Ok(Flow::Done)

@@ -2,6 +2,7 @@
 
 use crate::commands::args::{Args, integer};
 use crate::commands::dispatch::printed;
+use crate::commands::notifications::{EXPIRE, PERSIST};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::resp::Argv;
 use crate::types::WallMs;
@@ -103,6 +104,7 @@ fn set(
         context.keys.delete(key)?;
     } else {
         context.keys.set_expiry(key, Some(WallMs(at as u64)))?;
+        context.notify(EXPIRE, key);
     }
     context.reply.integer(1);
     Ok(Flow::Done)
@@ -116,6 +118,7 @@ pub(super) fn persist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .is_some_and(|expiry| expiry.is_some());
     if had {
         context.keys.set_expiry(key, None)?;
+        context.notify(PERSIST, key);
     }
     context.reply.integer(i64::from(had));
     Ok(Flow::Done)

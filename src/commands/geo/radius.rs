@@ -36,7 +36,7 @@ fn radius(context: &mut Context<'_>, argv: Argv<'_>, centre: Find, stores: bool)
         None => query.show(set, argv, &mut context.reply),
         Some(destination) => {
             let found = query.scored(set, argv, Use::StoreOption)?;
-            store(context, destination, &found)
+            store(context, destination, &found, "georadiusstore")
         }
     }
 }

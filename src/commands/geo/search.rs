@@ -372,5 +372,5 @@ pub(super) fn geosearchstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outco
     let set = read(&mut context.keys, context.stats, args.bytes()?)?;
     let query = Query::read(&mut args, set, true)?;
     let found = query.scored(set, argv, Use::Store)?;
-    store(context, destination, &found)
+    store(context, destination, &found, "geosearchstore")
 }

@@ -5,6 +5,7 @@ use super::show::bulk_or_null;
 use crate::commands::collection::looked_up;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::membership::Capability;
+use crate::node::keyspace::events::EventKind;
 use crate::node::{Change, Node};
 use crate::record::Kind;
 use crate::record::collection::Value;
@@ -23,27 +24,30 @@ fn check_capability(node: &Node) -> Result<(), CommandError> {
     Ok(node.view.load().require(Capability::FieldExpiry)?)
 }
 
-/// Changes the TTL of a field that exists. Returns the reply for the field, and the event if something has changed.
-fn apply(
-    change: &mut Change<'_, '_>,
-    field: &[u8],
-    ttl: Ttl,
-    now: WallMs,
-) -> (i64, &'static [&'static str]) {
+/// Changes the TTL of a field that exists. Returns the reply for the field, which is positive after a change.
+fn apply(change: &mut Change<'_, '_>, field: &[u8], ttl: Ttl, now: WallMs) -> i64 {
     match ttl {
         Ttl::Until(at) if at <= now => {
             change.remove_field(field);
-            (DELETED, &["hdel"])
+            DELETED
         }
         Ttl::Until(at) => {
             change.expire_field(field, Some(at));
-            (CHANGED, &["hexpire"])
+            CHANGED
         }
         Ttl::Clear if change.hash().deadline(field).is_some() => {
             change.expire_field(field, None);
-            (CHANGED, &["hpersist"])
+            CHANGED
         }
-        Ttl::Clear | Ttl::Keep => (NO_TTL, &[]),
+        Ttl::Clear | Ttl::Keep => NO_TTL,
+    }
+}
+
+fn event_of(ttl: Ttl, now: WallMs) -> EventKind {
+    match ttl {
+        Ttl::Until(at) if at <= now => ('h', "hdel"),
+        Ttl::Until(_) => ('h', "hexpire"),
+        Ttl::Clear | Ttl::Keep => ('h', "hpersist"),
     }
 }
 
@@ -56,19 +60,19 @@ fn change_ttls(
 ) -> Outcome {
     let now = context.keys.now;
     let mut change = context.keys.change(key, Kind::Hash)?;
-    context.session.field_events = &[];
+    let mut has_changed = false;
     context.reply.array(fields.count);
     for field in fields.names() {
-        let (answer, events) = match change.hash().get(field) {
-            None => (NO_FIELD, &[][..]),
-            Some(_) if !allows(change.hash().deadline(field)) => (CONDITION_FAILED, &[][..]),
+        let answer = match change.hash().get(field) {
+            None => NO_FIELD,
+            Some(_) if !allows(change.hash().deadline(field)) => CONDITION_FAILED,
             Some(_) => apply(&mut change, field, ttl, now),
         };
-        if !events.is_empty() {
-            context.session.field_events = events;
-        }
+        has_changed |= answer > 0;
         context.reply.integer(answer);
     }
+    drop(change);
+    context.notify_if(has_changed, event_of(ttl, now), key);
     Ok(Flow::Done)
 }
 
@@ -119,17 +123,15 @@ pub(super) fn hgetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         check_capability(context.node)?;
     }
     let mut change = context.keys.change(key, Kind::Hash)?;
-    context.session.field_events = &[];
+    let mut has_changed = false;
     context.reply.array(fields.count);
     for field in fields.names() {
         let value = change.hash().get(field);
         bulk_or_null(&mut context.reply, value);
-        if value.is_some()
-            && let (_, events @ [_]) = apply(&mut change, field, ttl, now)
-        {
-            context.session.field_events = events;
-        }
+        has_changed |= value.is_some() && apply(&mut change, field, ttl, now) > 0;
     }
+    drop(change);
+    context.notify_if(has_changed, event_of(ttl, now), key);
     Ok(Flow::Done)
 }
 
@@ -161,28 +163,25 @@ pub(super) fn hsetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         };
         change.put_expiring(field, value, at);
     }
-    context.session.field_events = match ttl {
-        Ttl::Keep | Ttl::Clear => &["hset"],
-        Ttl::Until(at) if at <= now => &["hset", "hdel"],
-        Ttl::Until(_) => &["hset", "hexpire"],
-    };
+    drop(change);
+    context.notify(('h', "hset"), key);
+    context.notify_if(matches!(ttl, Ttl::Until(_)), event_of(ttl, now), key);
     context.reply.integer(1);
     Ok(Flow::Done)
 }
 
 pub(super) fn hgetdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut change = context
-        .keys
-        .change(argv.get(1).unwrap_or_default(), Kind::Hash)?;
+    let key = argv.get(1).unwrap_or_default();
+    let mut change = context.keys.change(key, Kind::Hash)?;
     let fields = Fields::alone(argv)?;
-    context.session.field_events = &[];
+    let mut has_changed = false;
     context.reply.array(fields.count);
     for field in fields.names() {
         let value = change.remove_field(field);
-        if value.is_some() {
-            context.session.field_events = &["hdel"];
-        }
+        has_changed |= value.is_some();
         bulk_or_null(&mut context.reply, value.as_ref().map(Value::bytes));
     }
+    drop(change);
+    context.notify_if(has_changed, ('h', "hdel"), key);
     Ok(Flow::Done)
 }

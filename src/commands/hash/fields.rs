@@ -24,6 +24,8 @@ fn put_pairs(
         let (field, value) = (args.bytes()?, args.bytes()?);
         new += i64::from(change.put_field(field, value));
     }
+    drop(change);
+    context.notify(('h', "hset"), key);
     Ok(new)
 }
 
@@ -45,6 +47,7 @@ pub(super) fn hsetnx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut change = context.keys.change(key, Kind::Hash)?;
     let is_new = change.hash().get(field).is_none() && change.put_field(field, value);
     drop(change);
+    context.notify_if(is_new, ('h', "hset"), key);
     context.reply.integer(i64::from(is_new));
     Ok(Flow::Done)
 }
@@ -100,12 +103,14 @@ fn of_field(
 
 pub(super) fn hdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let mut change = context.keys.change(args.bytes()?, Kind::Hash)?;
+    let key = args.bytes()?;
+    let mut change = context.keys.change(key, Kind::Hash)?;
     let mut removed = 0;
     while !args.is_done() {
         removed += i64::from(change.remove_field(args.bytes()?).is_some());
     }
     drop(change);
+    context.notify_if(removed > 0, ('h', "hdel"), key);
     context.reply.integer(removed);
     Ok(Flow::Done)
 }

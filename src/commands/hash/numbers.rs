@@ -22,6 +22,7 @@ pub(super) fn hincrby(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     ))?;
     change.increment_field(field, sum);
     drop(change);
+    context.notify(('h', "hincrby"), key);
     context.reply.integer(sum);
     Ok(Flow::Done)
 }
@@ -43,6 +44,7 @@ pub(super) fn hincrbyfloat(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     let deadline = change.hash().deadline(field);
     change.put_expiring(field, &sum, deadline);
     drop(change);
+    context.notify(('h', "hincrbyfloat"), key);
     context.reply.bulk(&sum);
     Ok(Flow::Done)
 }

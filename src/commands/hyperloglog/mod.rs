@@ -29,6 +29,7 @@ fn pfadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     if changed {
         context.keys.set(key, sketch.as_bytes(), Deadline::Keep)?;
+        context.notify(('$', "pfadd"), key);
     }
     context.reply.integer(i64::from(changed));
     Ok(Flow::Done)
@@ -62,6 +63,7 @@ fn pfmerge(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     registers.write(&mut onto).map_err(text)?;
     context.keys.set(key, onto.as_bytes(), Deadline::Keep)?;
+    context.notify(('$', "pfadd"), key);
     context.reply.ok();
     Ok(Flow::Done)
 }

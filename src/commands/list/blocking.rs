@@ -17,6 +17,7 @@ fn pop(context: &mut Context<'_>, argv: Argv<'_>, side: Side) -> Outcome {
             continue;
         }
         let element = take(&mut context.keys.change(key, Kind::List)?, side);
+        context.notify(side.popped(), key);
         context.reply.array(2);
         context.reply.bulk(key);
         context.reply.bulk(&element.unwrap_or_default());

@@ -5,6 +5,7 @@ use crate::commands::args::{Args, integer};
 use crate::commands::collection::last_count;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::node::Change;
+use crate::node::keyspace::events::EventKind;
 use crate::record::Kind;
 use crate::record::collection::{Brief, Reach};
 use crate::resp::Argv;
@@ -17,6 +18,14 @@ pub(super) enum Side {
 }
 
 impl Side {
+    fn pushed(self) -> EventKind {
+        ('l', if self == Self::Left { "lpush" } else { "rpush" })
+    }
+
+    pub(super) fn popped(self) -> EventKind {
+        ('l', if self == Self::Left { "lpop" } else { "rpop" })
+    }
+
     /// LEFT or RIGHT.
     pub(super) fn take(args: &mut Args<'_>) -> Result<Self, CommandError> {
         if args.take("LEFT") {
@@ -56,12 +65,14 @@ pub(super) fn take(change: &mut Change<'_, '_>, side: Side) -> Option<Brief> {
 
 fn push(context: &mut Context<'_>, argv: Argv<'_>, side: Side) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let mut change = context.keys.change(args.bytes()?, Kind::List)?;
+    let key = args.bytes()?;
+    let mut change = context.keys.change(key, Kind::List)?;
     while !args.is_done() {
         put(&mut change, side, args.bytes()?);
     }
     let len = change.len();
     drop(change);
+    context.notify(side.pushed(), key);
     context.reply.integer(len as i64);
     Ok(Flow::Done)
 }
@@ -122,6 +133,7 @@ fn pop(context: &mut Context<'_>, argv: Argv<'_>, side: Side, name: &'static str
     };
     let element = take(&mut change, side);
     drop(change);
+    context.notify_if(element.is_some(), side.popped(), key);
     match element {
         Some(element) => context.reply.bulk(&element),
         None => context.reply.null(),
@@ -157,6 +169,8 @@ fn pop_many(
         }
     };
     change.remove_range(range);
+    drop(change);
+    context.notify_if(count > 0, side.popped(), key);
     Ok(())
 }
 
@@ -239,16 +253,14 @@ pub(super) fn shift(
     let Some(element) = take(&mut change, from) else {
         return Ok(None);
     };
-    if source == destination {
-        put(&mut change, to, &element);
-        return Ok(Some(element));
+    if source != destination {
+        drop(change);
+        change = context.keys.change(destination, Kind::List)?;
     }
+    put(&mut change, to, &element);
     drop(change);
-    put(
-        &mut context.keys.change(destination, Kind::List)?,
-        to,
-        &element,
-    );
+    context.notify(to.pushed(), destination);
+    context.notify(from.popped(), source);
     Ok(Some(element))
 }
 

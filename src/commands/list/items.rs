@@ -67,6 +67,7 @@ pub(super) fn lset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let index = place(index, change.len()).ok_or(RANGE)?;
     change.set_at(index, element);
     drop(change);
+    context.notify(('l', "lset"), key);
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -94,6 +95,7 @@ pub(super) fn linsert(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     change.insert(at + usize::from(behind), element);
     let len = change.len();
     drop(change);
+    context.notify(('l', "linsert"), key);
     context.reply.integer(len as i64);
     Ok(Flow::Done)
 }
@@ -123,6 +125,7 @@ pub(super) fn lrem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         change.remove_at(*index);
     }
     drop(change);
+    context.notify_if(!found.is_empty(), ('l', "lrem"), key);
     context.reply.integer(found.len() as i64);
     Ok(Flow::Done)
 }
@@ -136,6 +139,8 @@ pub(super) fn ltrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let kept = span(start, stop, len);
         change.remove_range(kept.end..len);
         change.remove_range(0..kept.start);
+        drop(change);
+        context.notify(('l', "ltrim"), key);
     }
     context.reply.ok();
     Ok(Flow::Done)

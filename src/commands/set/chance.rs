@@ -59,6 +59,7 @@ pub(super) fn spop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             let rank = set.draw(chance);
             set.remove_member(rank)
         });
+        context.notify_if(member.is_some(), ('s', "spop"), key);
         match member {
             Some(member) => context.reply.bulk(&member),
             None => context.reply.null(),
@@ -75,6 +76,7 @@ pub(super) fn spop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         drawn.extend(members.filter_map(|rank| change.remove_member(*rank)));
         drawn.reverse();
     }
+    context.notify_if(!drawn.is_empty(), ('s', "spop"), key);
     context.reply.set(drawn.len());
     drawn.iter().for_each(|member| context.reply.bulk(member));
     Ok(Flow::Done)

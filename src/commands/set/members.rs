@@ -20,18 +20,21 @@ pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if new == 0 {
         context.keys.changed_nothing(key, before);
     }
+    context.notify_if(new > 0, ('s', "sadd"), key);
     context.reply.integer(new);
     Ok(Flow::Done)
 }
 
 pub(super) fn srem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let mut change = context.keys.change(args.bytes()?, Kind::Set)?;
+    let key = args.bytes()?;
+    let mut change = context.keys.change(key, Kind::Set)?;
     let mut removed = 0;
     while !args.is_done() {
         removed += i64::from(change.remove(args.bytes()?).is_some());
     }
     drop(change);
+    context.notify_if(removed > 0, ('s', "srem"), key);
     context.reply.integer(removed);
     Ok(Flow::Done)
 }
@@ -118,11 +121,13 @@ pub(super) fn smove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.keys.members(destination)?;
     if is_there && source != destination {
         let before = context.keys.before_write(destination);
-        context.session.only_rewrote = !context.keys.change(destination, Kind::Set)?.add(member);
-        if context.session.only_rewrote {
+        let is_new = context.keys.change(destination, Kind::Set)?.add(member);
+        if !is_new {
             context.keys.changed_nothing(destination, before);
         }
         context.keys.change(source, Kind::Set)?.remove(member);
+        context.notify(('s', "srem"), source);
+        context.notify_if(is_new, ('s', "sadd"), destination);
     }
     context.reply.integer(i64::from(is_there));
     Ok(Flow::Done)

@@ -79,7 +79,12 @@ fn show(context: &mut Context<'_>, argv: Argv<'_>, operation: Operation) -> Outc
 }
 
 /// What is stored takes the place of what the destination holds, of whatever type.
-fn store(context: &mut Context<'_>, argv: Argv<'_>, operation: Operation) -> Outcome {
+fn store(
+    context: &mut Context<'_>,
+    argv: Argv<'_>,
+    operation: Operation,
+    event: &'static str,
+) -> Outcome {
     let destination = argv.get(1).unwrap_or_default();
     let members: Vec<Box<[u8]>> = {
         let sets = context.keys.members_of_each(argv.from(2).iter())?;
@@ -91,6 +96,7 @@ fn store(context: &mut Context<'_>, argv: Argv<'_>, operation: Operation) -> Out
         change.add(member);
     }
     drop(change);
+    context.notify_if(!members.is_empty(), ('s', event), destination);
     context.reply.integer(members.len() as i64);
     Ok(Flow::Done)
 }
@@ -108,15 +114,15 @@ pub(super) fn sdiff(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn sinterstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    store(context, argv, intersection)
+    store(context, argv, intersection, "sinterstore")
 }
 
 pub(super) fn sunionstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    store(context, argv, union)
+    store(context, argv, union, "sunionstore")
 }
 
 pub(super) fn sdiffstore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    store(context, argv, difference)
+    store(context, argv, difference, "sdiffstore")
 }
 
 pub(super) fn sintercard(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

@@ -191,6 +191,7 @@ fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
             &rdb::Restored::List(list),
             None,
         )?;
+        context.notify(('l', "sortstore"), destination);
     }
     context.reply.integer(shown.len() as i64);
     Ok(Flow::Done)

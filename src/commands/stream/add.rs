@@ -207,7 +207,9 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     (state.last, state.added) = (id, state.added.saturating_add(1));
     change.put_encoded(&name::run(run), state.encode());
     let trimmed = options.trim.map_or(Ok(0), |trim| trim.apply(&mut change))?;
-    context.session.has_trimmed = trimmed > 0;
+    drop(change);
+    context.notify(('t', "xadd"), key);
+    context.notify_if(trimmed > 0, ('t', "xtrim"), key);
     context.reply.bulk(&id.text());
     Ok(Flow::Done)
 }
@@ -220,13 +222,15 @@ pub(super) fn reach_of_xtrim(asking: Asking<'_>) -> Result<Reach, CommandError> 
 }
 
 pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let key = Args::new(argv, 1).bytes()?;
     let trim = Options::parse(argv, false)?
         .trim
         .ok_or(CommandError::Syntax)?;
-    let removed = match change(context, Args::new(argv, 1).bytes()?)? {
+    let removed = match change(context, key)? {
         Some(mut change) => trim.apply(&mut change)?,
         None => 0,
     };
+    context.notify_if(removed > 0, ('t', "xtrim"), key);
     context.reply.integer(removed as i64);
     Ok(Flow::Done)
 }
@@ -244,8 +248,9 @@ pub(super) fn reach_of_xdel(asking: Asking<'_>) -> Result<Reach, CommandError> {
 }
 
 pub(super) fn xdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let key = Args::new(argv, 1).bytes()?;
     let mut removed = 0;
-    if let Some(mut change) = change(context, Args::new(argv, 1).bytes()?)? {
+    if let Some(mut change) = change(context, key)? {
         let ids: Vec<Id> = argv
             .from(2)
             .iter()
@@ -264,6 +269,7 @@ pub(super) fn xdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             change.put_encoded(&name::header(), header.encode());
         }
     }
+    context.notify_if(removed > 0, ('t', "xdel"), key);
     context.reply.integer(removed);
     Ok(Flow::Done)
 }
@@ -320,6 +326,7 @@ pub(super) fn xsetid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     replace_totals(&mut change, header)?;
     drop(change);
+    context.notify(('t', "xsetid"), key);
     context.reply.ok();
     Ok(Flow::Done)
 }

@@ -108,6 +108,8 @@ pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         clear(&mut change, name);
     }
     change.put_encoded(&name::group(name), Group::new(start, entries_read).encode());
+    drop(change);
+    context.notify(('t', "xgroup-create"), key);
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -127,6 +129,7 @@ pub(super) fn setid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let group = moved(&mut change, (name, &group), start, entries_read);
     change.put_encoded(&name::group(name), group.encode());
     drop(change);
+    context.notify(('t', "xgroup-setid"), key);
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -138,6 +141,7 @@ pub(super) fn destroy(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     clear(&mut change, name);
     change.remove(&name::group(name));
     drop(change);
+    context.notify_if(exists, ('t', "xgroup-destroy"), key);
     context.reply.integer(exists.into());
     Ok(Flow::Done)
 }
@@ -154,6 +158,7 @@ pub(super) fn create_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
         touch(&mut change, (name, consumer), now_ms, false);
     }
     drop(change);
+    context.notify_if(is_new, ('t', "xgroup-createconsumer"), key);
     context.reply.integer(is_new.into());
     Ok(Flow::Done)
 }
@@ -172,6 +177,7 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     change.remove(&name::consumer(name, consumer));
     group.close(&mut change);
     drop(change);
+    context.notify(('t', "xgroup-delconsumer"), key);
     context.reply.integer(own.len() as i64);
     Ok(Flow::Done)
 }

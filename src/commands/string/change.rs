@@ -24,6 +24,7 @@ pub(super) fn append(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let before = length(context, key)?;
     let end = string::end(before, suffix.len(), context.longest_string()).map_err(text)?;
     context.keys.put_part(key, before, suffix)?;
+    context.notify(('$', "append"), key);
     context.reply.integer(end as i64);
     Ok(Flow::Done)
 }
@@ -42,6 +43,7 @@ pub(super) fn setrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else {
         let end = string::end(at, part.len(), context.longest_string()).map_err(text)?;
         context.keys.put_part(key, at, part)?;
+        context.notify(('$', "setrange"), key);
         before.max(end)
     };
     context.reply.integer(after as i64);
@@ -51,6 +53,7 @@ pub(super) fn setrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 fn add(context: &mut Context<'_>, key: &[u8], by: i64) -> Outcome {
     let add = |value: &[u8]| string::increment(value, by).map_err(text);
     let sum = context.keys.increment(key, add)?;
+    context.notify(('$', "incrby"), key);
     context.reply.integer(sum);
     Ok(Flow::Done)
 }
@@ -84,6 +87,7 @@ pub(super) fn incrbyfloat(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         float::increment_by_float(shown.map_or(b"0", |shown| shown.value), by).map_err(text)?
     };
     context.keys.set(key, &sum, Deadline::Keep)?;
+    context.notify(('$', "incrbyfloat"), key);
     context.reply.bulk(&sum);
     Ok(Flow::Done)
 }

@@ -3,6 +3,7 @@
 use super::expiry::{Until, until};
 use crate::commands::args::Args;
 use crate::commands::collection::looked_up;
+use crate::commands::notifications::{EXPIRE, PERSIST};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Deadline;
 use crate::resp::Argv;
@@ -59,7 +60,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (key, value) = (args.bytes()?, args.bytes()?);
     if args.is_done() {
-        context.keys.set(key, value, Deadline::Unset)?;
+        put(context, key, value, Deadline::Unset)?;
         context.reply.ok();
         return Ok(Flow::Done);
     }
@@ -112,6 +113,7 @@ pub(super) fn delifeq(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 /// A deadline that has passed deletes, as in Redis.
+#[inline]
 pub(super) fn put(
     context: &mut Context<'_>,
     key: &[u8],
@@ -124,6 +126,7 @@ pub(super) fn put(
         }
         deadline => context.keys.set(key, value, deadline)?,
     }
+    context.notify_set(key, matches!(deadline, Deadline::Keep));
     Ok(())
 }
 
@@ -131,7 +134,7 @@ fn set_expiring(context: &mut Context<'_>, argv: Argv<'_>, unit: Until, name: &s
     let mut args = Args::new(argv, 1);
     let (key, amount, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
     let at = until(unit, amount, context.keys.now, name)?;
-    context.keys.set(key, value, Deadline::At(at))?;
+    put(context, key, value, Deadline::At(at))?;
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -150,7 +153,7 @@ pub(super) fn setnx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.keys.check(key)?;
     let set = !context.keys.exists(key)?;
     if set {
-        context.keys.set(key, value, Deadline::Unset)?;
+        put(context, key, value, Deadline::Unset)?;
     }
     context.reply.integer(i64::from(set));
     Ok(Flow::Done)
@@ -163,7 +166,7 @@ pub(super) fn getset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         Some(shown) => context.reply.bulk(shown.value),
         None => context.reply.null(),
     }
-    context.keys.set(key, value, Deadline::Unset)?;
+    put(context, key, value, Deadline::Unset)?;
     Ok(Flow::Done)
 }
 
@@ -217,9 +220,11 @@ pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         Some(at) => {
             context.keys.set_expiry(key, Some(at))?;
+            context.notify(EXPIRE, key);
         }
         None if persist && had_deadline => {
             context.keys.set_expiry(key, None)?;
+            context.notify(PERSIST, key);
         }
         None => {}
     }

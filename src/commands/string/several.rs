@@ -9,7 +9,7 @@ use crate::resp::Argv;
 fn set_all(context: &mut Context<'_>, argv: Argv<'_>) -> Result<(), CommandError> {
     let mut arguments = argv.from(1).iter();
     while let (Some(key), Some(value)) = (arguments.next(), arguments.next()) {
-        context.keys.set(key, value, Deadline::Unset)?;
+        put(context, key, value, Deadline::Unset)?;
     }
     Ok(())
 }

@@ -176,7 +176,8 @@ pub(in crate::commands) fn put_all(
         };
     }
     drop(change);
-    context.session.only_rewrote = !is_changed;
+    let event = if options.increment { "zincr" } else { "zadd" };
+    context.notify_if(is_changed, ('z', event), key);
     // Without an existing member, the write may have deleted an expired key.
     if has_same && !is_changed {
         context.keys.changed_nothing(key, before);
@@ -191,12 +192,14 @@ pub(in crate::commands) fn put_all(
 
 pub(super) fn zrem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    let mut change = context.keys.change(args.bytes()?, Kind::SortedSet)?;
+    let key = args.bytes()?;
+    let mut change = context.keys.change(key, Kind::SortedSet)?;
     let mut removed = 0;
     while !args.is_done() {
         removed += i64::from(change.remove(args.bytes()?).is_some());
     }
     drop(change);
+    context.notify_if(removed > 0, ('z', "zrem"), key);
     context.reply.integer(removed);
     Ok(Flow::Done)
 }

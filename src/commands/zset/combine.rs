@@ -259,13 +259,13 @@ fn combine_and_store(
     context: &mut Context<'_>,
     argv: Argv<'_>,
     operation: Operation,
-    name: &str,
+    name: &'static str,
 ) -> Outcome {
     let mut args = Args::new(argv, 1);
     let destination = args.bytes()?;
     let query = Query::read(context, &mut args, operation, name, true)?;
     let found = query.run(&mut context.keys)?;
-    store(context, destination, &found)
+    store(context, destination, &found, name)
 }
 
 pub(super) fn zunion(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

@@ -87,7 +87,14 @@ fn pop(
         End::Greatest => len - 1 - passed,
     });
     let popped = ranks.filter_map(|rank| change.remove_scored_member(rank));
-    Ok(popped.collect())
+    let popped: Popped = popped.collect();
+    drop(change);
+    let event = match end {
+        End::Least => "zpopmin",
+        End::Greatest => "zpopmax",
+    };
+    context.notify_if(!popped.is_empty(), ('z', event), key);
+    Ok(popped)
 }
 
 /// `numkeys key [key ...] MIN|MAX [COUNT count]`, of ZMPOP.

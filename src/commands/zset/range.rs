@@ -292,7 +292,7 @@ pub(super) fn zrangestore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         }
         None => Vec::new(),
     };
-    store(context, destination, &found)
+    store(context, destination, &found, "zrangestore")
 }
 
 /// Puts members in the place of whatever a key held, and answers how many they are.
@@ -300,6 +300,7 @@ pub(in crate::commands) fn store(
     context: &mut Context<'_>,
     destination: &[u8],
     members: &[(Box<[u8]>, f64)],
+    event: &'static str,
 ) -> Outcome {
     context.keys.delete(destination)?;
     let mut change = context.keys.change(destination, Kind::SortedSet)?;
@@ -307,6 +308,7 @@ pub(in crate::commands) fn store(
         change.put_score(member, *score);
     }
     drop(change);
+    context.notify_if(!members.is_empty(), ('z', event), destination);
     context.reply.integer(members.len() as i64);
     Ok(Flow::Done)
 }
@@ -329,7 +331,7 @@ pub(super) fn zlexcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     count(context, argv, By::Lex)
 }
 
-fn remove(context: &mut Context<'_>, argv: Argv<'_>, by: By) -> Outcome {
+fn remove(context: &mut Context<'_>, argv: Argv<'_>, by: By, event: &'static str) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
     let interval = Interval::read(by, args.bytes()?, args.bytes()?)?;
@@ -337,18 +339,19 @@ fn remove(context: &mut Context<'_>, argv: Argv<'_>, by: By) -> Outcome {
     let ranks = interval.ranks(change.sorted_set());
     let removed = change.remove_scored(ranks);
     drop(change);
+    context.notify_if(removed > 0, ('z', event), key);
     context.reply.integer(removed as i64);
     Ok(Flow::Done)
 }
 
 pub(super) fn zremrangebyrank(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    remove(context, argv, By::Rank)
+    remove(context, argv, By::Rank, "zremrangebyrank")
 }
 
 pub(super) fn zremrangebyscore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    remove(context, argv, By::Score)
+    remove(context, argv, By::Score, "zremrangebyscore")
 }
 
 pub(super) fn zremrangebylex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    remove(context, argv, By::Lex)
+    remove(context, argv, By::Lex, "zremrangebylex")
 }

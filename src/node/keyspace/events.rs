@@ -33,6 +33,17 @@ pub(crate) struct Event {
     pub(crate) key: Box<[u8]>,
 }
 
+impl Event {
+    #[cold]
+    pub(crate) fn new(kind: EventKind, database: Database, key: &[u8]) -> Self {
+        Self {
+            kind,
+            database,
+            key: key.into(),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     /// Zero while no kind of channel is chosen.
@@ -64,12 +75,7 @@ impl Events {
             let (events, bytes) = &mut *self.queue.lock();
             *bytes += size_of::<Event>() + key.len();
             if *bytes <= QUEUED_BYTES_MAX {
-                let key = key.into();
-                events.push(Event {
-                    kind,
-                    database,
-                    key,
-                });
+                events.push(Event::new(kind, database, key));
             }
         }
     }

@@ -10,6 +10,7 @@ use super::barrier::Groups;
 use crate::env::rng::Sampler;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::blocked::Waiter;
+use crate::node::keyspace::events::Event;
 use crate::node::keyspace::large_values::{Ahead, LeftOut};
 use crate::node::keyspace::write::patch::{LONG_BYTES, Parts, Patched};
 use crate::node::replication::outbox::{Fanout, Named};
@@ -80,6 +81,8 @@ pub struct Stage {
     /// PUBLISH as the command at hand has run it on this node: EXEC and scripts run on one, and the others are
     /// to be told.
     pub published: Vec<OwnedArgv>,
+    /// The events that the running command has emitted. `None`: notifications are off.
+    pub(crate) events: Option<Vec<Event>>,
     /// The changed keys, for client-side caching.
     pub(crate) notices: Notices,
     /// A script is running. SORT then orders a set, as in Redis.
@@ -119,6 +122,7 @@ impl Stage {
             is_full: false,
             invited: Vec::new(),
             published: Vec::new(),
+            events: None,
             notices: Notices::default(),
             is_in_script: false,
             packed: Vec::new(),
