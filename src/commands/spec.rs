@@ -299,6 +299,18 @@ pub enum KeySpec {
     All,
 }
 
+impl KeySpec {
+    /// A single key at this position.
+    pub(crate) const fn one(position: u8, usage: &'static [&'static str]) -> Self {
+        Self::Range {
+            first: position,
+            last: position as i8,
+            step: 1,
+            usage,
+        }
+    }
+}
+
 /// What the cluster does for a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Semantics {

@@ -27,18 +27,8 @@ const LOCAL: CommandSpec = CommandSpec {
     ..READ
 };
 
-const ONE_READ: KeySpec = KeySpec::Range {
-    first: 1,
-    last: 1,
-    step: 1,
-    usage: &["RO", "access"],
-};
-const ONE_WRITE: KeySpec = KeySpec::Range {
-    first: 1,
-    last: 1,
-    step: 1,
-    usage: &["RW", "access", "update"],
-};
+const ONE_READ: KeySpec = KeySpec::one(1, &["RO", "access"]);
+const ONE_WRITE: KeySpec = KeySpec::one(1, &["RW", "access", "update"]);
 
 const READS: Arg = Arg::one_of(
     "reads",

@@ -77,12 +77,7 @@ const fn shown(args: &'static [Arg]) -> &'static [Arg] {
 const SHOWN: CommandSpec = CommandSpec {
     group: Group::Geo,
     flags: &[Flag::Readonly],
-    keys: KeySpec::Range {
-        first: 1,
-        last: 1,
-        step: 1,
-        usage: &["RO", "access"],
-    },
+    keys: KeySpec::one(1, &["RO", "access"]),
     acl: &[Acl::Geo],
     complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
     semantics: Semantics::QuorumRead,

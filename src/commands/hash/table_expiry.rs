@@ -26,21 +26,12 @@ const CONDITION: Arg = Arg::one_of(
 )
 .maybe();
 
-const fn key(usage: &'static [&'static str]) -> KeySpec {
-    KeySpec::Range {
-        first: 1,
-        last: 1,
-        step: 1,
-        usage,
-    }
-}
-
 const WRITE: CommandSpec = CommandSpec {
     group: Group::Hash,
     since: "7.4.0",
     arity: -6,
     flags: &[Flag::Write, Flag::Fast],
-    keys: key(&["RW", "update"]),
+    keys: KeySpec::one(1, &["RW", "update"]),
     cells: Cells::Own(first_cold),
     acl: &[Acl::Hash],
     complexity: "O(N) where N is the number of specified fields",
@@ -51,7 +42,7 @@ const WRITE: CommandSpec = CommandSpec {
 const READ: CommandSpec = CommandSpec {
     arity: -5,
     flags: &[Flag::Readonly, Flag::Fast],
-    keys: key(&["RO", "access"]),
+    keys: KeySpec::one(1, &["RO", "access"]),
     cells: Cells::at(Kind::Hash, 4, -1, 1),
     args: &[KEY, FIELDS],
     semantics: Semantics::QuorumRead,
@@ -127,7 +118,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "hgetex",
         since: "8.0.0",
         arity: -5,
-        keys: key(&["RW", "access", "update"]),
+        keys: KeySpec::one(1, &["RW", "access", "update"]),
         summary: "Returns the values of hash fields, and may set or remove their TTL.",
         args: &[
             KEY,
@@ -182,7 +173,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "hgetdel",
         since: "8.0.0",
         arity: -5,
-        keys: key(&["RW", "access", "delete"]),
+        keys: KeySpec::one(1, &["RW", "access", "delete"]),
         cells: READ.cells,
         summary: "Returns the values of hash fields, and deletes the fields.",
         args: &[KEY, FIELDS],

@@ -10,12 +10,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         since: "2.8.9",
         arity: -2,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
-        keys: KeySpec::Range {
-            first: 1,
-            last: 1,
-            step: 1,
-            usage: &["RW", "insert"],
-        },
+        keys: KeySpec::one(1, &["RW", "insert"]),
         acl: &[Acl::HyperLogLog],
         summary: "Adds elements to a HyperLogLog.",
         complexity: "O(1) to add every element.",

@@ -18,19 +18,9 @@ const CHANGES: &[Flag] = &[Flag::Admin, Flag::Noscript];
 /// It waits for a page, which a transaction cannot.
 const CHANGES_NOTHING: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
 
-const ONE_WRITE: KeySpec = KeySpec::Range {
-    first: 2,
-    last: 2,
-    step: 1,
-    usage: &["RW", "update"],
-};
+const ONE_WRITE: KeySpec = KeySpec::one(2, &["RW", "update"]);
 
-const ONE_KEY: KeySpec = KeySpec::Range {
-    first: 2,
-    last: 2,
-    step: 1,
-    usage: &["RO", "access"],
-};
+const ONE_KEY: KeySpec = KeySpec::one(2, &["RO", "access"]);
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {

@@ -221,12 +221,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 since: "4.0.0",
                 arity: -3,
                 flags: &[Flag::Readonly],
-                keys: KeySpec::Range {
-                    first: 2,
-                    last: 2,
-                    step: 1,
-                    usage: &["RO"],
-                },
+                keys: KeySpec::one(2, &["RO"]),
                 summary: "Estimates a key's memory use.",
                 complexity: "O(N), N samples",
                 args: &[

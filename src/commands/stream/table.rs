@@ -41,22 +41,12 @@ const BLOCKS: &str = "`~` removes entries in blocks of 100, whatever their size.
 
 pub(super) const VARIES: &[&str] = &["nondeterministic_output"];
 
-/// One key, at this position.
-pub(super) const fn key_at(position: u8, usage: &'static [&'static str]) -> KeySpec {
-    KeySpec::Range {
-        first: position,
-        last: position as i8,
-        step: 1,
-        usage,
-    }
-}
-
 /// What the commands that only read share.
 pub(super) const READ: CommandSpec = CommandSpec {
     group: Group::Stream,
     since: "5.0.0",
     flags: &[Flag::Readonly],
-    keys: key_at(1, &["RO", "access"]),
+    keys: KeySpec::one(1, &["RO", "access"]),
     cells: Cells::Reach(reach_of_state),
     acl: &[Acl::Stream],
     semantics: Semantics::QuorumRead,
@@ -66,7 +56,7 @@ pub(super) const READ: CommandSpec = CommandSpec {
 /// What the commands that write share.
 pub(super) const WRITE: CommandSpec = CommandSpec {
     flags: &[Flag::Write, Flag::Fast],
-    keys: key_at(1, &["RW", "update"]),
+    keys: KeySpec::one(1, &["RW", "update"]),
     semantics: Semantics::ReadModifyWrite,
     ..READ
 };
@@ -95,7 +85,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xdel",
         arity: -3,
-        keys: key_at(1, &["RW", "delete"]),
+        keys: KeySpec::one(1, &["RW", "delete"]),
         cells: Cells::Reach(add::reach_of_xdel),
         summary: "Removes entries from a stream, and returns how many there were.",
         complexity: "O(log(N)) for each ID.",
@@ -107,7 +97,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "xlen",
         arity: 2,
         flags: &[Flag::Readonly, Flag::Fast],
-        keys: key_at(1, &["RO"]),
+        keys: KeySpec::one(1, &["RO"]),
         summary: "Returns the number of entries in a stream.",
         args: &[KEY],
         traits: &[Trait::LooksUp],
@@ -177,7 +167,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "xtrim",
         arity: -4,
         flags: &[Flag::Write],
-        keys: key_at(1, &["RW", "delete"]),
+        keys: KeySpec::one(1, &["RW", "delete"]),
         cells: Cells::Reach(add::reach_of_xtrim),
         summary: "Removes the oldest entries of a stream, and returns how many.",
         complexity: "O(log(N)) for each entry that is removed.",

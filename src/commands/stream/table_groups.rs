@@ -1,6 +1,6 @@
 //! Streams: the table of the commands on consumer groups, and of XINFO.
 
-use super::table::{BLOCK, COUNT, END, ID, KEY, READ, START, STREAMS, VARIES, WRITE, key_at};
+use super::table::{BLOCK, COUNT, END, ID, KEY, READ, START, STREAMS, VARIES, WRITE};
 use super::{claim, group, info, pending, read};
 use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics, Trait};
 
@@ -45,13 +45,13 @@ const HELP: CommandSpec = CommandSpec {
 
 const CREATE: CommandSpec = CommandSpec {
     flags: &[Flag::Write, Flag::Denyoom],
-    keys: key_at(2, &["RW", "insert"]),
+    keys: KeySpec::one(2, &["RW", "insert"]),
     ..WRITE
 };
 
 const REMOVE: CommandSpec = CommandSpec {
     flags: &[Flag::Write],
-    keys: key_at(2, &["RW", "delete"]),
+    keys: KeySpec::one(2, &["RW", "delete"]),
     complexity: ALL_PENDING,
     ..WRITE
 };
@@ -103,7 +103,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "setid",
         arity: -5,
-        keys: key_at(2, &["RW", "update"]),
+        keys: KeySpec::one(2, &["RW", "update"]),
         summary: "Sets the last delivered ID of a group.",
         args: &[KEY, GROUP, POSITION, ENTRIES_READ],
         run: group::setid,
@@ -112,7 +112,7 @@ const XGROUP: &[CommandSpec] = &[
 ];
 
 const INFO: CommandSpec = CommandSpec {
-    keys: key_at(2, &["RO", "access"]),
+    keys: KeySpec::one(2, &["RO", "access"]),
     complexity: ALL_PENDING,
     ..READ
 };
@@ -174,7 +174,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         name: "xautoclaim",
         since: "6.2.0",
         arity: -6,
-        keys: key_at(1, &["RW", "delete"]),
+        keys: KeySpec::one(1, &["RW", "delete"]),
         cells: Cells::Reach(claim::reach_of_xautoclaim),
         summary: "Scans a group's pending entries, and gives the idle ones to a consumer.",
         complexity: "O(M*log(N)) where M is the count.",
