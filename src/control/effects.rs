@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use super::{Control, gossip_bytes, links, state_file};
 use crate::membership::{
     Change, DRAINED_PREFIX, DetectorEffect, DetectorInput, Effect as GossipEffect,
-    Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput, Message, REFUSES_PREFIX,
-    Status, View as LifecycleView, drained, held_up,
+    Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput, Message, Namespace,
+    REFUSES_PREFIX, Status, View as LifecycleView, drained, held_up,
 };
 use crate::node::control::rebalance::Held;
 use crate::peer::FrameKind;
@@ -48,7 +48,7 @@ impl Control {
         if effects.iter().any(persists) {
             self.persist();
         }
-        let (mut members, mut facts, mut seats) = (false, false, false);
+        let (mut members, mut changed, mut seats) = (false, BTreeSet::new(), false);
         for effect in effects {
             match effect {
                 GossipEffect::LivedSince(_) | GossipEffect::Persist(_) => {}
@@ -70,7 +70,8 @@ impl Control {
                         name.starts_with(DRAINED_PREFIX) || name.starts_with(REFUSES_PREFIX)
                     };
                     seats |= names.iter().any(of_seats);
-                    facts |= !names.iter().all(progress);
+                    let shared = names.iter().filter(|name| !progress(name));
+                    changed.extend(shared.map(|name| Namespace::of(name)));
                 }
                 GossipEffect::LayoutChanged(_) => self.look = true,
                 GossipEffect::LayoutDisputed { kept, lost } => {
@@ -95,8 +96,9 @@ impl Control {
                 }
             }
         }
+        let facts = !changed.is_empty();
         if facts {
-            self.learn();
+            self.learn(changed);
         }
         if members {
             self.look = true;

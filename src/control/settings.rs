@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Control;
 use crate::commands::acl;
-use crate::membership::{Change, Input, Key, LifecycleInput};
+use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::settings::Said;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
@@ -24,7 +24,7 @@ impl Control {
             .iter()
             .any(|(name, _)| is_shared(name))
         {
-            self.learn();
+            self.learn(Namespace::ALL);
         } else if begins {
             self.say_facts(self.node.first_facts());
         }
@@ -52,15 +52,22 @@ impl Control {
         }));
     }
 
-    /// Takes on the facts as they are now.
-    pub(super) fn learn(&mut self) {
+    /// Applies the facts of the namespaces that have changed.
+    pub(super) fn learn(&mut self, changed: impl IntoIterator<Item = Namespace>) {
         let state = self.gossip.state();
         let facts = state.fingerprints().iter();
         let facts = facts.filter(|(key, _)| matches!(key, Key::Fact(name) if is_shared(name)));
         let summary = facts.fold(0, |sum, (_, fingerprint)| sum ^ fingerprint);
-        self.node.edit_users(acl::catalog()).learn(state.facts());
-        self.node.functions.learn(state.facts());
-        self.node.learn(state.facts(), summary);
+        for namespace in changed {
+            match namespace {
+                Namespace::Users => self.node.edit_users(acl::catalog()).learn(state.facts()),
+                Namespace::Functions => self.node.functions.learn(state.facts()),
+                Namespace::Policies | Namespace::Settings => {
+                    self.node.learn(state.facts(), summary);
+                }
+            }
+        }
+        self.node.facts.set_summary(summary);
         let auto_join = self.node.config.load().cluster.auto_join;
         if std::mem::replace(&mut self.auto_join, auto_join) != auto_join {
             self.live(LifecycleInput::AutoJoinSet(auto_join));

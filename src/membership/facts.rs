@@ -14,29 +14,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::member::MAX_MEMBERS;
+use super::namespace::Namespace;
 use super::state::Outcome;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, NodeId};
 
 /// Policies that a cluster can ever have, those that were deleted included. Whoever says one more is told so there.
-pub const MAX_POLICIES: usize = 4096;
+pub const MAX_POLICIES: usize = Namespace::Policies.spec().limit;
 
 /// What is said of one member: its progress, that it is drained, read-only or impaired, and three staged changes.
 const MEMBER_FACTS: usize = 7;
 
-/// User records: one for each user and each node that has changed it, including deleted users.
-pub(crate) const MAX_USER_FACTS: usize = 16_384;
-
-/// Records of function libraries, including deleted ones.
-pub(crate) const MAX_FUNCTION_FACTS: usize = 2_048;
-
-/// Settings, and policies that several nodes say at once.
-const OTHER_FACTS: usize = 1024;
-
 /// Facts of a cluster, deleted ones included: room for all that may be said. A node whose progress others did not take in
 /// would be waited for without end.
-pub const MAX_FACTS: usize =
-    MAX_POLICIES + MAX_USER_FACTS + MAX_FUNCTION_FACTS + MEMBER_FACTS * MAX_MEMBERS + OTHER_FACTS;
+pub const MAX_FACTS: usize = Namespace::room(&Namespace::ALL) + MEMBER_FACTS * MAX_MEMBERS;
 
 /// Bytes of a fact's name: `policy/` and a prefix that somebody types.
 pub const MAX_NAME_BYTES: usize = 1024;

@@ -28,6 +28,7 @@ mod health;
 mod lifecycle;
 mod member;
 mod message;
+mod namespace;
 mod persist;
 mod round_trip;
 pub(crate) mod staged;
@@ -43,7 +44,6 @@ pub use facts::{
     Fact, Facts, LAYOUTS_KEPT, Layout, Layouts, MAX_FACTS, MAX_LAYOUT_BYTES, MAX_NAME_BYTES,
     MAX_POLICIES, MAX_VALUE_BYTES,
 };
-pub(crate) use facts::{MAX_FUNCTION_FACTS, MAX_USER_FACTS};
 pub use gossip::{Change, Effect, Gossip, Input, MAX_SEEDS, ROUND_MS, Reason, Start};
 pub(crate) use health::{Health, Impairment, Report, impaired, impaired_fact};
 pub use lifecycle::{
@@ -54,6 +54,7 @@ pub use member::{
     MAX_LATER_BYTES, MAX_MEMBERS, MAX_TEXT_BYTES, MemberEntry, Members, Status, default_name,
 };
 pub use message::{FORMAT, JoinAnswer, MAX_MESSAGE_BYTES, Message, Refusal};
+pub(crate) use namespace::Namespace;
 pub use persist::Persisted;
 pub(crate) use round_trip::{LinkTiming, RoundTrips};
 pub use staged::{

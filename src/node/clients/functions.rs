@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use sha1::{Digest, Sha1};
 
 use super::script_cache::Name;
-use crate::membership::{Capability, Fact, Facts, MAX_FUNCTION_FACTS, MAX_VALUE_BYTES};
+use crate::membership::{Fact, Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
 use crate::node::control::settings::Said;
 use crate::version::wire::{Reader, put_varint};
@@ -117,7 +117,7 @@ impl Functions {
                 continue;
             }
             if library.is_some() {
-                node.view.load().require(Capability::Functions)?;
+                node.require_namespace(Namespace::Functions)?;
             }
             let mut facts = facts_of(name, library.map(|it| &**it))?;
             let unused = (facts.len()..).map(|number| part_name(name, number));
@@ -127,7 +127,7 @@ impl Functions {
         }
         // The other half is for nodes that load libraries at the same time.
         let (most, new) = (
-            MAX_FUNCTION_FACTS / 2,
+            Namespace::Functions.spec().limit / 2,
             said.iter()
                 .filter(|(fact, _)| !state.facts.contains(fact))
                 .count(),
@@ -150,7 +150,7 @@ impl Functions {
         let (state, mut has_changed) = (&mut *self.state.lock(), false);
         for (fact_name, fact) in facts
             .iter()
-            .filter(|(name, _)| name.starts_with(b"function"))
+            .filter(|(name, _)| Namespace::of(name) == Namespace::Functions)
         {
             state.facts.insert(fact_name.clone());
             let text = String::from_utf8_lossy(fact_name);

@@ -18,16 +18,16 @@ use parking_lot::{Mutex, MutexGuard};
 use super::denial_log::DenialLog;
 use crate::acl::{Catalog, DEFAULT, History, User, Version};
 use crate::env::Clock;
-use crate::membership::{Capability, Facts, MAX_USER_FACTS, MAX_VALUE_BYTES};
+use crate::membership::{Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
 use crate::session::{Account, ClientKind, Denials};
 use crate::types::NodeId;
 
 /// The names of the facts that hold users begin with this.
-pub(crate) const PREFIX: &str = "user/";
+pub(crate) const PREFIX: &str = Namespace::Users.spec().prefix;
 
 /// New users may take half of the facts. The rest is for changing and deleting them from other nodes.
-const FACTS_FOR_NEW_USERS: usize = MAX_USER_FACTS / 2;
+const FACTS_FOR_NEW_USERS: usize = Namespace::Users.spec().limit / 2;
 
 /// The cache of forwarded rules is emptied at this size.
 const FORWARDED_MAX: usize = 1_024;
@@ -213,12 +213,12 @@ impl UserEdit<'_> {
             // An existing user can always be restricted or deleted, even while an older node is a member.
             let is_new = history.incarnation().is_none();
             if is_new {
-                node.view.load().require(Capability::Users)?;
+                node.require_namespace(Namespace::Users)?;
             }
             let most = if is_new {
                 FACTS_FOR_NEW_USERS
             } else {
-                MAX_USER_FACTS
+                Namespace::Users.spec().limit
             };
             if history.of(node.id).is_none() {
                 facts += 1;

@@ -22,12 +22,12 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
-use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES};
+use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
 
-const POLICY: &[u8] = b"policy/";
+const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
 /// Bytes of a prefix: with what stands before it, it is the name of a fact.
 const PREFIX_BYTES_MAX: usize = MAX_NAME_BYTES - POLICY.len();
@@ -134,6 +134,10 @@ impl Facts {
         self.summary.load(Ordering::Acquire)
     }
 
+    pub(crate) fn set_summary(&self, summary: u64) {
+        self.summary.store(summary, Ordering::Release);
+    }
+
     /// The number of staged changes of members.
     pub(crate) fn staged(&self) -> u64 {
         self.staged.load(Ordering::Relaxed)
@@ -153,6 +157,12 @@ fn policy_fact(prefix: &[u8], text: String) -> Said {
 }
 
 impl Node {
+    /// Checks that every member supports a namespace. The error is the reply to the client.
+    pub(crate) fn require_namespace(&self, namespace: Namespace) -> Result<(), String> {
+        let capability = namespace.spec().capability;
+        capability.map_or(Ok(()), |it| self.view.load().require(it))
+    }
+
     /// Tells the cluster what has changed from one configuration to the next.
     pub fn say_settings(&self, before: &Config, now: &Config) -> Option<u64> {
         let changed = shared().filter(|setting| setting.get(before) != setting.get(now));
@@ -248,7 +258,7 @@ impl Node {
             }
         }
         drop(one_at_a_time);
-        self.facts.summary.store(summary, Ordering::Release);
+        self.facts.set_summary(summary);
     }
 }
 

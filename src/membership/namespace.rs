@@ -1,0 +1,57 @@
+//! The table of namespaces in the gossiped map: settings, policies, users and functions.
+//!
+//! Each has its own merge rule, in a higher layer. `Control::learn` runs it when a fact of that namespace changes.
+
+use super::Capability;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Namespace {
+    Users,
+    Functions,
+    Policies,
+    Settings,
+}
+
+pub(crate) struct NamespaceSpec {
+    /// The start of each fact's name.
+    pub(crate) prefix: &'static str,
+    /// The number of facts that the map has room for, including deleted ones.
+    pub(crate) limit: usize,
+    /// What every member must support before a client can add an entry.
+    pub(crate) capability: Option<Capability>,
+}
+
+impl Namespace {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Users, Self::Functions, Self::Policies, Self::Settings];
+
+    pub(crate) const fn spec(self) -> NamespaceSpec {
+        let (prefix, limit, capability) = match self {
+            // One fact for each user and each node that has changed it.
+            Self::Users => ("user/", 16_384, Some(Capability::Users)),
+            // `function/` for the head of a library, and `function-part/` for the rest.
+            Self::Functions => ("function", 2_048, Some(Capability::Functions)),
+            Self::Policies => ("policy/", 4_096, None),
+            // All other names. The limit leaves room for policies that several nodes add at once.
+            Self::Settings => ("", 1_024, None),
+        };
+        NamespaceSpec {
+            prefix,
+            limit,
+            capability,
+        }
+    }
+
+    pub(crate) fn of(name: &[u8]) -> Self {
+        let holds = |it: &Self| name.starts_with(it.spec().prefix.as_bytes());
+        Self::ALL.into_iter().find(holds).unwrap_or(Self::Settings)
+    }
+
+    /// The sum of these namespaces' limits.
+    pub(super) const fn room(all: &[Self]) -> usize {
+        match all {
+            [] => 0,
+            [first, rest @ ..] => first.spec().limit + Self::room(rest),
+        }
+    }
+}
