@@ -1,6 +1,7 @@
 //! Checks of the source tree: which modules may import which, what pure code may not use, and whether the documents
 //! are current. Each failure names the rule and how to meet it.
 
+mod command_names;
 mod generated;
 mod links;
 mod released_paths;
