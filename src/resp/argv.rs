@@ -173,6 +173,33 @@ impl ArgvBuilder {
     }
 }
 
+/// Encodes a request.
+pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
+    request_of(words.iter())
+}
+
+/// Encodes a request from words of any type.
+pub(crate) fn request_of(words: impl ExactSizeIterator<Item: AsRef<[u8]>>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(64);
+    append_request(&mut out, words);
+    out
+}
+
+/// Appends an encoded request.
+pub(crate) fn append_request(out: &mut Vec<u8>, words: impl ExactSizeIterator<Item: AsRef<[u8]>>) {
+    fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
+        out.push(kind);
+        out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+        out.extend_from_slice(b"\r\n");
+    }
+    header(out, b'*', words.len());
+    for word in words {
+        header(out, b'$', word.as_ref().len());
+        out.extend_from_slice(word.as_ref());
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
 /// Methods with which a browser or a scanner opens an HTTP/1 request.
 const HTTP_METHODS: [&[u8]; 9] = [
     b"CONNECT", b"DELETE", b"GET", b"HEAD", b"OPTIONS", b"PATCH", b"POST", b"PUT", b"TRACE",

@@ -12,9 +12,10 @@ mod limits;
 pub mod number;
 mod reply;
 mod request;
+mod value;
 
-pub(crate) use argv::ArgvBuilder;
 pub use argv::{Argv, OwnedArgv, looks_like_http};
+pub(crate) use argv::{ArgvBuilder, append_request, request, request_of};
 pub use decimal::{Decimal, format_human, parse_long_double};
 pub use extent::{line_number, reply_length, split_line};
 pub(crate) use inline::split_words;
@@ -25,6 +26,7 @@ pub use limits::{
 pub use reply::Reply;
 pub(crate) use reply::UNMEASURED_BYTES;
 pub use request::{Progress, Request, RequestReader};
+pub(crate) use value::{ErrorCode, Value};
 
 /// The version of the protocol that a connection has chosen with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

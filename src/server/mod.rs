@@ -1,7 +1,8 @@
 //! The network server: client connections and the socket loops of peer links.
 //!
 //! - `startup`, `listener`, `simulated`: start a node and accept clients.
-//! - `connection`: client connections.
+//! - `connection`, `socket`, `pipeline`: a client connection, its I/O and its requests.
+//! - `multi_node`, `subrequests`: commands that are made of other requests.
 //! - `peers`, `forwarded`: peer links and the commands that peers forward.
 //! - `retry`, `suspend`: the waits that both kinds of command share.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
@@ -15,11 +16,15 @@ mod forwarded;
 mod housekeeping;
 mod idle_clients;
 pub(crate) mod listener;
+mod multi_node;
 mod peers;
+mod pipeline;
 mod retry;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod socket;
 mod startup;
+mod subrequests;
 mod suspend;
 mod tracking;
 mod transaction;
@@ -44,8 +49,7 @@ fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
     Session::new(handle, open)
 }
 
-/// A connection has ended: nobody finds it any more. One may have had a million subscriptions: others have their turn
-/// in between.
+/// Unregisters a connection that has ended. Yields in between, because it may have a million subscriptions.
 async fn goodbye(node: &Node, session: &mut Session) {
     node.stop_tracking(session);
     while unsubscribe_some(node, session) {

@@ -18,7 +18,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(10);
 pub(super) type ColdKey = (Database, Box<[u8]>);
 
 /// Requests that have run, and whose replies may still depend on other nodes.
-pub(super) trait Pipeline {
+pub(super) trait Retryable {
     /// The replies that wait for other nodes.
     fn pending(&mut self) -> &mut Pass;
 
@@ -48,7 +48,7 @@ pub(super) trait Pipeline {
 /// Waits for other nodes, and retries. Afterwards the output holds every reply as it is to be sent.
 ///
 /// The caller has committed the writes of the first run.
-pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Pipeline, deadline: Instant) {
+pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadline: Instant) {
     let mut extended = None;
     while !pipeline.pending().is_empty() {
         let mut pass = std::mem::take(pipeline.pending());

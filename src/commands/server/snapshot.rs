@@ -1,5 +1,5 @@
 //! REPLCONF and SYNC, as `redis-cli --rdb` sends them. The connection writes the file
-//! (`server/connection/multi_node/snapshot.rs`).
+//! (`server/multi_node/snapshot.rs`).
 
 use crate::commands::acl::reads_all_keys;
 use crate::commands::args::Args;

@@ -3,7 +3,7 @@
 //!
 //! Which keys BY and GET name is known only when the elements are. On one node the command has every
 //! partition locked and sees all of them at one moment. Where they live on several nodes, or are not in
-//! the table, the connection reads them one by one (`server/connection/multi_node/sort.rs`), and sorts with the same
+//! the table, the connection reads them one by one (`server/multi_node/sort.rs`), and sorts with the same
 //! [`Sort`].
 
 mod budget;

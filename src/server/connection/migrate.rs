@@ -1,80 +1,72 @@
 //! Moves a client connection to another worker.
 //!
-//! Connections change workers between two batches: to where they are served best ([`crate::worker::pool`]),
-//! and to the worker that has time for a large request, as soon as a length says that the rest will be
-//! long, so that little of it has arrived. A connection also moves within a batch, before a script that may run for
-//! long.
+//! Between batches, a connection moves to the worker that [`crate::worker::pool`] chooses. It moves to the worker for
+//! large requests as soon as a length announces one. Within a batch, it moves before a script that may run for long.
 
 use tokio::sync::mpsc::error::SendError;
 
-use super::{Connection, Step};
+use super::{Connection, Pipeline, Session, Step, Worker};
 use crate::env::net;
 use crate::server::goodbye;
 use crate::session::Offer;
 use crate::worker::inbox::{Luggage, WorkerMessage};
 use crate::worker::pool::LARGE_REQUEST_BYTES;
 
+/// The number of the worker that is to serve this client from now on, if it is another.
+pub(super) fn destination(
+    worker: &Worker,
+    session: &Session,
+    pipeline: &Pipeline,
+) -> Option<usize> {
+    let (spread, here) = (&worker.spread, worker.number);
+    let queue = session.queue.as_ref();
+    let bytes = pipeline.next_bytes + queue.map_or(0, |queue| queue.bytes);
+    let to = spread.worker_for(session.handle.id, bytes);
+    let to = spread.or_substitute(to, &worker.node.keyspace.long_scripts);
+    // A connection with an incomplete request moves only to or from a dedicated worker.
+    let moves = pipeline.input.is_empty() || spread.is_large(to) || spread.is_special(here);
+    (to != here && moves).then_some(to)
+}
+
+/// Runs the client's requests, which may ask for a script worker.
+pub(super) fn run_movable(worker: &Worker, session: &mut Session, pipeline: &mut Pipeline) -> Step {
+    let (spread, here) = (&worker.spread, worker.number);
+    let running = &worker.node.keyspace.long_scripts;
+    let mut script_workers = spread.script_workers();
+    session.script_move.offer = if script_workers.contains(&here) {
+        Offer::Here
+    } else if script_workers.is_empty() || pipeline.next_bytes > LARGE_REQUEST_BYTES {
+        Offer::None
+    } else if script_workers.all(|number| running.occupies(number)) {
+        Offer::Occupied
+    } else {
+        Offer::Free
+    };
+    let step = pipeline.run(session);
+    session.script_move.offer = Offer::None;
+    step
+}
+
+/// The script worker that is to run the next request, if that has asked for one.
+pub(super) fn script_destination(worker: &Worker, session: &Session) -> Option<usize> {
+    let (spread, node) = (&worker.spread, &worker.node);
+    let is_wanted = session.script_move.is_wanted;
+    is_wanted.then(|| spread.next_script_worker(&node.keyspace.long_scripts))?
+}
+
 impl Connection {
-    /// The number of the worker that is to serve this client from now on, if it is another.
-    pub(super) fn destination(&self) -> Option<usize> {
-        let (spread, here) = (&self.worker.spread, self.worker.number);
-        let queue = self.session.queue.as_ref();
-        let bytes = self.next_bytes + queue.map_or(0, |queue| queue.bytes);
-        let worker = spread.worker_for(self.session.handle.id, bytes);
-        let worker = spread.or_substitute(worker, &self.worker.node.keyspace.long_scripts);
-        // Half a request is worth moving for the sake of its length alone.
-        let moves = self.input.is_empty() || spread.is_large(worker) || spread.is_special(here);
-        (worker != here && moves).then_some(worker)
-    }
-
-    /// [`Self::pass`] over the client's own requests, which may ask for a script worker.
-    pub(super) fn movable_pass(&mut self) -> Step {
-        let (spread, here) = (&self.worker.spread, self.worker.number);
-        let running = &self.worker.node.keyspace.long_scripts;
-        let mut script_workers = spread.script_workers();
-        self.session.script_move.offer = if script_workers.contains(&here) {
-            Offer::Here
-        } else if script_workers.is_empty() || self.next_bytes > LARGE_REQUEST_BYTES {
-            Offer::None
-        } else if script_workers.all(|number| running.occupies(number)) {
-            Offer::Occupied
-        } else {
-            Offer::Free
-        };
-        let step = self.pass();
-        self.session.script_move.offer = Offer::None;
-        step
-    }
-
-    /// The script worker that is to run the next request, if that has asked for one.
-    pub(super) fn script_destination(&self) -> Option<usize> {
-        let (spread, node) = (&self.worker.spread, &self.worker.node);
-        let is_wanted = self.session.script_move.is_wanted;
-        is_wanted.then(|| spread.next_script_worker(&node.keyspace.long_scripts))?
-    }
-
     pub(super) async fn move_to(self, worker: usize) {
-        let Self {
-            worker: here,
-            stream,
-            session,
-            reader,
-            request,
-            input,
-            ahead,
-            next_bytes,
-            ..
-        } = self;
+        let (here, stream) = (self.worker, self.socket.stream);
         let mut luggage = Box::new(Luggage {
-            session,
-            reader,
-            request,
-            input,
-            ahead,
-            next_bytes,
+            session: self.session,
+            reader: self.pipeline.reader,
+            request: self.pipeline.request,
+            input: self.pipeline.input,
+            ahead: self.socket.backlog,
+            next_bytes: self.pipeline.next_bytes,
         });
-        if let (Some(way), Ok(stream)) = (here.spread.to(worker), net::hand_over(stream)) {
-            match way.send(WorkerMessage::Client(stream, luggage)).await {
+        if let (Some(inbox), Ok(stream)) = (here.spread.to(worker), net::hand_over(stream)) {
+            match inbox.send(WorkerMessage::Client(stream, luggage)).await {
                 Err(SendError(WorkerMessage::Client(_, back))) => luggage = back,
                 _ => return,
             }

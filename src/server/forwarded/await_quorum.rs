@@ -9,7 +9,7 @@ use super::batch::Batch;
 use crate::commands::dispatch::Ended;
 use crate::replication::{Anew, NOT_SEAT_REPLY, Pass, Span, travel_ms};
 use crate::resp::Protocol;
-use crate::server::retry::{self, ColdKey, Pipeline, work_ms};
+use crate::server::retry::{self, ColdKey, Retryable, work_ms};
 
 impl Forwarded {
     /// Waits for the log and for other nodes; afterwards the output holds every reply as it is to be sent.
@@ -42,7 +42,7 @@ struct Running<'a> {
     batch: &'a mut Batch,
 }
 
-impl Pipeline for Running<'_> {
+impl Retryable for Running<'_> {
     fn pending(&mut self) -> &mut Pass {
         &mut self.batch.pass
     }

@@ -1,0 +1,227 @@
+//! Parses replies in RESP2 and RESP3, and classifies errors.
+
+use super::{Reply, split_line};
+
+/// The deepest nesting that the parser accepts.
+const DEPTH_MAX: usize = 32;
+
+/// A parsed reply.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Value {
+    Simple(String),
+    /// The text begins with the error's code.
+    Error(String),
+    Integer(i64),
+    Bulk(Vec<u8>),
+    /// The text of a RESP3 double, boolean or big number.
+    Other(String),
+    Null,
+    /// Also a RESP3 set or push.
+    Array(Vec<Self>),
+    Map(Vec<(Self, Self)>),
+}
+
+/// Why bytes do not begin with a reply.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ParseError {
+    #[error("the reply is incomplete")]
+    Incomplete,
+    #[error("the server does not speak RESP")]
+    Malformed,
+    #[error("the reply is nested deeper than {DEPTH_MAX} levels")]
+    TooDeep,
+}
+
+impl Value {
+    /// Parses the first reply. Returns it with its length.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<(Self, usize), ParseError> {
+        let mut rest = bytes;
+        Ok((take(&mut rest, DEPTH_MAX)?, bytes.len() - rest.len()))
+    }
+
+    /// Parses replies up to the first that is incomplete or malformed.
+    pub(crate) fn parse_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || take(&mut bytes, DEPTH_MAX).ok())
+    }
+
+    /// Makes a map of alternating names and values.
+    pub(crate) fn paired(items: Vec<Self>) -> Self {
+        let mut items = items.into_iter();
+        Self::Map(std::iter::from_fn(|| items.next().zip(items.next())).collect())
+    }
+
+    pub(crate) fn as_bulk(&self) -> Option<&[u8]> {
+        let Self::Bulk(bytes) = self else { return None };
+        Some(bytes)
+    }
+
+    pub(crate) fn code(&self) -> Option<ErrorCode> {
+        let Self::Error(text) = self else { return None };
+        Some(ErrorCode::of(text))
+    }
+
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Simple(text) | Self::Other(text) => reply.simple(text),
+            Self::Error(text) => reply.error_element(text.as_bytes()),
+            Self::Integer(number) => reply.integer(*number),
+            Self::Bulk(bytes) => reply.bulk(bytes),
+            Self::Null => reply.null(),
+            Self::Array(items) => {
+                reply.array(items.len());
+                items.iter().for_each(|item| item.write(reply));
+            }
+            Self::Map(pairs) => {
+                reply.map(pairs.len());
+                let items = pairs.iter().flat_map(|(name, value)| [name, value]);
+                items.for_each(|item| item.write(reply));
+            }
+        }
+    }
+}
+
+/// Takes one reply off the front of `bytes`.
+fn take(bytes: &mut &[u8], depth: usize) -> Result<Value, ParseError> {
+    use ParseError::{Incomplete, Malformed, TooDeep};
+    let (line, rest) = split_line(bytes).ok_or(Incomplete)?;
+    let (kind, line) = line.split_first().ok_or(Malformed)?;
+    let line = String::from_utf8_lossy(line);
+    let length = line.parse::<u32>().map(|it| it as usize).or(Err(Malformed));
+    *bytes = rest;
+    Ok(match kind {
+        b'+' => Value::Simple(line.into()),
+        b'-' => Value::Error(line.into()),
+        b':' => Value::Integer(line.parse().or(Err(Malformed))?),
+        b',' | b'(' | b'#' => Value::Other(line.into()),
+        b'_' => Value::Null,
+        b'$' | b'*' if line == "-1" => Value::Null,
+        b'$' | b'=' | b'!' => {
+            let (text, rest) = rest.split_at_checked(length?).ok_or(Incomplete)?;
+            *bytes = rest.get(2..).ok_or(Incomplete)?;
+            match kind {
+                b'!' => Value::Error(String::from_utf8_lossy(text).into()),
+                // A verbatim string begins with its format, such as `txt:`.
+                b'=' => Value::Bulk(text.get(4..).ok_or(Malformed)?.to_vec()),
+                _ => Value::Bulk(text.to_vec()),
+            }
+        }
+        b'*' | b'~' | b'>' | b'%' => {
+            let depth = depth.checked_sub(1).ok_or(TooDeep)?;
+            let mut items = |count| {
+                (0..count)
+                    .map(|_| take(bytes, depth))
+                    .collect::<Result<_, _>>()
+            };
+            match kind {
+                b'%' => Value::paired(items(length?.saturating_mul(2))?),
+                _ => Value::Array(items(length?)?),
+            }
+        }
+        _ => return Err(Malformed),
+    })
+}
+
+/// The kinds of error that the product reacts to. On the wire, the code is the error's first word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorCode {
+    Busy,
+    ClusterDown,
+    Misconf,
+    NoReadQuorum,
+    NoWriteQuorum,
+    Oom,
+    TryAgain,
+    Unkillable,
+    WrongType,
+    Other,
+}
+
+impl ErrorCode {
+    /// The code of an error's text.
+    pub(crate) fn of(text: impl AsRef<[u8]>) -> Self {
+        let mut words = text.as_ref().split(u8::is_ascii_whitespace);
+        match words.next().unwrap_or_default() {
+            b"BUSY" => Self::Busy,
+            b"CLUSTERDOWN" => Self::ClusterDown,
+            b"MISCONF" => Self::Misconf,
+            b"NOQUORUM" if matches!(words.next(), Some([b'R', ..])) => Self::NoReadQuorum,
+            b"NOQUORUM" => Self::NoWriteQuorum,
+            b"OOM" => Self::Oom,
+            b"TRYAGAIN" => Self::TryAgain,
+            b"UNKILLABLE" => Self::Unkillable,
+            b"WRONGTYPE" => Self::WrongType,
+            _ => Self::Other,
+        }
+    }
+
+    /// The code of an encoded reply, if it is an error.
+    #[inline]
+    pub(crate) fn of_reply(reply: &[u8]) -> Option<Self> {
+        reply.strip_prefix(b"-").map(Self::of)
+    }
+
+    /// Whether the cluster could not run the command. Nothing was written, and a retry may succeed.
+    pub(crate) fn is_unavailable(self) -> bool {
+        matches!(
+            self,
+            Self::ClusterDown | Self::TryAgain | Self::NoReadQuorum
+        )
+    }
+
+    /// Whether the error guarantees that nothing was written.
+    pub(crate) fn wrote_nothing(self) -> bool {
+        let is_full = matches!(self, Self::Misconf | Self::Oom);
+        is_full || self.is_unavailable() || matches!(self, Self::Busy | Self::WrongType)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::Protocol;
+
+    #[test]
+    fn a_reply_is_parsed_only_once_it_is_complete() {
+        let wire = b"%2\r\n$2\r\n\r\n\r\n*2\r\n:-4\r\n_\r\n+OK\r\n-ERR no\r\n:7\r\n";
+        let (value, length) = Value::parse(wire).unwrap();
+        let mut written = Vec::new();
+        value.write(&mut Reply::new(&mut written, Protocol::Resp3));
+        assert_eq!(written, wire[..wire.len() - 4]);
+        for cut in 0..length {
+            assert_eq!(Value::parse(&wire[..cut]), Err(ParseError::Incomplete));
+        }
+        let all = Value::parse_all(b"*-1\r\n$-1\r\n*0\r\n$3\r\ncut");
+        assert!(all.eq([Value::Null, Value::Null, Value::Array(Vec::new())]));
+    }
+
+    #[test]
+    fn bad_replies_are_rejected() {
+        for wire in [
+            "HTTP/1.1 400\r\n",
+            "\r\n",
+            ":x\r\n",
+            "*-2\r\n",
+            "$18446744073709551615\r\n",
+        ] {
+            assert_eq!(Value::parse(wire.as_bytes()), Err(ParseError::Malformed));
+        }
+        assert_eq!(
+            Value::parse(&b"*1\r\n".repeat(99)),
+            Err(ParseError::TooDeep)
+        );
+    }
+
+    #[test]
+    fn the_code_is_the_whole_first_word() {
+        for (reply, code) in [
+            ("-BUSY a script\r\n", Some(ErrorCode::Busy)),
+            ("-BUSYKEY exists\r\n", Some(ErrorCode::Other)),
+            ("-OOM\r\n", Some(ErrorCode::Oom)),
+            ("-NOQUORUM R=2 not met\r\n", Some(ErrorCode::NoReadQuorum)),
+            ("-NOQUORUM W=2 not met\r\n", Some(ErrorCode::NoWriteQuorum)),
+            ("+TRYAGAIN\r\n", None),
+        ] {
+            assert_eq!(ErrorCode::of_reply(reply.as_bytes()), code, "{reply}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Blocking commands, such as BLPOP, BLMOVE and BZPOPMIN.
+//!
+//! The client joins the wait queue of each key, at the key's seat. When it is woken it runs the command again, and
+//! keeps its place if another client was faster.
+//!
+//! Nothing is taken for it between attempts, so a disconnect loses no element. When it leaves a queue, the next
+//! client is woken for what remains.
+
+mod streams;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::{Subrequests, With};
+use crate::commands::blocking::Awaited;
+use crate::commands::context::Nothing;
+use crate::commands::{Command, Group, acl};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::{Locked, Waiter};
+use crate::replication::{Question, rpc};
+use crate::resp::{Argv, ErrorCode, Value, request_of};
+use crate::server::socket::Woken;
+use crate::session::Turn;
+
+/// In a cluster, a client renews its places this often. That bounds the delay after a lost wake-up.
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A client that leaves the elements to earlier ones checks this often that they do take them.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a client finds when it joins the wait queues of its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    /// Nothing, and earlier clients wait. An attempt could take what a push brings for them.
+    Queued,
+    /// Only elements for clients that came before it.
+    Promised,
+    Something,
+}
+
+/// Whether an attempt found nothing.
+pub(super) fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+/// Runs a blocking command. The reply is empty if the client has left.
+pub(super) async fn run(
+    sub: &mut Subrequests<'_>,
+    command: &'static Command,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    let (began, now) = (sub.now(), sub.worker.node.clock.wall());
+    let Ok(awaited) = Awaited::of(command, argv, now) else {
+        // The command itself knows which of several wrong arguments Redis reports.
+        return attempt(sub, argv).await;
+    };
+    let deadline = awaited.timeout.and_then(|most| began.checked_add(most));
+    let handle = Arc::clone(&sub.session.handle);
+    handle.last_command.store(command.number, Ordering::Relaxed);
+    handle.unblock.store(0, Ordering::Relaxed);
+    handle.await_invitation();
+    sub.parent.trim(sub.session, sub.socket);
+    let reply = if command.spec.group == Group::Stream {
+        streams::run(sub, &awaited, deadline, (command, argv)).await
+    } else {
+        wait_in_queues(sub, &awaited, deadline, argv).await
+    };
+    wait_for_scripts(sub, &awaited).await;
+    leave(sub, &awaited);
+    handle.blocked.store(false, Ordering::Release);
+    reply
+}
+
+/// Waits while a long script holds one of the keys. Locking its wait queue would stall the whole worker.
+async fn wait_for_scripts(sub: &Subrequests<'_>, awaited: &Awaited) {
+    let (node, keyspace) = (&sub.worker.node, &sub.worker.node.keyspace);
+    for key in &awaited.keys {
+        while keyspace
+            .long_scripts
+            .holder_of(keyspace.partition_of(key))
+            .is_some()
+        {
+            node.hold().await;
+        }
+    }
+}
+
+fn is_alone(sub: &Subrequests<'_>) -> bool {
+    sub.worker.node.view.load().alone
+}
+
+/// Runs the command once, without blocking.
+async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    if let Err(denied) = acl::recheck(&sub.worker.node, sub.session, argv) {
+        return sub.reply(|reply| denied.write(reply));
+    }
+    let request = request_of(argv.iter());
+    sub.with([With::Again(true)]).run(request).await
+}
+
+/// Waits in the queues until the command takes an element or the wait ends.
+async fn wait_in_queues(
+    sub: &mut Subrequests<'_>,
+    awaited: &Awaited,
+    deadline: Option<Instant>,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    // In a cluster the command has not run yet. It joins the queues first, because attempts differ in duration and
+    // would change the order. Its first attempt reports a wrong type or an unreachable key.
+    let (mut is_first, mut refused) = (!is_alone(sub), false);
+    loop {
+        // A later push wakes the client. An earlier one shows in the answer.
+        let found = enter(sub, awaited).await;
+        let has_element = found == Found::Something;
+        is_first &= found != Found::Queued;
+        if found == Found::Promised || !is_first && (!has_element || refused) {
+            // The wait may be long, so unpin the cache.
+            sub.parent.held.release_cache();
+            let renewed = match found {
+                Found::Promised => Some(RECHECK_INTERVAL),
+                _ => (!is_alone(sub)).then_some(RENEW_INTERVAL),
+            };
+            match sub.socket.block(sub.session, deadline, renewed).await {
+                Woken::Due if !refused => continue,
+                Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
+                Woken::Due => {}
+                ended => return give_up(sub, &ended),
+            }
+        }
+        let reply = attempt(sub, argv).await;
+        let code = ErrorCode::of_reply(&reply);
+        if std::mem::take(&mut is_first) {
+            if !is_null(&reply) && code != Some(ErrorCode::TryAgain) {
+                return reply;
+            }
+            continue;
+        }
+        refused = code.is_some_and(ErrorCode::is_unavailable);
+        // A key of another type has replaced the element. The client waits on, unless another key has an element.
+        let was_replaced = code == Some(ErrorCode::WrongType) && !has_element;
+        if !refused && !is_null(&reply) && !was_replaced {
+            return reply;
+        }
+    }
+}
+
+/// The reply to a wait that has ended without a result.
+fn give_up(sub: &mut Subrequests<'_>, ended: &Woken) -> Vec<u8> {
+    sub.socket.is_gone |= matches!(ended, Woken::Gone);
+    sub.reply(|reply| match ended {
+        Woken::Gone => {}
+        Woken::Unblocked => reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+        _ => Nothing::NullArray.write(reply),
+    })
+}
+
+/// Joins each wait queue, or renews the place in it.
+async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited) -> Found {
+    wait_for_scripts(sub, awaited).await;
+    let questions = seat_requests(sub, rpc::ENTER, awaited);
+    let replies = sub.ask(&questions).await;
+    let numbers = || {
+        replies.iter().map(|reply| match reply {
+            Some(Value::Integer(number)) => *number,
+            _ => 0,
+        })
+    };
+    if numbers().any(|number| number > 0) {
+        Found::Something
+    } else if numbers().any(|number| number == rpc::PROMISED) {
+        Found::Promised
+    } else if !replies.is_empty() && numbers().all(|number| number == rpc::QUEUED) {
+        Found::Queued
+    } else {
+        Found::Nothing
+    }
+}
+
+/// One request for each seat, with its keys.
+fn seat_requests(sub: &Subrequests<'_>, verb: &[u8], awaited: &Awaited) -> Vec<Question> {
+    let plane = sub.worker.plane.borrow();
+    let mut seats: BTreeMap<NodeIndex, Vec<&[u8]>> = BTreeMap::new();
+    for key in &awaited.keys {
+        let partition = sub.worker.node.keyspace.place(key).partition;
+        if let Some(seat) = plane.seat(partition) {
+            seats.entry(seat).or_default().push(key);
+        }
+    }
+    let question = |(to, keys): (NodeIndex, Vec<&[u8]>)| Question {
+        to,
+        inner: true,
+        words: rpc::line(verb, waiter_of(sub), awaited.kind, &keys),
+    };
+    seats.into_iter().map(question).collect()
+}
+
+fn waiter_of(sub: &Subrequests<'_>) -> Waiter {
+    Waiter {
+        node: sub.worker.node.id,
+        client: sub.session.handle.id,
+    }
+}
+
+/// Leaves the wait queues. An unused wake-up passes to the next client.
+fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
+    let turn = sub.session.handle.decline().or(sub.parent.held.turn.take());
+    let worker = Rc::clone(&sub.worker);
+    let waiter = waiter_of(sub);
+    let requests = seat_requests(sub, rpc::LEAVE, awaited);
+    {
+        // This node may have been the seat when the wait began.
+        let stage = &mut *worker.stage.borrow_mut();
+        let (keyspace, now) = (&worker.node.keyspace, worker.node.clock.wall());
+        let mut locked = Locked::new(keyspace, sub.session.database, now, stage);
+        for key in &awaited.keys {
+            locked.lock_one(key);
+            locked.leave_line(key, waiter);
+        }
+        drop(locked);
+        worker.invite(stage, &turn.unwrap_or_else(Turn::unawaited));
+    }
+    let mut plane = worker.plane.borrow_mut();
+    for question in requests.iter().filter(|one| one.to != NodeIndex::ME) {
+        plane.tell(sub.session, question);
+        worker.want_fan_out();
+    }
+}

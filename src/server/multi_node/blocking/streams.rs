@@ -1,0 +1,67 @@
+//! XREAD and XREADGROUP with BLOCK.
+//!
+//! Only the command can tell whether a stream has something for this client. So the connection joins the wait queues,
+//! runs the command, and then waits. Every append wakes all clients of the stream.
+
+use std::time::Instant;
+
+use super::{Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null};
+use crate::commands::Command;
+use crate::commands::blocking::Awaited;
+use crate::resp::{Argv, ErrorCode, OwnedArgv, Value};
+
+/// Runs the command until it has a reply or the wait is over.
+pub(super) async fn run(
+    sub: &mut Subrequests<'_>,
+    awaited: &Awaited,
+    deadline: Option<Instant>,
+    (command, argv): (&Command, Argv<'_>),
+) -> Vec<u8> {
+    let is_plain = !command.write;
+    let mut words: Vec<Vec<u8>> = argv.iter().map(Vec::from).collect();
+    // The `$` of an XREAD must mean the same entry in every attempt.
+    let ids = words.iter_mut().rev().zip(awaited.keys.iter().rev());
+    for (id, key) in ids.filter(|(id, _)| is_plain && *id == b"$") {
+        let last: [&[u8]; 6] = [b"XREVRANGE", key, b"+", b"-", b"COUNT", b"1"];
+        let entries = sub.with([With::Again(true)]).call(&last).await;
+        if entries.code().is_some() {
+            return sub.reply(|reply| entries.write(reply));
+        }
+        *id = first_id(&entries).unwrap_or(b"0").into();
+    }
+    let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
+    let mut is_first = true;
+    loop {
+        let found = enter(sub, awaited).await;
+        let reply = attempt(sub, words.argv()).await;
+        let code = ErrorCode::of_reply(&reply);
+        // A client that is blocked already waits for the cluster to recover. XREAD also outlasts a key of another
+        // type.
+        let outlasts = code.is_some_and(ErrorCode::is_unavailable)
+            || is_plain && code == Some(ErrorCode::WrongType) && found != Found::Something;
+        let waits = is_null(&reply) || code == Some(ErrorCode::TryAgain) || outlasts && !is_first;
+        if !waits {
+            return reply;
+        }
+        (is_first, sub.parent.held.turn) = (false, None);
+        sub.parent.held.release_cache();
+        // A flush, an expiry or a repair may wake no client, so a single node checks again too.
+        match sub
+            .socket
+            .block(sub.session, deadline, Some(RENEW_INTERVAL))
+            .await
+        {
+            Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
+            Woken::Due => {}
+            ended => return give_up(sub, &ended),
+        }
+    }
+}
+
+/// The ID of the first entry in a reply.
+fn first_id(reply: &Value) -> Option<&[u8]> {
+    match reply {
+        Value::Array(items) => first_id(items.first()?),
+        id => id.as_bulk(),
+    }
+}

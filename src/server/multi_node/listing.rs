@@ -1,0 +1,45 @@
+//! What differs between SCAN and CONFLICTS when they walk across nodes.
+
+use crate::resp::{Value, request};
+
+/// The keys that a walk lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listing {
+    Keys,
+    Conflicts,
+}
+
+impl Listing {
+    /// The command that walks one owner's partitions.
+    pub(super) fn command(self) -> &'static [u8] {
+        match self {
+            Self::Keys => b"SCAN",
+            Self::Conflicts => b"CONFLICTS",
+        }
+    }
+
+    /// The quorum read that decides on a key which only some owners have listed.
+    pub(super) fn probe(self, key: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Keys => request(&[b"EXISTS", key]),
+            Self::Conflicts => request(&[b"GETVERSIONS", key, b"WITHMETA"]),
+        }
+    }
+
+    /// Whether the key is listed, given the reply to its probe. A key that cannot be read now is.
+    pub(super) fn confirms(self, reply: &Value) -> bool {
+        match (self, reply) {
+            (Self::Keys, _) => *reply != Value::Integer(0),
+            (Self::Conflicts, Value::Array(parts)) => matches!(
+                parts.last(),
+                Some(Value::Array(versions)) if versions.len() > 1 && versions.iter().any(is_live)
+            ),
+            (Self::Conflicts, _) => true,
+        }
+    }
+}
+
+/// The last field of a version is `tombstone`.
+fn is_live(version: &Value) -> bool {
+    matches!(version, Value::Array(fields) if fields.last() == Some(&Value::Integer(0)))
+}

@@ -1,0 +1,117 @@
+//! Commands that are made of other requests, mostly because they need several nodes.
+//!
+//! Each is a function over [`Subrequests`]. The [`Plan`] in the command table selects it.
+
+mod blocking;
+mod broadcast;
+mod legacy;
+mod listing;
+mod migrate_keys;
+mod per_key;
+mod scan;
+pub(super) mod snapshot;
+mod sort;
+mod transaction;
+pub(super) mod wait_command;
+mod watch;
+
+use std::rc::Rc;
+
+use self::listing::Listing;
+use super::subrequests::{Subrequests, With, unexpected};
+use crate::commands::{
+    Plan, SWAPDB_ON_CLUSTER, Scan, end_caching, report_end, report_start, resolve, show,
+    track_request,
+};
+use crate::membership::Capability;
+use crate::resp::{Argv, Value};
+use crate::session::ReplyMode;
+
+/// Runs the pipeline's next request as a multi-node command, reports it and appends its reply.
+/// `is_new`: dispatch has not run or reported it.
+pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
+    let Some((request, length)) = sub.parent.peek() else {
+        return;
+    };
+    sub.parent.executed += length;
+    let (worker, argv, began) = (Rc::clone(&sub.worker), request.argv(), sub.now());
+    let (node, stats) = (&worker.node, &worker.stats);
+    let command = resolve(argv).filter(|_| is_new && !sub.session.is_reported);
+    let timing = command.map(|command| report_start(stats, sub.session, command));
+    // Dispatch has counted a command that blocks on a single node, and has left its report to the end.
+    let timing = timing.or_else(|| sub.session.timing.take());
+    track_request(node, sub.session, argv);
+    // MONITOR shows an EXEC after its commands, and a script before its calls.
+    let is_exec = sub.session.queue.is_some();
+    if let Some(command) = command.filter(|_| !is_exec) {
+        show(node, sub.session, command, argv);
+    }
+    // QUORUM ONCE applies to every sub-request. CLIENT REPLY OFF and SKIP apply only to the final reply.
+    let once = sub.session.quorum_once.take().map(With::Quorum);
+    let mode = std::mem::take(&mut sub.session.reply_mode);
+    let reply = run(&mut sub.with(once), argv).await;
+    end_caching(sub.session, argv);
+    if let Some(mut timing) = timing {
+        if let Some(command) = command.filter(|_| is_exec) {
+            show(node, sub.session, command, argv);
+        }
+        // As in Redis, the time that a client is blocked does not count.
+        if command.is_some_and(|command| !command.waits) {
+            timing.nanos = (sub.now() - began).as_nanos() as u64;
+        }
+        timing.replied(&reply);
+        report_end((node, stats), sub.session, &timing, || Some(request));
+    }
+    // An EXEC may have run CLIENT REPLY OFF.
+    if sub.session.reply_mode == ReplyMode::On {
+        sub.session.reply_mode = mode;
+    }
+    let start = sub.parent.output.len();
+    sub.parent.output.extend_from_slice(&reply);
+    sub.session.settle_reply(start, &mut sub.parent.output);
+}
+
+/// Runs a multi-node command, and returns its reply. Its sub-requests are not reported.
+pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    let Some(command) = resolve(argv) else {
+        return Vec::new();
+    };
+    let sub = &mut sub.with([With::Reported(true)]);
+    if command.waits && sub.session.may_wait() {
+        return blocking::run(sub, command, argv).await;
+    }
+    let view = &sub.worker.node.view;
+    let value = match command.spec.plan {
+        Plan::PerKey(join) => return per_key::run(sub, command, argv, join).await,
+        Plan::Scan(Scan::Page) => scan::page(sub, Listing::Keys, argv).await,
+        Plan::Scan(Scan::Conflicts) => match view.load_full().require(Capability::Conflicts) {
+            Ok(()) => scan::page(sub, Listing::Conflicts, argv).await,
+            Err(refusal) => error(refusal),
+        },
+        Plan::Scan(Scan::Keys) => return scan::all_keys(sub, argv).await,
+        Plan::Scan(Scan::Random) => scan::random_key(sub).await,
+        Plan::Scan(Scan::Count) => scan::count_keys(sub).await,
+        Plan::Broadcast(kind) => broadcast::run(sub, command, argv, kind).await,
+        Plan::ClusterSetting => return broadcast::change_setting(sub, argv).await,
+        Plan::Migrate => Box::pin(migrate_keys::run(sub, argv)).await,
+        Plan::SwapDb => error(SWAPDB_ON_CLUSTER),
+        Plan::Watch => watch::run(sub, argv).await,
+        Plan::Exec if view.load().has_transactions() => return transaction::exec(sub).await,
+        Plan::Keyed if view.load().has_transactions() => return transaction::run(sub, argv).await,
+        Plan::Exec | Plan::Keyed => match Box::pin(sort::run(sub, command, argv)).await {
+            Some(sorted) => sorted,
+            None => return Box::pin(legacy::run(sub, command, argv)).await,
+        },
+    };
+    sub.reply(|reply| value.write(reply))
+}
+
+fn error(text: impl std::fmt::Display) -> Value {
+    Value::Error(text.to_string())
+}
+
+/// Fails with the first error among these replies.
+fn without_errors(replies: Vec<Value>) -> Result<Vec<Value>, Value> {
+    let first = replies.iter().find(|reply| reply.code().is_some());
+    first.cloned().map_or(Ok(replies), Err)
+}

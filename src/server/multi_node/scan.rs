@@ -1,0 +1,402 @@
+//! Scans the keyspace across nodes.
+//!
+//! An owner's scan stops at the first partition that it does not own. Its cursor is valid on every node, so a scan
+//! moves from owner to owner without any state.
+//!
+//! R owners run each step of SCAN, CONFLICTS and KEYS. So a key that exists throughout is returned, despite failures
+//! and layout changes. A quorum read decides on a key that only some of them list. RANDOMKEY and DBSIZE ask one
+//! owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::listing::Listing;
+use super::{Subrequests, error};
+use crate::commands::acl::key_filter;
+use crate::commands::context::Found;
+use crate::commands::generic::walks::{SCAN_BYTES, random_cursor};
+use crate::env::clock::sleep;
+use crate::env::rng;
+use crate::node::clients::slot_map::SlotMap;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::{Place, cursor_at, partition_of};
+use crate::replication::{Question, rpc};
+use crate::resp::{Argv, MAX_REPLY_BYTES, Value};
+use crate::server::retry::RETRY;
+use crate::server::suspend::{DESERTED, is_deserted};
+use crate::types::{PartitionId, Token};
+
+/// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
+const STEPS_MAX: usize = 32;
+
+/// Keys that KEYS asks for at a time.
+const KEYS_STEP: &[u8] = b"1000";
+
+/// Too few owners of some partition can be reached.
+fn no_quorum(r: usize, answered: usize) -> Value {
+    error(format!("NOQUORUM R={r} not met (answered {answered})"))
+}
+
+/// One owner's reply to a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct OwnerPage {
+    cursor: u64,
+    keys: Vec<Vec<u8>>,
+}
+
+/// The replies of several owners to the same step.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Joined {
+    cursor: u64,
+    /// All of them have these.
+    keys: Vec<Vec<u8>>,
+    /// Some of them have these.
+    doubtful: Vec<Vec<u8>>,
+}
+
+/// Joins pages up to the lowest of their cursors. `at` gives the cursor of a key.
+fn joined(pages: Vec<OwnerPage>, at: impl Fn(&[u8]) -> u64) -> Joined {
+    // 0 is the end, and beyond all others.
+    let cursors = pages.iter().map(|one| one.cursor);
+    let cursor = cursors.min_by_key(|cursor| cursor.wrapping_sub(1));
+    let cursor = cursor.unwrap_or(0);
+    let of = pages.len();
+    let mut found: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
+    for one in pages {
+        // An owner may list a key twice, if it moves from the memtable to the LSM tree.
+        for key in one.keys.into_iter().collect::<BTreeSet<_>>() {
+            if cursor == 0 || at(&key) < cursor {
+                *found.entry(key).or_default() += 1;
+            }
+        }
+    }
+    let (all, some): (Vec<_>, Vec<_>) = found.into_iter().partition(|(_, count)| *count == of);
+    let names = |keys: Vec<(Vec<u8>, usize)>| keys.into_iter().map(|(key, _)| key).collect();
+    Joined {
+        cursor,
+        keys: names(all),
+        doubtful: names(some),
+    }
+}
+
+/// One step of a walk.
+enum Step {
+    Page { cursor: u64, keys: Vec<Vec<u8>> },
+    Refused(Value),
+}
+
+fn partition_count(sub: &Subrequests<'_>) -> u16 {
+    sub.worker.node.keyspace.partition_count()
+}
+
+/// A cluster client asks every primary and adds up the replies, so it sees only this node's slots.
+fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
+    !sub.session.handle.is_cluster_client
+        || SlotMap(&sub.worker.node.view.load()).primary(partition) == NodeIndex::ME
+}
+
+fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
+    let plane = sub.worker.plane.borrow();
+    plane.owners_up(partition).to_vec()
+}
+
+/// Runs one step at R owners of the cursor's partition. A former or rebuilding owner makes no progress, and another
+/// is asked instead.
+async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
+    let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
+    let partition = later.find(|it| listing == Listing::Conflicts || shows(sub, *it));
+    let partition = partition.unwrap_or(PartitionId(partition_count(sub)));
+    let cursor = if partition == partition_of(cursor) {
+        cursor
+    } else {
+        cursor_at(Place {
+            partition,
+            token: Token(0),
+        })
+    };
+    if partition.0 >= partition_count(sub) {
+        return Step::Page {
+            cursor: 0,
+            keys: Vec::new(),
+        };
+    }
+    let start = cursor.to_string();
+    let words = [&[listing.command(), start.as_bytes()], options].concat();
+    let deadline = sub.deadline();
+    let (mut asked, mut pages) = (Vec::new(), Vec::new());
+    loop {
+        let r = read_quorum(sub);
+        let left = r.saturating_sub(pages.len());
+        let mut nodes = owners_up(sub, partition);
+        nodes.retain(|owner| !asked.contains(owner));
+        nodes.truncate(left);
+        if nodes.is_empty() && left > 0 {
+            if sub.now() > deadline {
+                return Step::Refused(no_quorum(r, pages.len()));
+            }
+            // A node has failed or the layout is changing. The routing table will soon name other owners.
+            sleep(RETRY).await;
+            (asked, pages) = (Vec::new(), Vec::new());
+            continue;
+        }
+        asked.extend_from_slice(&nodes);
+        let replies = sub.ask_each(&nodes, false, words.iter().copied()).await;
+        for reply in replies.into_iter().flatten() {
+            match reply {
+                Value::Array(both) => pages.extend(parse_page(both).filter(|one| {
+                    let is_stuck = one.cursor.max(1) == cursor.max(1) && one.cursor != 0;
+                    !is_stuck || !one.keys.is_empty()
+                })),
+                reply @ Value::Error(_) => return Step::Refused(reply),
+                _ => {}
+            }
+        }
+        if pages.len() >= r {
+            return join(sub, listing, pages).await;
+        }
+    }
+}
+
+/// The client's R.
+fn read_quorum(sub: &Subrequests<'_>) -> usize {
+    let view = &sub.worker.plane.borrow().view;
+    usize::from(sub.session.quorum.r.unwrap_or(view.r).min(view.n)).max(1)
+}
+
+async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>) -> Step {
+    let Joined {
+        cursor,
+        mut keys,
+        mut doubtful,
+    } = {
+        let keyspace = &sub.worker.node.keyspace;
+        joined(pages, |key| cursor_at(keyspace.place(key)))
+    };
+    if sub.session.handle.is_cluster_client && listing == Listing::Keys {
+        let is_shown = |key: &Vec<u8>| shows(sub, sub.worker.node.keyspace.partition_of(key));
+        keys.retain(is_shown);
+        doubtful.retain(is_shown);
+    }
+    if let Some(user) = key_filter(&sub.worker.node, sub.session) {
+        keys.retain(|key| user.sees(key));
+        doubtful.retain(|key| user.sees(key));
+    }
+    if !doubtful.is_empty() {
+        let requests = doubtful.iter().flat_map(|key| listing.probe(key)).collect();
+        let replies = sub.values(requests).await;
+        let found = doubtful.into_iter().zip(replies);
+        let found = found.filter(|(_, reply)| listing.confirms(reply));
+        keys.extend(found.map(|(key, _)| key));
+    }
+    Step::Page { cursor, keys }
+}
+
+/// SCAN and CONFLICTS.
+pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv<'_>) -> Value {
+    let text = argv.get(1).and_then(|text| std::str::from_utf8(text).ok());
+    let options = &argv.from(2).iter().collect::<Vec<_>>();
+    let cursor = match text.map(|text| (text, text.parse::<u64>())) {
+        Some((_, Ok(cursor))) => cursor,
+        Some(("", _)) => 0,
+        _ => return error("ERR invalid cursor"),
+    };
+    let wanted = count_of(options);
+    let (mut at, mut found, mut bytes) = (cursor, Vec::new(), 0);
+    for _ in 0..STEPS_MAX {
+        match step(sub, listing, at, options).await {
+            Step::Page { cursor, keys } => {
+                bytes += keys.iter().map(Vec::len).sum::<usize>();
+                found.extend(keys);
+                at = cursor;
+            }
+            // Return the keys found so far. The next SCAN gets the error.
+            Step::Refused(_) if !found.is_empty() => break,
+            Step::Refused(reply) => return reply,
+        }
+        if at == 0 || found.len() >= wanted || bytes > SCAN_BYTES {
+            break;
+        }
+    }
+    let cursor = Value::Bulk(at.to_string().into_bytes());
+    let keys = found.into_iter().map(Value::Bulk).collect();
+    Value::Array(vec![cursor, Value::Array(keys)])
+}
+
+/// KEYS.
+pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    let pattern = argv.get(1).unwrap_or_default();
+    let options: [&[u8]; 4] = [b"MATCH", pattern, b"COUNT", KEYS_STEP];
+    let (mut at, mut found) = (0, Found::upto(MAX_REPLY_BYTES));
+    let since = sub.now();
+    loop {
+        match step(sub, Listing::Keys, at, &options).await {
+            Step::Page { cursor, keys } => {
+                keys.iter().for_each(|key| found.add(key));
+                at = cursor;
+            }
+            Step::Refused(reply) => return sub.reply(|out| reply.write(out)),
+        }
+        if at == 0 || found.is_full() {
+            return sub.reply(|reply| found.write(reply));
+        }
+        let waited = sub.now() - since;
+        if is_deserted(sub.session, &sub.socket.stream, waited) {
+            return sub.reply(|reply| reply.error(DESERTED));
+        }
+    }
+}
+
+/// RANDOMKEY for a user who sees only some keys: one of the first such keys after a random position.
+async fn visible_key(sub: &mut Subrequests<'_>) -> Value {
+    let options: [&[u8]; 2] = [b"COUNT", KEYS_STEP];
+    let mut at = random_cursor(&sub.worker.node, rng::random_u64());
+    let (since, mut has_wrapped) = (sub.now(), false);
+    loop {
+        let (cursor, keys) = match step(sub, Listing::Keys, at, &options).await {
+            Step::Page { cursor, keys } => (cursor, keys),
+            Step::Refused(reply) => return reply,
+        };
+        if !keys.is_empty() || cursor == 0 && std::mem::replace(&mut has_wrapped, true) {
+            let chosen = rng::random_u64() as usize % keys.len().max(1);
+            return keys
+                .into_iter()
+                .nth(chosen)
+                .map_or(Value::Null, Value::Bulk);
+        }
+        let waited = sub.now() - since;
+        if is_deserted(sub.session, &sub.socket.stream, waited) {
+            return error(DESERTED);
+        }
+        at = cursor;
+    }
+}
+
+/// RANDOMKEY: asks an owner of a random partition, and then every node until one has a key.
+pub(super) async fn random_key(sub: &mut Subrequests<'_>) -> Value {
+    if key_filter(&sub.worker.node, sub.session).is_some() {
+        return visible_key(sub).await;
+    }
+    let partitions = partition_count(sub);
+    let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
+    let first = owners_up(sub, chosen);
+    let nodes = sub.worker.plane.borrow().whom().up;
+    let mut covered = true;
+    for to in first.into_iter().take(1).chain(nodes) {
+        let mut replies = sub.ask_each(&[to], false, [&b"RANDOMKEY"[..]]).await;
+        match replies.pop().flatten() {
+            Some(reply @ Value::Bulk(_)) => return reply,
+            Some(Value::Null) => {}
+            _ => covered = false,
+        }
+    }
+    covered &= (0..partitions).all(|id| !owners_up(sub, PartitionId(id)).is_empty());
+    if covered {
+        Value::Null
+    } else {
+        no_quorum(1, 0)
+    }
+}
+
+/// DBSIZE: each partition counted at its seat, which has all that was acknowledged, or at another owner.
+pub(super) async fn count_keys(sub: &mut Subrequests<'_>) -> Value {
+    let of = partition_count(sub);
+    let mut left: Vec<PartitionId> = (0..of).map(PartitionId).collect();
+    left.retain(|partition| shows(sub, *partition));
+    let (mut failed, mut keys): (Vec<NodeIndex>, i64) = (Vec::new(), 0);
+    while !left.is_empty() {
+        let mut parts: BTreeMap<NodeIndex, Vec<PartitionId>> = BTreeMap::new();
+        for partition in left.drain(..) {
+            let seat = sub.worker.plane.borrow().view.route(partition).seat;
+            let mut owners = owners_up(sub, partition);
+            owners.sort_by_key(|owner| Some(*owner) != seat);
+            let Some(to) = owners.into_iter().find(|to| !failed.contains(to)) else {
+                return no_quorum(1, 0);
+            };
+            parts.entry(to).or_default().push(partition);
+        }
+        let questions = parts.iter().map(|(to, part)| Question {
+            to: *to,
+            inner: true,
+            words: vec![rpc::COUNT.into(), rpc::bitmap(part.iter().copied(), of)],
+        });
+        let replies = sub.ask(&questions.collect::<Vec<_>>()).await;
+        for ((to, part), reply) in parts.into_iter().zip(replies) {
+            if let Some(Value::Integer(some)) = reply {
+                keys += some;
+            } else {
+                failed.push(to);
+                left.extend(part);
+            }
+        }
+    }
+    Value::Integer(keys)
+}
+
+fn parse_page(both: Vec<Value>) -> Option<OwnerPage> {
+    let Ok([Value::Bulk(cursor), Value::Array(keys)]) = <[Value; 2]>::try_from(both) else {
+        return None;
+    };
+    let cursor = std::str::from_utf8(&cursor).ok()?.parse().ok()?;
+    let name = |key| match key {
+        Value::Bulk(key) => Some(key),
+        _ => None,
+    };
+    let keys = keys.into_iter().filter_map(name).collect();
+    Some(OwnerPage { cursor, keys })
+}
+
+/// SCAN's COUNT. The owner rejects an invalid one.
+fn count_of(options: &[&[u8]]) -> usize {
+    let mut count = 10;
+    for pair in options.chunks(2) {
+        if let [name, value] = pair
+            && name.eq_ignore_ascii_case(b"count")
+            && let Some(number) = std::str::from_utf8(value).ok().and_then(|v| v.parse().ok())
+        {
+            count = number;
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A key's place is its number.
+    fn at(key: &[u8]) -> u64 {
+        std::str::from_utf8(key).unwrap().parse().unwrap()
+    }
+
+    fn keys(numbers: &[u64]) -> Vec<Vec<u8>> {
+        let name = |number: &u64| number.to_string().into_bytes();
+        numbers.iter().map(name).collect()
+    }
+
+    fn owner_page(cursor: u64, numbers: &[u64]) -> OwnerPage {
+        let keys = keys(numbers);
+        OwnerPage { cursor, keys }
+    }
+
+    #[test]
+    fn what_one_owner_has_missed_another_one_shows() {
+        let found = joined(
+            vec![owner_page(0, &[2, 4, 4, 5]), owner_page(0, &[4, 5, 7])],
+            at,
+        );
+        assert_eq!((found.cursor, found.keys), (0, keys(&[4, 5])));
+        assert_eq!(found.doubtful, keys(&[2, 7]));
+    }
+
+    /// One has gone on to 9, the other to 6: what the first has behind that comes with the next step.
+    #[test]
+    fn a_step_ends_where_the_slowest_owner_stands() {
+        let found = joined(
+            vec![owner_page(9, &[2, 5, 6, 8]), owner_page(6, &[2, 5])],
+            at,
+        );
+        assert_eq!((found.cursor, found.keys), (6, keys(&[2, 5])));
+        assert_eq!(found.doubtful, keys(&[]));
+        let found = joined(vec![owner_page(0, &[2, 6]), owner_page(6, &[])], at);
+        assert_eq!((found.cursor, found.doubtful), (6, keys(&[2])));
+    }
+}

@@ -1,0 +1,164 @@
+//! A client's command, script or EXEC that runs as a transaction across partitions.
+//!
+//! The worker's executor runs the commands that touch keys. The connection runs the rest of an EXEC itself once that
+//! has committed, so a message never comes before the writes, and a restart repeats no side effect.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Subrequests, With, broadcast};
+use crate::commands::context::Nothing;
+use crate::commands::{
+    Command, Executed, Job, KeySpec, Plan, Semantics, Trait, is_script, preload_script,
+    report_calls, resolve, show,
+};
+use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
+use crate::server::transaction::execute;
+use crate::session::Watched;
+use crate::worker::transactions::Finish;
+
+/// The connection's node is stopping.
+const STOPPING: &str = "NOQUORUM W=1 not met (acked 0); the write may still become visible";
+
+/// What runs a command of an EXEC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Executor,
+    /// The connection, after the commit.
+    Connection,
+    /// SELECT concerns both.
+    Both,
+    /// FLUSHDB and FLUSHALL take no locks. The commands before and after one are separate transactions.
+    Flush,
+}
+
+fn role(command: &Command) -> Role {
+    match command.spec.keys {
+        KeySpec::All if command.write && command.spec.plan != Plan::SwapDb => Role::Flush,
+        _ if command.spec.semantics == Semantics::Coverage || is_script(command) => Role::Executor,
+        KeySpec::None if command.is(Trait::SelectsDatabase) => Role::Both,
+        KeySpec::None | KeySpec::All => Role::Connection,
+        _ if command.is(Trait::RingAdmin) => Role::Connection,
+        _ => Role::Executor,
+    }
+}
+
+/// One command or script.
+pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    match run_job(sub, vec![argv.into()], Vec::new()).await {
+        Ok(executed) => match executed.and_then(|mut all| all.pop()) {
+            Some(executed) => conclude(sub, executed).await,
+            None => Vec::new(),
+        },
+        Err(error) => refusal(sub, &error),
+    }
+}
+
+/// EXEC.
+pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
+    let commands = sub.session.queue.take().unwrap_or_default().commands;
+    let mut watched = std::mem::take(&mut sub.session.watched);
+    let roles = commands
+        .into_iter()
+        .filter_map(|words| Some((role(resolve(words.argv())?), words)));
+    let commands: Vec<(Role, OwnedArgv)> = roles.collect();
+    let mut out = sub.reply(|reply| reply.array(commands.len()));
+    let mut has_run = false;
+    for part in commands.split_inclusive(|(role, _)| *role == Role::Flush) {
+        part.iter()
+            .for_each(|(_, words)| preload_script(&sub.worker.node, words.argv()));
+        let buffered = part
+            .iter()
+            .filter(|(role, _)| matches!(role, Role::Executor | Role::Both));
+        let buffered = buffered.map(|(_, words)| words.clone()).collect();
+        match run_job(sub, buffered, std::mem::take(&mut watched)).await {
+            Ok(Some(executed)) => conclude_all(sub, part, executed, &mut out).await,
+            Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
+            Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
+            Err(error) if matches!(ErrorCode::of(&error), ErrorCode::Oom | ErrorCode::Misconf) => {
+                return refusal(
+                    sub,
+                    &format!("EXECABORT Transaction discarded because of: {error}"),
+                );
+            }
+            Err(error) => return refusal(sub, &error),
+        }
+        has_run = true;
+    }
+    out
+}
+
+async fn conclude_all(
+    sub: &mut Subrequests<'_>,
+    commands: &[(Role, OwnedArgv)],
+    executed: Vec<Executed>,
+    out: &mut Vec<u8>,
+) {
+    let mut executed = executed.into_iter();
+    for (role, words) in commands {
+        if let Some(command) = resolve(words.argv()) {
+            show(&sub.worker.node, sub.session, command, words.argv());
+        }
+        let buffered = matches!(role, Role::Executor | Role::Both).then(|| executed.next());
+        if let (Role::Executor, Some(executed)) = (role, buffered.flatten()) {
+            out.extend(conclude(sub, executed).await);
+            continue;
+        }
+        let request = request_of(words.argv().iter());
+        out.extend(sub.with([With::InExec(true)]).run(request).await);
+    }
+}
+
+/// Runs commands as one transaction. `None`: a watched key has changed. The error is the client's.
+async fn run_job(
+    sub: &mut Subrequests<'_>,
+    commands: Vec<OwnedArgv>,
+    watched: Vec<Watched>,
+) -> Result<Option<Vec<Executed>>, String> {
+    if commands.is_empty() && watched.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let worker = Rc::clone(&sub.worker);
+    let mut job = Job {
+        commands,
+        watched,
+        database: sub.session.database,
+        protocol: sub.session.protocol,
+        handle: Arc::clone(&sub.session.handle),
+        answers: Arc::new(BTreeMap::new()),
+    };
+    // Each query makes the job start again. A script that never asks the same twice would go on for ever.
+    let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
+    loop {
+        let finish;
+        (job, finish) = execute(&worker, job, sub.session.quorum)
+            .await
+            .ok_or(STOPPING)?;
+        let (database, words) = match finish {
+            Finish::Committed(executed) => return Ok(executed),
+            Finish::Failed(error) => return Err(error),
+            Finish::Asks(_) if worker.node.clock.now() > deadline => {
+                return Err(crate::replication::TOO_LATE.to_owned());
+            }
+            Finish::Asks(query) => query,
+        };
+        let resp2 = With::Protocol(Protocol::Resp2);
+        let mut scope = sub.with([With::Database(database), resp2, With::Again(true)]);
+        let reply = scope.run(request_of(words.iter())).await;
+        Arc::make_mut(&mut job.answers).insert((database, words), reply);
+    }
+}
+
+/// Reports a command that has committed, and publishes its messages. Returns its reply.
+async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
+    let worker = Rc::clone(&sub.worker);
+    report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
+    broadcast::publish(sub, &executed.published).await;
+    executed.reply
+}
+
+fn refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
+    sub.worker.node.stats.error(error);
+    sub.reply(|reply| reply.error(error))
+}

@@ -1,0 +1,127 @@
+//! WAIT and WAITAOF. An acknowledged write has W copies. For more, the client waits at a replication barrier, after
+//! which there are N.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Subrequests;
+use crate::commands::Wait;
+use crate::node::Policies;
+use crate::node::replication::routing_table::View;
+use crate::repair::gc::replication_barrier::Barrier;
+use crate::replication::rpc;
+use crate::server::socket::Woken;
+
+/// The pause between two attempts at the barrier.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Waits for the wanted number of replicas, or for the timeout. Returns how many other nodes have the client's
+/// writes.
+pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
+    let (wanted, timeout, on_disk) = match *wait {
+        Wait::Replicas { count, timeout } => (count, timeout, false),
+        Wait::Fsync {
+            others, timeout, ..
+        } => (others, timeout, true),
+        _ => return 0,
+    };
+    let node = Arc::clone(&sub.worker.node);
+    let deadline = timeout.and_then(|timeout| node.clock.now().checked_add(timeout));
+    let view = node.view.load_full();
+    // Each node has its own durability setting, so an acknowledgement says nothing about its disk.
+    let sure = if on_disk {
+        1
+    } else {
+        least_copies(sub.session.least_w, &node.keyspace.policies.load(), &view)
+    };
+    let (mut copies, all) = (u64::from(sure), u64::from(view.n));
+    loop {
+        let left = deadline.map(|at| at.saturating_duration_since(node.clock.now()));
+        if wanted < copies || left.is_some_and(|left| left.is_zero()) {
+            return copies - 1;
+        }
+        if copies < all && is_fully_replicated(sub, left, on_disk).await {
+            copies = all;
+            continue;
+        }
+        // As in Redis, a client that asks for more replicas than exist waits for its timeout.
+        let poll = (copies < all).then_some(POLL_INTERVAL);
+        match sub.socket.block(sub.session, deadline, poll).await {
+            Woken::Due | Woken::Turn(_) => {}
+            Woken::TimedOut | Woken::Unblocked => return copies - 1,
+            Woken::Gone => {
+                sub.socket.is_gone = true;
+                return copies - 1;
+            }
+        }
+    }
+}
+
+/// Whether all writes so far have reached all their owners.
+async fn is_fully_replicated(sub: &Subrequests<'_>, left: Option<Duration>, on_disk: bool) -> bool {
+    let timeout = sub.parent.timeout(sub.session);
+    let timeout = left.map_or(timeout, |left| left.min(timeout));
+    let barrier = Barrier(&sub.worker);
+    barrier.is_everywhere(timeout).await
+        && (!on_disk || barrier.all_reached(rpc::DISK, timeout).await)
+}
+
+/// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
+fn least_copies(chosen: u8, policies: &Policies, view: &View) -> u8 {
+    let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
+    let least = by_policy.fold(chosen.min(view.w).min(view.n), u8::min);
+    least.max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Durability;
+    use crate::node::Policy;
+    use crate::server::connection::tests::{connected, run};
+    use crate::types::NodeId;
+
+    #[test]
+    fn only_the_least_w_is_sure() {
+        let mut view = View::alone(NodeId(1), 64);
+        (view.n, view.w) = (3, 2);
+        let mut policies = Policies::default();
+        for (chosen, copies) in [(u8::MAX, 2), (3, 2), (1, 1)] {
+            let least = least_copies(chosen, &policies, &view);
+            assert_eq!(least, copies, "W {chosen}");
+        }
+        for (w, copies) in [(None, 2), (Some(3), 2), (Some(1), 1)] {
+            let policy = Policy {
+                w,
+                ..Policy::default()
+            };
+            policies.set(b"cache:", policy);
+            let least = least_copies(u8::MAX, &policies, &view);
+            assert_eq!(least, copies, "{policy}");
+        }
+    }
+
+    #[test]
+    fn local_durability_says_nothing_about_other_disks() {
+        run(async {
+            let (mut connection, _client) = connected().await;
+            let sub = &mut connection.subrequests();
+            let node = Arc::clone(&sub.worker.node);
+            let mut config = node.config.load().as_ref().clone();
+            config.storage.durability = Durability::Always;
+            node.config.store(Arc::new(config));
+            let mut view = View::alone(node.id, 64);
+            (view.n, view.w) = (3, 2);
+            node.view.store(Arc::new(view));
+            let timeout = Some(Duration::ZERO);
+            let copies = Wait::Replicas { count: 1, timeout };
+            assert_eq!(super::copies(sub, &copies).await, 1);
+            let disks = Wait::Fsync {
+                local: 0,
+                others: 1,
+                timeout,
+            };
+            assert_eq!(super::copies(sub, &disks).await, 0);
+        });
+    }
+}

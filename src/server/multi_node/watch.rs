@@ -1,0 +1,91 @@
+//! WATCH of keys whose seats are other nodes.
+
+use super::{Subrequests, With, error};
+use crate::env::clock::sleep;
+use crate::replication::{Question, rpc};
+use crate::resp::{Argv, Value};
+use crate::server::retry::RETRY;
+use crate::session::Watched;
+use crate::types::Database;
+
+const NO_SEAT: &str = "CLUSTERDOWN no node that keeps this key can be reached; nothing was written";
+
+/// The most keys in one round of requests. More would delay the worker's other clients.
+pub(super) const KEYS_AT_ONCE: usize = 256;
+
+/// The request for a key's fingerprint. `None`: the key has no seat.
+fn question(sub: &Subrequests<'_>, key: &[u8]) -> Option<Question> {
+    let place = sub.worker.node.keyspace.place(key);
+    let to = sub.worker.plane.borrow().seat(place.partition)?;
+    Some(Question {
+        to,
+        inner: true,
+        words: vec![rpc::PRINT.into(), key.into()],
+    })
+}
+
+/// Reads the fingerprints of keys of one database from their seats. If a seat fails, its successor is asked.
+async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> Option<Vec<u64>> {
+    let (database, _) = *keys.first()?;
+    let deadline = sub.deadline();
+    let mut prints: Vec<Option<u64>> = vec![None; keys.len()];
+    loop {
+        let missing = keys.iter().zip(&prints).filter(|(_, it)| it.is_none());
+        let questions = missing.map(|((_, key), _)| question(sub, key));
+        let questions = questions.collect::<Option<Vec<_>>>()?;
+        let replies = sub.with([With::Database(database)]).ask(&questions).await;
+        let mut is_over = sub.now() >= deadline;
+        let missing = prints.iter_mut().filter(|it| it.is_none());
+        for (print, reply) in missing.zip(replies) {
+            if let Some(Value::Integer(reply)) = reply {
+                *print = Some(reply as u64);
+                // Cold keys take time, so the deadline does not apply while replies keep coming.
+                is_over = false;
+            }
+        }
+        let all: Option<Vec<u64>> = prints.iter().copied().collect();
+        if all.is_some() || is_over {
+            return all;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Reads the fingerprints of keys of any databases, in order.
+pub(super) async fn watch_keys(
+    sub: &mut Subrequests<'_>,
+    keys: &[(Database, &[u8])],
+) -> Result<Vec<Watched>, Value> {
+    let mut all = Vec::with_capacity(keys.len());
+    let of_one = keys.chunk_by(|(one, _), (next, _)| one == next);
+    for keys in of_one.flat_map(|keys| keys.chunks(KEYS_AT_ONCE)) {
+        let prints = fingerprints(sub, keys)
+            .await
+            .ok_or_else(|| error(NO_SEAT))?;
+        let watched = keys.iter().zip(prints);
+        all.extend(watched.map(|((database, key), fingerprint)| Watched {
+            database: *database,
+            key: (*key).into(),
+            fingerprint,
+        }));
+    }
+    Ok(all)
+}
+
+/// WATCH.
+pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Value {
+    if sub.session.queue.is_some() {
+        return error("ERR WATCH inside MULTI is not allowed");
+    }
+    let database = sub.session.database;
+    let keys = argv.from(1).iter();
+    let keys: Vec<_> = match sub.session.unwatched(keys) {
+        Ok(keys) => keys.into_iter().map(|key| (database, key)).collect(),
+        Err(refused) => return error(refused),
+    };
+    match watch_keys(sub, &keys).await {
+        Ok(watched) => sub.session.watched.extend(watched),
+        Err(refused) => return refused,
+    }
+    Value::Simple("OK".into())
+}

@@ -1,0 +1,326 @@
+//! A sequence of requests and their replies. A client connection has one, and so does each run of sub-requests.
+//!
+//! The owner appends to `input`, calls [`Pipeline::run`], [`Pipeline::commit`] and [`Pipeline::settle`], and takes
+//! `output`. There is no timer, channel or task per command.
+
+mod commit;
+mod load;
+mod timings;
+mod wait;
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use tokio::sync::oneshot;
+
+use self::commit::Deferred;
+use self::timings::{Timings, first_request};
+use super::socket::{OUTPUT_KEPT_BYTES, Socket, buffer_limit};
+use crate::commands::dispatch::{Dispatch, Ended};
+use crate::node::Stage;
+use crate::node::storage::{CacheHold, Searches};
+use crate::replication::{Consulted, Hook, Pass, Plane, Span};
+use crate::resp::{Limits, OwnedArgv, Progress, Reply, Request, RequestReader, looks_like_http};
+use crate::session::{Session, Turn};
+use crate::types::WallMs;
+use crate::worker::Worker;
+use crate::worker::lookahead::Due;
+
+/// Replies beyond this size are written before more commands run, so that large GETs do not pile up in memory.
+const WRITE_EARLY_BYTES: usize = 1 << 20;
+
+pub(super) struct Pipeline {
+    pub(super) worker: Rc<Worker>,
+    pub(super) reader: RequestReader,
+    pub(super) request: Request,
+    pub(super) input: Vec<u8>,
+    /// Bytes of `input` that have been executed.
+    pub(super) executed: usize,
+    /// The length of the incomplete request at the end of `input`, as far as it is known.
+    pub(super) next_bytes: usize,
+    pub(super) output: Vec<u8>,
+    /// Replies that wait for other nodes.
+    pub(super) pass: Pass,
+    pub(super) held: Held,
+    /// Commands run on this node without routing, as its share of a broadcast.
+    pub(super) is_local: bool,
+    /// How far `input` has been searched for cold keys.
+    searches: Searches,
+    /// The replies to writes that are not committed yet, and their commit group.
+    uncommitted: Vec<Span>,
+    group: u64,
+    /// Wall clock of the last batch.
+    batch_at: WallMs,
+    /// When the unanswered requests were read.
+    read_at: Option<Instant>,
+    timings: Timings,
+    /// Retried requests that turned out to concern several nodes. They are the first items of `pass`.
+    deferred: Vec<Deferred>,
+    /// What has been read from other replicas for the request that is to run again.
+    consulted: Consulted,
+    /// The timeout that QUORUM ONCE gave the last commands, and whether it asked for an fsync.
+    once_timeout_ms: Option<u64>,
+    once_wants_disk: bool,
+}
+
+/// What a command holds across its waits, and lends to its sub-requests.
+#[derive(Default)]
+pub(super) struct Held {
+    /// The number of keys loaded for the command. Once they are many, `cache` keeps them in memory.
+    loads: usize,
+    pub(super) cache: Option<CacheHold>,
+    /// The client was woken for an element, and has not tried to take it yet.
+    pub(super) turn: Option<Turn>,
+    /// The turns of the clients that this one has woken.
+    pub(super) woken: Vec<oneshot::Receiver<()>>,
+}
+
+impl Held {
+    #[inline]
+    pub(super) fn release_cache(&mut self) {
+        (self.loads, self.cache) = (0, None);
+    }
+}
+
+/// What to do after a pass over the input.
+pub(super) enum Step {
+    /// Everything that arrived is executed.
+    Read,
+    /// There is more to execute after these replies are out.
+    Write,
+    /// A command waits for something.
+    Wait(Ended),
+    /// Write what there is, then close.
+    Close,
+    /// The same, with a client that may still be sending.
+    Refuse,
+}
+
+impl Pipeline {
+    pub(super) fn new(worker: Rc<Worker>, input: Vec<u8>) -> Self {
+        Self {
+            worker,
+            reader: RequestReader::new(),
+            request: Request::new(),
+            input,
+            executed: 0,
+            next_bytes: 0,
+            output: Vec::new(),
+            pass: Pass::default(),
+            held: Held::default(),
+            is_local: false,
+            searches: Searches::default(),
+            uncommitted: Vec::new(),
+            group: 0,
+            batch_at: WallMs(0),
+            read_at: None,
+            timings: Timings::default(),
+            deferred: Vec::new(),
+            consulted: Consulted::default(),
+            once_timeout_ms: None,
+            once_wants_disk: false,
+        }
+    }
+
+    /// Copies the next request, if it is complete. Adding the returned length to `executed` consumes it.
+    pub(super) fn peek(&self) -> Option<(OwnedArgv, usize)> {
+        first_request(self.input.get(self.executed..)?)
+    }
+
+    /// Runs every complete request of the input.
+    pub(super) fn run(&mut self, session: &mut Session) -> Step {
+        let worker = Rc::clone(&self.worker);
+        let instant = worker.node.clock.now();
+        if worker.is_piece_due(&worker.stage.borrow(), instant) {
+            worker.send_piece(instant);
+        }
+        let stage = &mut *worker.stage.borrow_mut();
+        let mut plane = worker.plane.borrow_mut();
+        plane.refresh(stage);
+        stage.fan_out(true);
+        let step = self.run_routed(session, &worker, (&mut plane, stage), instant);
+        stage.fan_out(false);
+        // A client that was woken itself passes its turn on, and does not wait.
+        let turn = self.held.turn.take();
+        if !stage.invited.is_empty() {
+            let turn = turn.unwrap_or_else(|| {
+                let (turn, over) = Turn::begin();
+                self.held.woken.push(over);
+                turn
+            });
+            worker.invite(stage, &turn);
+        }
+        worker.add_sums(stage);
+        step
+    }
+
+    fn run_routed(
+        &mut self,
+        session: &mut Session,
+        worker: &Worker,
+        (plane, stage): (&mut Plane, &mut Stage),
+        instant: Instant,
+    ) -> Step {
+        let now = worker.node.clock.wall();
+        (self.batch_at, self.read_at) = (now, self.read_at.or(Some(instant)));
+        let mut dispatch = Dispatch {
+            node: &worker.node,
+            stage,
+            stats: &worker.stats,
+            elsewhere: None,
+            now,
+            instant,
+        };
+        let consulted = std::mem::take(&mut self.consulted);
+        if plane.view.alone || self.is_local {
+            return self.run_all(session, worker, dispatch);
+        }
+        let mut pass = std::mem::take(&mut self.pass);
+        let mut hook = Hook::new(plane, &mut pass);
+        hook.set_consulted(consulted);
+        dispatch.elsewhere = Some(&mut hook);
+        let step = self.run_all(session, worker, dispatch);
+        if matches!(step, Step::Wait(Ended::Again)) {
+            self.consulted = hook.take_consulted();
+        }
+        self.pass = pass;
+        step
+    }
+
+    fn run_all(
+        &mut self,
+        session: &mut Session,
+        worker: &Worker,
+        mut dispatch: Dispatch<'_, Hook<'_>>,
+    ) -> Step {
+        let mut limits = self.limits(session);
+        let mut trusted = session.authenticated;
+        let coming = &mut *worker.coming.borrow_mut();
+        coming.forget();
+        loop {
+            let pending = self.input.get(self.executed..).unwrap_or_default();
+            let Due {
+                argv,
+                consumed,
+                place,
+            } = if let Some(due) = coming.next(pending) {
+                due
+            } else {
+                let consumed = match self.read_request(session, &limits) {
+                    Ok(consumed) => consumed,
+                    Err(step) => return step,
+                };
+                let pending = self.input.get(self.executed..).unwrap_or_default();
+                let argv = self.request.argv(pending);
+                let behind = pending.get(consumed..).filter(|behind| !behind.is_empty());
+                let place = behind.and_then(|behind| {
+                    let (hook, database) = (dispatch.elsewhere.as_deref(), session.database);
+                    coming.read(behind, &limits);
+                    coming.look(&worker.node.keyspace, (argv, behind), database, hook)
+                });
+                Due {
+                    argv,
+                    consumed,
+                    place,
+                }
+            };
+            if argv.is_empty() {
+                self.executed += consumed;
+                continue;
+            }
+            if looks_like_http(argv) {
+                tracing::warn!(
+                    client = session.handle.id,
+                    "closed a connection that sent HTTP to the Redis port"
+                );
+                return Step::Close;
+            }
+            let (start, writes) = (self.output.len(), dispatch.stage.writes);
+            let (once, database) = (session.quorum_once, session.database);
+            let ended = dispatch.execute_placed(session, (argv, place), &mut self.output);
+            let span = Span {
+                from: start,
+                to: self.output.len(),
+                asked_from: self.executed,
+                asked_to: self.executed + consumed,
+            };
+            if let Some(hook) = &mut dispatch.elsewhere {
+                let waiting = hook.has_unplaced().then_some(span);
+                self.timings.ran((worker, session), argv, waiting);
+                hook.place(span);
+            }
+            self.end_once(session, once, &ended);
+            if dispatch.stage.writes != writes && dispatch.stage.logged {
+                self.uncommitted.push(span);
+                self.group = worker.group();
+            }
+            if ended.runs_again() {
+                // Not executed: the same request runs again after the wait.
+                self.reader = RequestReader::new();
+                return Step::Wait(ended);
+            }
+            self.executed += consumed;
+            self.held.release_cache();
+            match ended {
+                Ended::Replied if session.closing => return Step::Close,
+                // A forwarded EXEC selects another database only if it runs, so later requests wait for it.
+                Ended::Sent if session.database != database => return Step::Write,
+                Ended::Replied | Ended::Sent => {}
+                Ended::Close => return Step::Close,
+                waiting => return Step::Wait(waiting),
+            }
+            // Blocked clients get a pushed element before the next command sees it.
+            if self.output.len() > WRITE_EARLY_BYTES || dispatch.stage.ends_pass(writes) {
+                return Step::Write;
+            }
+            if trusted != session.authenticated {
+                trusted = session.authenticated;
+                limits = self.limits(session);
+                coming.forget();
+            }
+        }
+    }
+
+    /// Parses the next request. Returns its length if it is complete, and otherwise what to do instead.
+    #[inline]
+    fn read_request(&mut self, session: &Session, limits: &Limits) -> Result<usize, Step> {
+        let pending = self.input.get(self.executed..).unwrap_or_default();
+        match self.reader.next(pending, limits, &mut self.request) {
+            Ok(Progress::Complete { consumed }) => Ok(consumed),
+            Ok(Progress::Incomplete { .. }) if pending.len() > buffer_limit(session) => {
+                Err(Step::Close)
+            }
+            Ok(Progress::Incomplete { missing }) => {
+                self.next_bytes = pending.len() + missing;
+                Err(Step::Read)
+            }
+            Err(error) => {
+                let text = format!("ERR Protocol error: {error}");
+                self.worker.node.stats.error(&text);
+                Reply::new(&mut self.output, session.protocol).error(&text);
+                Err(Step::Refuse)
+            }
+        }
+    }
+
+    fn limits(&self, session: &Session) -> Limits {
+        if session.authenticated {
+            Limits::trusted(self.worker.node.config.load().client.max_bulk_bytes as usize)
+        } else {
+            Limits::unauthenticated()
+        }
+    }
+
+    /// Frees the buffers between batches, except for an incomplete request and some room for replies.
+    pub(super) fn trim(&mut self, session: &Session, socket: &Socket) {
+        if self.executed == self.input.len() {
+            self.worker.give_buffer(std::mem::take(&mut self.input));
+        } else if self.executed > 0 {
+            self.input.drain(..self.executed);
+        }
+        (self.executed, self.searches) = (0, Searches::default());
+        self.output.shrink_to(OUTPUT_KEPT_BYTES);
+        let unexecuted = self.input.len() + socket.backlog.bytes();
+        super::publish_state(session, unexecuted, self.batch_at);
+    }
+}

@@ -1,0 +1,286 @@
+//! Commits a pipeline's writes, waits for their quorums and retries requests, in the loop of [`crate::server::retry`].
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::{Pipeline, Step, first_request};
+use crate::commands::dispatch::{Dispatch, Ended};
+use crate::replication::{Anew, Asked, Hook, Pass, Span, travel_ms};
+use crate::resp::{OwnedArgv, Protocol, Reply};
+use crate::server::multi_node;
+use crate::server::retry::{self, ColdKey, Retryable, work_ms};
+use crate::server::socket::Socket;
+use crate::server::subrequests::{Subrequests, With};
+use crate::session::{Quorum, ReplyMode, Session};
+
+/// The latency of a larger batch reflects its size and not the load.
+const QUICK_BYTES: usize = 16 * 1024;
+
+/// A retried request that has become a multi-node command, and the session state that it came with.
+pub(super) struct Deferred {
+    request: OwnedArgv,
+    asked: Asked,
+    silent: bool,
+}
+
+impl Pipeline {
+    /// Commits the writes. If that fails, errors replace their replies, because their outcome is unknown.
+    pub(crate) async fn commit(&mut self, session: &mut Session) {
+        if self.uncommitted.is_empty() {
+            if !self.pass.is_empty() || self.worker.has_operations() {
+                self.worker.want_fan_out();
+            }
+            return;
+        }
+        let (worker, writes) = (&self.worker, self.uncommitted.len());
+        if !worker
+            .commit_or_replicate(self.group, &self.pass, writes)
+            .await
+        {
+            let plane = &mut self.worker.plane.borrow_mut();
+            self.pass.unlogged(plane, &self.uncommitted);
+        }
+        session.unanswered.nanos += self.worker.commit_us.get() * 1_000;
+        self.sync_alone(session).await;
+        self.uncommitted.clear();
+    }
+
+    /// Waits for other nodes; afterwards the output holds every reply as it is to be sent.
+    pub(crate) async fn settle(&mut self, session: &mut Session, socket: &mut Socket) {
+        let worker = Rc::clone(&self.worker);
+        let deadline = worker.node.clock.now() + self.timeout(session);
+        let mut context = Subrequests::new(self, session, socket);
+        retry::settle(&worker, &mut context, deadline).await;
+    }
+
+    /// Reports the commands whose replies have waited for other nodes since this time.
+    pub(crate) fn report_waited(&mut self, session: &Session, since: Instant, step: &Step) {
+        let (client, waited) = (
+            (&*self.worker, session),
+            self.worker.node.clock.now() - since,
+        );
+        let runs_again = matches!(step, Step::Wait(Ended::Again));
+        self.timings.finish(client, &self.input, waited, runs_again);
+    }
+
+    /// Waits for the fsync that DW asks of a single node. In a cluster, `Worker::settle` does that.
+    async fn sync_alone(&mut self, session: &mut Session) {
+        let once = std::mem::take(&mut self.once_wants_disk);
+        let wants_disk = {
+            let view = &self.worker.plane.borrow().view;
+            let by_policy = || {
+                let policies = self.worker.node.keyspace.policies.load();
+                policies.iter().any(|(_, policy)| policy.dw > Some(0))
+            };
+            view.alone && (once || session.quorum.dw.unwrap_or(view.dw) > 0 || by_policy())
+        };
+        if wants_disk {
+            let began = self.worker.node.clock.now();
+            self.worker.node.fsynced(None).await;
+            let waited = self.worker.node.clock.now() - began;
+            session.unanswered.nanos += waited.as_nanos() as u64;
+        }
+    }
+
+    /// Records the latency of a batch whose replies are complete, unless the client itself caused the wait.
+    pub(crate) fn end_batch(&mut self, session: &mut Session, step: &Step) {
+        // QUORUM ONCE was for one command, whether that waited for others or not.
+        self.once_timeout_ms = None;
+        crate::commands::record_batch(&self.worker.stats, &mut session.unanswered);
+        match step {
+            // The same requests go on.
+            Step::Wait(Ended::Load(..) | Ended::Again) => return,
+            Step::Read | Step::Write | Step::Close if self.executed > QUICK_BYTES => {}
+            Step::Read | Step::Write | Step::Close if self.executed > 0 => {
+                if let Some(asked) = self.read_at {
+                    self.worker.answered(asked);
+                }
+            }
+            _ => {}
+        }
+        self.read_at = None;
+    }
+
+    pub(crate) fn timeout(&self, session: &Session) -> Duration {
+        let default = self.worker.plane.borrow().view.request_timeout_ms;
+        let own = session.quorum.timeout_ms.unwrap_or(default);
+        // The requests of a pass wait together, so the longest timeout applies.
+        let timeout = match self.once_timeout_ms {
+            Some(once) if self.pass.len() <= 1 => once,
+            Some(once) => once.max(own),
+            None => own,
+        };
+        let bytes = self.input.len() + self.output.len();
+        Duration::from_millis(timeout + travel_ms(bytes) + work_ms(self.pass.len()))
+    }
+
+    /// Ends QUORUM ONCE after one command has run, or after the EXEC of a MULTI.
+    #[inline]
+    pub(super) fn end_once(&mut self, session: &mut Session, once: Option<Quorum>, ended: &Ended) {
+        let Some(once) = once else { return };
+        if !ended.runs_again() && session.queue.is_none() && session.quorum_once == Some(once) {
+            session.quorum_once = None;
+            self.once_timeout_ms = once.timeout_ms;
+            self.once_wants_disk |= once.dw > Some(0);
+        }
+    }
+
+    fn retry(
+        &mut self,
+        session: &mut Session,
+        span: Span,
+        how: Anew,
+        deadline: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<ColdKey> {
+        let worker = Rc::clone(&self.worker);
+        let asked = self.input.get(span.asked_from..span.asked_to);
+        let Some((request, _)) = asked.and_then(first_request) else {
+            Reply::new(out, session.protocol)
+                .error("ERR the request is no longer available for a retry");
+            return None;
+        };
+        let start = out.len();
+        let stage = &mut *worker.stage.borrow_mut();
+        let mut plane = worker.plane.borrow_mut();
+        plane.refresh(stage);
+        stage.fan_out(true);
+        let mut pass = std::mem::take(&mut self.pass);
+        let mut hook = Hook::new(&mut plane, &mut pass);
+        hook.set_consulted(how.consulted);
+        hook.set_compared(how.compared);
+        hook.set_refused(how.refused);
+        // A deferred request runs once all before it have ended.
+        let may_defer = hook.waiting() == self.deferred.len();
+        let instant: Instant = worker.node.clock.now();
+        hook.set_left(deadline.saturating_duration_since(instant));
+        let mut dispatch = Dispatch {
+            node: &worker.node,
+            stage,
+            stats: &worker.stats,
+            elsewhere: Some(&mut hook),
+            now: worker.node.clock.wall(),
+            instant,
+        };
+        let mode = session.reply_mode;
+        session.reply_mode = if how.silent {
+            ReplyMode::Off
+        } else {
+            ReplyMode::On
+        };
+        // Later requests of the pass may have ended with RESET, chosen another database, or opened a MULTI.
+        let authenticated = std::mem::replace(&mut session.authenticated, true);
+        let database = how.asked.database;
+        let later = swap_state(session, how.asked);
+        let writes = dispatch.stage.writes;
+        let is_reported = std::mem::replace(&mut session.is_reported, true);
+        let ended = dispatch.execute(session, request.argv(), out);
+        session.is_reported = is_reported;
+        let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
+        let mut left = swap_state(session, later);
+        if span.asked_to == self.executed {
+            // Nothing has run since: what an EXEC chooses stays.
+            session.database = left.database;
+        }
+        session.reply_mode = mode;
+        session.authenticated = authenticated;
+        stage.fan_out(false);
+        stage.notices.publish();
+        let mut cold = None;
+        match ended {
+            Ended::Load(database, key) => {
+                cold = Some((database, key));
+                hook.try_again(how.silent);
+            }
+            Ended::Split if may_defer => {
+                hook.try_again(how.silent);
+                self.deferred.push(Deferred {
+                    request,
+                    asked: Asked {
+                        database,
+                        once: left.once,
+                        unit: left.unit.take(),
+                    },
+                    silent: how.silent,
+                });
+            }
+            Ended::Hold | Ended::Again | Ended::Split | Ended::Wait(_) => {
+                hook.try_again(how.silent);
+            }
+            Ended::Replied | Ended::Sent | Ended::Close => {}
+        }
+        hook.keep_asked(Asked { database, ..left });
+        let span = Span {
+            from: start,
+            to: out.len(),
+            ..span
+        };
+        hook.place(span);
+        if has_written {
+            self.uncommitted.push(span);
+            self.group = worker.group();
+        }
+        self.pass = pass;
+        cold
+    }
+}
+
+/// A retried request may turn into a multi-node command, so the parent pipeline retries in the context of one.
+impl Retryable for Subrequests<'_> {
+    fn pending(&mut self) -> &mut Pass {
+        &mut self.parent.pass
+    }
+
+    fn output(&mut self) -> &mut Vec<u8> {
+        &mut self.parent.output
+    }
+
+    fn protocol(&self) -> Protocol {
+        self.session.protocol
+    }
+
+    fn settled(&mut self, pass: &mut Pass) {
+        self.parent.timings.settled(pass);
+        if let Some(database) = pass.not_chosen(self.parent.executed) {
+            self.session.database = database;
+        }
+    }
+
+    fn retry(&mut self, span: Span, how: Anew, by: Instant, out: &mut Vec<u8>) -> Option<ColdKey> {
+        self.parent.retry(self.session, span, how, by, out)
+    }
+
+    async fn commit(&mut self) {
+        self.parent.commit(self.session).await;
+        if !self.parent.deferred.is_empty() {
+            Box::pin(run_deferred(self)).await;
+        }
+    }
+}
+
+/// Runs the deferred requests, and gives the pass their replies.
+async fn run_deferred(sub: &mut Subrequests<'_>) {
+    let all = std::mem::take(&mut sub.parent.deferred);
+    for (item, deferred) in all.into_iter().enumerate() {
+        let later = swap_state(sub.session, deferred.asked);
+        let quorum = With::Quorum(sub.session.quorum_once.take().unwrap_or(sub.session.quorum));
+        let replies = With::ReplyMode(ReplyMode::On);
+        let sub = &mut sub.with([quorum, replies, With::Authenticated(true)]);
+        let reply = multi_node::run(sub, deferred.request.argv()).await;
+        swap_state(sub.session, later);
+        let reply = if deferred.silent { Vec::new() } else { reply };
+        sub.parent.pass.resolve(item, reply);
+    }
+}
+
+/// Gives the session the state that a request came with. Returns the state that it had.
+fn swap_state(session: &mut Session, asked: Asked) -> Asked {
+    let (queue, watched) = asked.unit.map(|unit| *unit).unwrap_or_default();
+    let queue = std::mem::replace(&mut session.queue, queue);
+    let watched = std::mem::replace(&mut session.watched, watched);
+    Asked {
+        database: std::mem::replace(&mut session.database, asked.database),
+        once: std::mem::replace(&mut session.quorum_once, asked.once),
+        unit: (queue.is_some() || !watched.is_empty()).then(|| Box::new((queue, watched))),
+    }
+}

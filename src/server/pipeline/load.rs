@@ -1,0 +1,84 @@
+//! Loads the cold keys of a pipeline together.
+
+use super::Pipeline;
+use crate::commands::dispatch::add_cold_keys;
+use crate::commands::{Trait, resolve};
+use crate::node::storage::LoadBatch;
+use crate::resp::{Argv, Progress, Request, RequestReader};
+use crate::session::Session;
+use crate::types::Database;
+
+/// A command that loads more keys than this pins the cache. Few commands do, and any cache holds far more.
+const LOADS_UNHELD: usize = 100;
+
+/// The search for cold keys ends this far behind the waiting request.
+const AHEAD_BYTES: usize = 256 << 10;
+
+impl Pipeline {
+    /// Loads the key that the next request waits for, its other keys, and those of the requests behind it.
+    pub(super) async fn load(&mut self, session: &Session, database: Database, key: &[u8]) {
+        let worker = std::rc::Rc::clone(&self.worker);
+        let mut batch = LoadBatch::new(&worker.node.keyspace);
+        let (mut request, limits) = (Request::default(), self.limits(session));
+        let pending = self.input.get(self.executed..).unwrap_or_default();
+        let mut length = 0;
+        if let Ok(Progress::Complete { consumed }) =
+            RequestReader::new().next(pending, &limits, &mut request)
+        {
+            length = consumed;
+            self.add_keys(session, &mut batch, request.argv(pending));
+        }
+        // The request is an EXEC.
+        for queued in session.queue.iter().flat_map(|queue| &queue.commands) {
+            self.add_keys(session, &mut batch, queued.argv());
+        }
+        // Most requests need one batch, and should not wait for their turn to hold the cache.
+        self.held.loads += if self.held.loads == 0 {
+            1
+        } else {
+            batch.items().max(1)
+        };
+        let mut searches = std::mem::take(&mut self.searches);
+        searches.run(self.executed as u64, || {
+            self.add_pipeline(session, &mut batch, self.executed + length) as u64
+        });
+        self.searches = searches;
+        if self.held.loads > LOADS_UNHELD && self.held.cache.is_none() {
+            self.held.cache = worker.node.hold_cache().await;
+        }
+        worker.node.load_with(database, key, batch).await;
+    }
+
+    /// Adds the keys of the requests from this offset of the input on. Gives the offset where it has stopped.
+    fn add_pipeline(
+        &self,
+        session: &Session,
+        batch: &mut LoadBatch<'_>,
+        mut offset: usize,
+    ) -> usize {
+        let (mut request, limits) = (Request::default(), self.limits(session));
+        let end = self.input.len().min(offset + AHEAD_BYTES);
+        while !batch.is_full()
+            && let Some(rest) = self.input.get(offset..end)
+            && let Ok(Progress::Complete { consumed }) =
+                RequestReader::new().next(rest, &limits, &mut request)
+        {
+            let argv = request.argv(rest);
+            if resolve(argv).is_some_and(|command| command.is(Trait::SelectsDatabase)) {
+                break;
+            }
+            self.add_keys(session, batch, argv);
+            offset += consumed;
+        }
+        offset
+    }
+
+    fn add_keys(&self, session: &Session, batch: &mut LoadBatch<'_>, argv: Argv<'_>) {
+        let (plane, keyspace) = (self.worker.plane.borrow(), &self.worker.node.keyspace);
+        add_cold_keys(batch, (session.database, argv), |command, key| {
+            plane.view.alone
+                || self.is_local
+                || plane.runs_here(command, keyspace.partition_of(key))
+        });
+    }
+}

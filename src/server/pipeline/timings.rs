@@ -1,0 +1,90 @@
+//! Completes the durations of commands whose replies wait for other nodes.
+
+use std::time::Duration;
+
+use crate::commands::report_end;
+use crate::replication::{Pass, Span};
+use crate::resp::{Argv, Limits, OwnedArgv, Progress, Request, RequestReader};
+use crate::session::{Session, Timing};
+use crate::types::MAX_BULK_BYTES;
+use crate::worker::Worker;
+
+/// An idle connection keeps room for this many.
+const KEPT: usize = 32;
+
+/// The durations of one pipeline's unanswered commands.
+#[derive(Debug, Default)]
+pub(super) struct Timings {
+    /// With the offset of each request in the input, in order.
+    waiting: Vec<(usize, Timing)>,
+    /// How long the next command has waited before it could run, for a lock or a read.
+    carried: Duration,
+}
+
+impl Timings {
+    /// Reports the command that has just run. If its reply is `waiting`, the report waits too.
+    #[inline]
+    pub(super) fn ran(
+        &mut self,
+        (worker, session): (&Worker, &mut Session),
+        argv: Argv<'_>,
+        waiting: Option<Span>,
+    ) {
+        let Some(mut timing) = session.timing.take() else {
+            return;
+        };
+        if !self.carried.is_zero() {
+            timing.nanos += std::mem::take(&mut self.carried).as_nanos() as u64;
+        }
+        match waiting {
+            Some(span) => self.waiting.push((span.asked_from, timing)),
+            None => report_end((&worker.node, &worker.stats), session, &timing, || {
+                Some(argv.into())
+            }),
+        }
+    }
+
+    /// Notes the replies that have replaced what this node wrote.
+    pub(super) fn settled(&mut self, pass: &Pass) {
+        for (span, reply) in pass.failures_and_nulls() {
+            let found = self
+                .waiting
+                .binary_search_by_key(&span.asked_from, |(at, _)| *at);
+            if let Some((_, timing)) = found.ok().and_then(|at| self.waiting.get_mut(at)) {
+                timing.replied(reply);
+            }
+        }
+    }
+
+    /// Reports every command. `runs_again`: the next command was waiting too, and has yet to run.
+    pub(super) fn finish(
+        &mut self,
+        (worker, session): (&Worker, &Session),
+        input: &[u8],
+        waited: Duration,
+        runs_again: bool,
+    ) {
+        for (at, mut timing) in self.waiting.drain(..) {
+            timing.nanos += waited.as_nanos() as u64;
+            let request = || Some(first_request(input.get(at..)?)?.0);
+            report_end((&worker.node, &worker.stats), session, &timing, request);
+        }
+        self.waiting.shrink_to(KEPT);
+        self.carried = if runs_again {
+            self.carried + waited
+        } else {
+            Duration::ZERO
+        };
+    }
+}
+
+/// The request at the start of `input`, and its length.
+pub(super) fn first_request(input: &[u8]) -> Option<(OwnedArgv, usize)> {
+    let mut request = Request::new();
+    match RequestReader::new().next(input, &Limits::trusted(MAX_BULK_BYTES), &mut request) {
+        Ok(Progress::Complete { consumed }) => {
+            Some((OwnedArgv::from(request.argv(input)), consumed))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,81 @@
+//! Suspends a pipeline until its next command can continue.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Pipeline;
+use crate::commands::Wait;
+use crate::commands::dispatch::Ended;
+use crate::env::clock::sleep;
+use crate::env::net::has_ended;
+use crate::resp::Reply;
+use crate::server::multi_node::{self, snapshot, wait_command};
+use crate::server::socket::Socket;
+use crate::server::subrequests::Subrequests;
+use crate::server::suspend;
+use crate::session::Session;
+
+/// How long a client waits for a blocked client that it has woken, which may be stalled.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+impl Pipeline {
+    /// Waits for what a command could not do at once, then answers it.
+    pub(crate) async fn wait(&mut self, session: &mut Session, socket: &mut Socket, ended: Ended) {
+        let handle = Arc::clone(&session.handle);
+        let blocked = handle.blocked.load(Ordering::Relaxed);
+        match ended {
+            Ended::Load(database, key) => self.load(session, database, &key).await,
+            Ended::Hold => {
+                handle.blocked.store(true, Ordering::Relaxed);
+                self.pause(session).await;
+                // A client that left during CLIENT PAUSE may have written on a new connection, so its old write is
+                // dropped. During a disk stall, the write of a half-closed client still runs.
+                let has_left = self.worker.node.is_paused() && has_ended(&socket.stream);
+                socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left;
+            }
+            Ended::Wait(Wait::Keys(_)) | Ended::Split => {
+                // Its duration depends on the number of its parts, so it says nothing about the load.
+                self.read_at = None;
+                let sub = &mut Subrequests::new(self, session, socket);
+                Box::pin(multi_node::run_next(sub, ended == Ended::Split)).await;
+            }
+            Ended::Wait(Wait::Snapshot) => {
+                Box::pin(snapshot::send(&mut Subrequests::new(self, session, socket))).await;
+            }
+            Ended::Wait(wait) => {
+                handle.unblock.store(0, Ordering::Relaxed);
+                handle.blocked.store(true, Ordering::Relaxed);
+                let copies =
+                    wait_command::copies(&mut Subrequests::new(self, session, socket), &wait).await;
+                let start = self.output.len();
+                let mut reply = Reply::new(&mut self.output, session.protocol);
+                let (node, client) = (&self.worker.node, (&*session, &socket.stream));
+                suspend::wait(node, client, (wait, copies), &mut reply).await;
+                drop(reply);
+                session.settle_reply(start, &mut self.output);
+            }
+            // What it waited for was settled with the pass.
+            Ended::Again | Ended::Replied | Ended::Close | Ended::Sent => {}
+        }
+        handle.blocked.store(blocked, Ordering::Relaxed);
+    }
+
+    /// Waits before a held command is retried. Unpins the cache, because CLIENT PAUSE may last long.
+    pub(crate) async fn pause(&mut self, session: &mut Session) {
+        self.held.release_cache();
+        let node = &self.worker.node;
+        match session.login.paused_until.take() {
+            Some(until) => sleep(until.saturating_duration_since(node.clock.now())).await,
+            None => node.hold().await,
+        }
+    }
+
+    /// Waits until the blocked clients that this pipeline has woken have had their turn.
+    pub(crate) async fn await_woken(&mut self) {
+        for over in self.held.woken.drain(..) {
+            // Resolved by the end of the turn, whatever came of it.
+            let _ = tokio::time::timeout(TURN_MAX, over).await;
+        }
+    }
+}

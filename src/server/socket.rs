@@ -1,0 +1,376 @@
+//! The socket of a client connection: reads requests, and writes replies and pushed frames.
+
+use std::io::{self, ErrorKind};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::pipeline::Pipeline;
+use crate::commands::acl;
+use crate::env::clock::sleep;
+use crate::env::net::{Stream, end_with_next};
+use crate::resp::MAX_REQUEST_BYTES;
+use crate::session::{Session, Turn};
+use crate::worker::Worker;
+use crate::worker::backlog::{AHEAD_BYTES_MAX, Ahead};
+
+/// What one read asks for; a request larger than this grows its buffer as it arrives.
+const READ_BYTES: usize = 16 * 1024;
+
+/// An idle connection keeps this much room for replies, which is enough for a usual pipeline.
+pub(super) const OUTPUT_KEPT_BYTES: usize = 64 * 1024;
+
+/// Reasons to close a client that does not read.
+const TOO_MANY_PUSHES: &str = "its pending messages exceeded 32 MB, or 8 MB for a minute";
+const TOO_MANY_REQUESTS: &str = "it sent 1 GB of requests without reading the replies";
+
+/// A killed client still gets its remaining replies, as long as it reads this often.
+const KILLED_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The input that a connection may buffer before AUTH.
+const UNAUTHENTICATED_BUFFER_BYTES: usize = 64 * 1024;
+
+/// A lingering close reads for this long at most, and before AUTH only this many bytes.
+const LINGER: Duration = Duration::from_secs(2);
+const UNAUTHENTICATED_LINGER_BYTES: usize = 1 << 20;
+
+pub(super) struct Socket {
+    pub(super) worker: Rc<Worker>,
+    pub(super) stream: Stream,
+    /// Input that arrived while a command or a reply was waiting.
+    pub(super) backlog: Ahead,
+    /// The client left while its command was waiting.
+    pub(super) is_gone: bool,
+}
+
+/// What ends the wait of a blocked client.
+pub(super) enum Woken {
+    /// A key has received an element, or its wait queue has moved.
+    Turn(Turn),
+    /// It is time to renew the place in the wait queues, or to check again.
+    Due,
+    /// Time is up, or CLIENT UNBLOCK says so.
+    TimedOut,
+    /// CLIENT UNBLOCK id ERROR.
+    Unblocked,
+    /// The client has left or was killed.
+    Gone,
+}
+
+impl Socket {
+    /// Waits for input, and writes pushed frames meanwhile. False: the connection has ended.
+    pub(super) async fn receive(
+        &mut self,
+        session: &mut Session,
+        pipeline: &mut Pipeline,
+    ) -> io::Result<bool> {
+        loop {
+            let event = self.event(session).await;
+            if session.handle.killed.load(Ordering::Acquire) {
+                return Ok(false);
+            }
+            if matches!(event, Event::Mail) {
+                self.deliver(session, &mut pipeline.output).await?;
+                // Input goes before further frames, because it may be an UNSUBSCRIBE.
+                if !self.has_sent_more().await {
+                    continue;
+                }
+            }
+            if let Some(read) = self.read(&mut pipeline.input).await {
+                return read.map(|bytes| bytes > 0);
+            }
+        }
+    }
+
+    /// Writes some pushed frames. Then yields, because writes to a fast client never wait.
+    pub(super) async fn deliver(
+        &mut self,
+        session: &mut Session,
+        output: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        // The user may have lost a channel that these frames come from.
+        if acl::refresh(&self.worker.node, session) {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        release_invalidations(session);
+        if !session.handle.mailbox.drain(output) {
+            return Err(too_slow(session, TOO_MANY_PUSHES));
+        }
+        if !output.is_empty() {
+            self.flush(session, output).await?;
+            // A subscriber may never reach the end of a batch, where buffers are trimmed.
+            output.shrink_to(OUTPUT_KEPT_BYTES);
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn event(&mut self, session: &Session) -> Event {
+        let mailbox = &session.handle.mailbox;
+        std::future::poll_fn(|context| {
+            if mailbox.poll_ready(context) {
+                return Poll::Ready(Event::Mail);
+            }
+            self.poll_readable(context).map(|()| Event::Readable)
+        })
+        .await
+    }
+
+    /// Waits for more input.
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
+        if self.backlog.is_empty() {
+            self.stream.poll_read_ready(context).map(|_| ())
+        } else {
+            Poll::Ready(())
+        }
+    }
+
+    /// Whether more input is ready now.
+    async fn has_sent_more(&self) -> bool {
+        std::future::poll_fn(|context| Poll::Ready(self.poll_readable(context).is_ready())).await
+    }
+
+    /// Reads what is there into a buffer taken only now, so that an idle connection holds none.
+    /// `None`: nothing was there after all. A short read tells tokio that the socket is drained,
+    /// which saves a second system call.
+    async fn read(&mut self, input: &mut Vec<u8>) -> Option<io::Result<usize>> {
+        if let Some(bytes) = self.backlog.hand_on(input) {
+            // Reading the backlog never waits, so yield to the worker's other clients.
+            tokio::task::yield_now().await;
+            return Some(Ok(bytes));
+        }
+        if input.capacity() == 0 {
+            *input = self.worker.take_buffer();
+        }
+        if input.capacity() - input.len() < READ_BYTES {
+            input.reserve(READ_BYTES.max(input.len()));
+        }
+        let mut read = pin!(self.stream.read_buf(input));
+        let read = std::future::poll_fn(|context| match read.as_mut().poll(context) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending => Poll::Ready(None),
+        })
+        .await;
+        if let Some(Ok(bytes)) = &read {
+            self.worker.stats.input_bytes.add(*bytes as u64);
+        }
+        read
+    }
+
+    /// Whether the node is closing and this is the last reply. The FIN then travels with the reply, so that the
+    /// client sees it before it sends another request.
+    pub(super) async fn ends_with_reply(&self, pipeline: &Pipeline) -> bool {
+        let is_closing = self.worker.node.closing.load(Ordering::Relaxed);
+        if !is_closing || pipeline.output.is_empty() || pipeline.executed < pipeline.input.len() {
+            return false;
+        }
+        !self.has_sent_more().await && end_with_next(&self.stream).is_ok()
+    }
+
+    pub(super) async fn flush(
+        &mut self,
+        session: &Session,
+        output: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        if output.is_empty() {
+            release_invalidations(session);
+            return Ok(());
+        }
+        let written = output.len();
+        let mut from = 0;
+        while from < written {
+            let rest = output.get(from..).unwrap_or_default();
+            match self.stream.try_write(rest) {
+                Ok(some) => from += some,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    let waiting = rest.len() as u64;
+                    let handle = &session.handle;
+                    handle.output_bytes.store(waiting, Ordering::Relaxed);
+                    self.writable(session).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let handle = &session.handle;
+        handle.output_bytes.store(0, Ordering::Relaxed);
+        self.worker.stats.output_bytes.add(written as u64);
+        output.clear();
+        release_invalidations(session);
+        Ok(())
+    }
+
+    /// Waits until the socket is writable, without a timeout, and buffers input meanwhile. Pending replies need no
+    /// limit, because no command runs until they are written.
+    async fn writable(&mut self, session: &Session) -> io::Result<()> {
+        let mut sends = true;
+        loop {
+            let handle = &session.handle;
+            if handle.killed.load(Ordering::Acquire) {
+                let writable = tokio::time::timeout(KILLED_WRITE_TIMEOUT, self.stream.writable());
+                return writable.await.map_err(|_| ErrorKind::TimedOut)?;
+            }
+            let reads = sends && self.backlog.bytes() < buffer_limit(session);
+            let blocked = {
+                let mut writable = pin!(self.stream.writable());
+                std::future::poll_fn(|context| {
+                    if let Poll::Ready(writable) = writable.as_mut().poll(context) {
+                        return Poll::Ready(Blocked::Writable(writable));
+                    }
+                    if !handle.mailbox.watch(context) {
+                        return Poll::Ready(Blocked::Overflowed);
+                    }
+                    if handle.killed.load(Ordering::Acquire) {
+                        return Poll::Ready(Blocked::Killed);
+                    }
+                    if reads && self.stream.poll_read_ready(context).is_ready() {
+                        return Poll::Ready(Blocked::Readable);
+                    }
+                    Poll::Pending
+                })
+                .await
+            };
+            match blocked {
+                Blocked::Writable(writable) => return writable,
+                Blocked::Killed => {}
+                Blocked::Overflowed => return Err(too_slow(session, TOO_MANY_PUSHES)),
+                // It may have closed its sending half only.
+                Blocked::Readable => sends = self.read_ahead(session)?,
+            }
+        }
+    }
+
+    /// Reads input into the backlog. False: the client has closed its sending half.
+    pub(super) fn read_ahead(&mut self, session: &Session) -> io::Result<bool> {
+        match self.backlog.read(&self.stream) {
+            Ok(0) => return Ok(false),
+            Ok(bytes) => self.worker.stats.input_bytes.add(bytes as u64),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        if self.backlog.bytes() > AHEAD_BYTES_MAX {
+            return Err(too_slow(session, TOO_MANY_REQUESTS));
+        }
+        Ok(true)
+    }
+
+    /// Blocks the client until it is woken, the deadline passes or `due` elapses. Meanwhile it writes pushed frames,
+    /// and reads input in order to notice a disconnect.
+    pub(super) async fn block(
+        &mut self,
+        session: &mut Session,
+        deadline: Option<Instant>,
+        due: Option<Duration>,
+    ) -> Woken {
+        session.handle.blocked.store(true, Ordering::Release);
+        let clock = self.worker.node.clock.clone();
+        let left = deadline.map(|at| at.saturating_duration_since(clock.now()));
+        let most = left.into_iter().chain(due).min();
+        let mut time = pin!(sleep(most.unwrap_or(Duration::MAX)));
+        loop {
+            let event = std::future::poll_fn(|context| {
+                // Check for a disconnect first, so that no element is taken for a client that has left.
+                if self.stream.poll_read_ready(context).is_ready() {
+                    return Poll::Ready(Event::Readable);
+                }
+                if session.handle.mailbox.poll_ready(context) {
+                    return Poll::Ready(Event::Mail);
+                }
+                time.as_mut().poll(context).map(|()| Event::Time)
+            })
+            .await;
+            match event {
+                Event::Readable => {
+                    if !matches!(self.read_ahead(session), Ok(true)) {
+                        return Woken::Gone;
+                    }
+                }
+                Event::Mail => {
+                    if let Some(woken) = self.mail(session).await {
+                        return woken;
+                    }
+                }
+                Event::Time if deadline.is_some_and(|at| at <= clock.now()) => {
+                    return Woken::TimedOut;
+                }
+                Event::Time => return Woken::Due,
+            }
+        }
+    }
+
+    /// Handles a pushed frame or a signal.
+    async fn mail(&mut self, session: &mut Session) -> Option<Woken> {
+        let delivered = self.deliver(session, &mut Vec::new()).await;
+        let handle = &session.handle;
+        if delivered.is_err() || handle.killed.load(Ordering::Acquire) {
+            return Some(Woken::Gone);
+        }
+        match handle.unblock.load(Ordering::Acquire) {
+            0 => {}
+            2 => return Some(Woken::Unblocked),
+            _ => return Some(Woken::TimedOut),
+        }
+        handle.take_invitation().map(Woken::Turn)
+    }
+
+    /// Shuts the sending half after a protocol error, and discards input for a while. Closing at once would reset a
+    /// client that is still sending, which might then miss the error.
+    pub(super) async fn linger(&mut self, session: &Session) {
+        self.backlog = Ahead::default();
+        let limit = if session.authenticated {
+            MAX_REQUEST_BYTES
+        } else {
+            UNAUTHENTICATED_LINGER_BYTES
+        };
+        let discard = async {
+            self.stream.shutdown().await?;
+            let mut input = (&mut self.stream).take(limit as u64);
+            tokio::io::copy(&mut input, &mut tokio::io::sink()).await
+        };
+        // The connection closes whatever the outcome.
+        let _ = tokio::time::timeout(LINGER, discard).await;
+    }
+}
+
+fn too_slow(session: &Session, why: &str) -> io::Error {
+    let handle = &session.handle;
+    let peer = handle.peer;
+    tracing::warn!(client = handle.id, %peer, "closed a client because it reads too slowly: {why}");
+    ErrorKind::TimedOut.into()
+}
+
+/// Sends the redirected invalidations that have waited for the replies so far.
+#[inline]
+fn release_invalidations(session: &Session) {
+    if session.is_tracking {
+        let handle = &session.handle;
+        handle.with_tracker(|tracker| tracker.replied(handle));
+    }
+}
+
+/// How much input a connection may buffer.
+pub(super) fn buffer_limit(session: &Session) -> usize {
+    if session.authenticated {
+        usize::MAX
+    } else {
+        UNAUTHENTICATED_BUFFER_BYTES
+    }
+}
+
+enum Event {
+    Mail,
+    Readable,
+    Time,
+}
+
+/// What ends a wait for the client to take more.
+enum Blocked {
+    Writable(io::Result<()>),
+    Readable,
+    Killed,
+    /// Frames for it have been lost.
+    Overflowed,
+}

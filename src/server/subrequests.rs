@@ -1,0 +1,236 @@
+//! Runs the requests that a multi-node command makes on behalf of its client.
+//!
+//! They run in a pipeline of their own, with the client's session. [`Subrequests::with`] overrides parts of the
+//! session for a scope.
+
+use std::mem::swap;
+use std::rc::Rc;
+use std::time::Instant;
+
+use smallvec::SmallVec;
+
+use super::pipeline::{Pipeline, Step};
+use super::socket::Socket;
+use crate::commands::dispatch::Ended;
+use crate::commands::{Wait, answer_at_once};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::replication::{Pass, Question, rpc};
+use crate::resp::{Protocol, Reply, Value, request, request_of};
+use crate::session::{Quorum, ReplyMode, Session, Watched};
+use crate::types::Database;
+use crate::worker::Worker;
+
+/// An override of the session's field of that name.
+pub(super) enum With {
+    Database(Database),
+    Protocol(Protocol),
+    Quorum(Quorum),
+    Watched(Vec<Watched>),
+    ReplyMode(ReplyMode),
+    Authenticated(bool),
+    Reported(bool),
+    Again(bool),
+    InExec(bool),
+    /// Overrides [`Pipeline::is_local`].
+    Local(bool),
+}
+
+/// The context of one multi-node command.
+pub(super) struct Subrequests<'a> {
+    pub(super) worker: Rc<Worker>,
+    pub(super) session: &'a mut Session,
+    pub(super) socket: &'a mut Socket,
+    /// The pipeline that the command came from.
+    pub(super) parent: &'a mut Pipeline,
+    /// The values to restore at the end of this scope.
+    saved: SmallVec<[With; 3]>,
+}
+
+impl Drop for Subrequests<'_> {
+    fn drop(&mut self) {
+        self.swap_saved();
+    }
+}
+
+impl<'a> Subrequests<'a> {
+    pub(super) fn new(
+        parent: &'a mut Pipeline,
+        session: &'a mut Session,
+        socket: &'a mut Socket,
+    ) -> Self {
+        Self {
+            worker: Rc::clone(&parent.worker),
+            session,
+            socket,
+            parent,
+            saved: SmallVec::new(),
+        }
+    }
+
+    /// Applies overrides, at most one of each kind, until the result is dropped.
+    pub(super) fn with(&mut self, overrides: impl IntoIterator<Item = With>) -> Subrequests<'_> {
+        let mut scope = Subrequests::new(self.parent, self.session, self.socket);
+        scope.saved.extend(overrides);
+        scope.swap_saved();
+        scope
+    }
+
+    /// Applies a timeout, unless the client has set its own.
+    pub(super) fn with_default_timeout(&mut self, timeout_ms: u64) -> Subrequests<'_> {
+        let mut quorum = self.session.quorum;
+        quorum.timeout_ms.get_or_insert(timeout_ms);
+        self.with([With::Quorum(quorum)])
+    }
+
+    fn swap_saved(&mut self) {
+        for saved in &mut self.saved {
+            match saved {
+                With::Database(it) => swap(it, &mut self.session.database),
+                With::Protocol(it) => swap(it, &mut self.session.protocol),
+                With::Quorum(it) => swap(it, &mut self.session.quorum),
+                With::Watched(it) => swap(it, &mut self.session.watched),
+                With::ReplyMode(it) => swap(it, &mut self.session.reply_mode),
+                With::Authenticated(it) => swap(it, &mut self.session.authenticated),
+                With::Reported(it) => swap(it, &mut self.session.is_reported),
+                With::Again(it) => swap(it, &mut self.session.again),
+                With::InExec(it) => swap(it, &mut self.session.in_exec),
+                With::Local(it) => swap(it, &mut self.parent.is_local),
+            }
+        }
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.worker.node.clock.now()
+    }
+
+    /// When a request that starts now times out.
+    pub(super) fn deadline(&self) -> Instant {
+        self.now() + self.parent.timeout(self.session)
+    }
+
+    /// Encodes a reply in the client's protocol.
+    pub(super) fn reply(&self, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+        let mut out = Vec::new();
+        write(&mut Reply::new(&mut out, self.session.protocol));
+        out
+    }
+
+    /// Runs encoded requests. Returns their encoded replies, in order.
+    pub(super) async fn run(&mut self, requests: Vec<u8>) -> Vec<u8> {
+        self.run_each(requests, |_, _| false).await
+    }
+
+    /// Runs `first`, then the requests that `next` appends until it returns false. `next` may change the session.
+    /// All requests start before any is awaited, unless one has to load a key from this node's disk.
+    pub(super) async fn run_each(
+        &mut self,
+        first: Vec<u8>,
+        mut next: impl FnMut(&mut Session, &mut Vec<u8>) -> bool,
+    ) -> Vec<u8> {
+        let (session, socket) = (&mut *self.session, &mut *self.socket);
+        let mut pipeline = Pipeline::new(Rc::clone(&self.worker), first);
+        pipeline.is_local = self.parent.is_local;
+        pipeline.held = std::mem::take(&mut self.parent.held);
+        while !socket.is_gone {
+            let mut step = pipeline.run(session);
+            while matches!(step, Step::Read) && next(session, &mut pipeline.input) {
+                step = pipeline.run(session);
+            }
+            pipeline.commit(session).await;
+            if !pipeline.pass.is_empty() {
+                pipeline.settle(session, socket).await;
+            }
+            match step {
+                Step::Write => {}
+                // WAIT and WAITAOF do not block inside an EXEC.
+                Step::Wait(Ended::Wait(wait @ (Wait::Replicas { .. } | Wait::Fsync { .. })))
+                    if session.in_exec =>
+                {
+                    let out = &mut pipeline.output;
+                    answer_at_once(&wait, &mut Reply::new(out, session.protocol));
+                }
+                // The command's own EXEC runs even if the client has gone: other keys may have been written already.
+                Step::Wait(Ended::Hold) if session.queue.is_some() => pipeline.pause(session).await,
+                Step::Wait(ended) => Box::pin(pipeline.wait(session, socket, ended)).await,
+                Step::Read | Step::Close | Step::Refuse => break,
+            }
+        }
+        self.parent.held = pipeline.held;
+        pipeline.output
+    }
+
+    /// Runs encoded requests in RESP2, and parses their replies.
+    pub(super) async fn values(&mut self, requests: Vec<u8>) -> Vec<Value> {
+        let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
+        Value::parse_all(&scope.run(requests).await).collect()
+    }
+
+    /// Runs one command in RESP2, and parses its reply.
+    pub(super) async fn call(&mut self, words: &[&[u8]]) -> Value {
+        let reply = self.values(request(words)).await.pop();
+        reply.unwrap_or_else(unexpected)
+    }
+
+    /// Sends the same request to each of these nodes. `inner`: it is an internal RPC and not a command.
+    pub(super) async fn ask_each<'w>(
+        &mut self,
+        nodes: &[NodeIndex],
+        inner: bool,
+        words: impl IntoIterator<Item = &'w [u8]>,
+    ) -> Vec<Option<Value>> {
+        let words: Vec<Box<[u8]>> = words.into_iter().map(Box::from).collect();
+        let copies = nodes.iter().zip(std::iter::repeat_n(words, nodes.len()));
+        let questions = copies.map(|(&to, words)| Question { to, inner, words });
+        self.ask(&questions.collect::<Vec<_>>()).await
+    }
+
+    /// Sends each request to its node, which may be this one, all at once. `None`: no reply came in time.
+    pub(super) async fn ask(&mut self, questions: &[Question]) -> Vec<Option<Value>> {
+        let mut scope = self.with([With::Protocol(Protocol::Resp2)]);
+        let (deadline, mut pass) = (scope.deadline(), Pass::default());
+        {
+            let mut plane = scope.worker.refreshed();
+            for question in questions.iter().filter(|one| one.to != NodeIndex::ME) {
+                plane.ask(scope.session, question, &mut pass);
+            }
+        }
+        if !pass.is_empty() {
+            scope.worker.want_fan_out();
+        }
+        let mut local = Vec::new();
+        for question in questions.iter().filter(|one| one.to == NodeIndex::ME) {
+            local.push(scope.ask_locally(question).await);
+        }
+        scope.worker.settle(&mut pass, deadline).await;
+        let (mut local, mut remote) = (local.into_iter(), pass.take_answers().into_iter());
+        let reply = |question: &Question| match question.to {
+            NodeIndex::ME => Value::parse_all(&local.next()?).next(),
+            _ => Value::parse_all(&remote.next()??).next(),
+        };
+        questions.iter().map(reply).collect()
+    }
+
+    async fn ask_locally(&mut self, Question { inner, words, .. }: &Question) -> Vec<u8> {
+        if !inner {
+            let request = request_of(words.iter());
+            return self.with([With::Local(true)]).run(request).await;
+        }
+        let (worker, mut cold) = (&self.worker, None);
+        loop {
+            let reply = self.reply(|reply| {
+                let stage = &mut *worker.stage.borrow_mut();
+                cold = rpc::answer(&worker.node, stage, self.session.database, words, reply);
+                worker.add_sums(stage);
+            });
+            match cold.take() {
+                Some((database, key)) => worker.node.load(database, &key).await,
+                None => return reply,
+            }
+        }
+    }
+}
+
+/// The error for a reply that is missing or has the wrong shape.
+pub(super) fn unexpected() -> Value {
+    Value::Error("ERR a part of this command got an unexpected reply".into())
+}
