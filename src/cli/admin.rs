@@ -24,8 +24,9 @@ use clap::Args;
 use self::command::Target;
 use self::url::Url;
 use self::verbs::Verb;
-use super::client::{Answer, Client, Connector, TlsArgs};
+use super::client::{Client, Connector, TlsArgs};
 use super::show;
+use crate::resp::Value;
 use crate::tls::PLAIN_TEXT_ERROR;
 pub(super) use doctor::Diagnosis;
 pub(super) use restore::verify;
@@ -129,15 +130,14 @@ impl Access {
             (None, None) => Vec::new(),
         };
         if !auth.is_empty()
-            && let Answer::Error(text) = client.call(&auth)?
+            && let Value::Error(text) = client.call(&auth)?
             // `REDISCLI_AUTH` may be meant for other nodes.
             && !text.contains("without any password configured")
         {
             bail!("{text}");
         }
         // RESP3 has maps. A server without it returns lists.
-        if matches!(client.call(&["HELLO", "3"])?, Answer::Error(text) if text == PLAIN_TEXT_ERROR)
-        {
+        if matches!(client.call(&["HELLO", "3"])?, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
             bail!(PLAIN_TEXT_ERROR);
         }
         client.set_patience(PATIENCE)?;
@@ -145,8 +145,8 @@ impl Access {
     }
 
     /// The address of a node of RING STATUS. With TLS it is that of the TLS port, if the node has announced one.
-    fn address_of(&self, node: &Answer) -> String {
-        let field = |name| node.field(name).map(Answer::plain);
+    fn address_of(&self, node: &Value) -> String {
+        let field = |name| node.field(name).map(Value::plain);
         let tls = field("tls_address").filter(|it| self.tls.is_some() && !it.is_empty());
         tls.or_else(|| field("address")).unwrap_or_default()
     }
@@ -168,17 +168,17 @@ impl Access {
 
     /// Connects to a node of RING STATUS and checks its ID. A different node may answer, for example if all nodes
     /// advertise 127.0.0.1.
-    fn connect_to(&self, node: &Answer, address: &str) -> anyhow::Result<Client> {
+    fn connect_to(&self, node: &Value, address: &str) -> anyhow::Result<Client> {
         let mut client = self.connect(address)?;
         let status = client.ask(&["RING", "STATUS"])?;
         let first = match status.field("nodes") {
-            Some(Answer::List(nodes)) => nodes.first(),
+            Some(Value::Array(nodes)) => nodes.first(),
             _ => None,
         };
         let (wanted, found) = (node.field("id"), first.and_then(|first| first.field("id")));
         if wanted != found {
             let name = first.and_then(|first| first.field("name"));
-            let name = name.map(Answer::plain).unwrap_or_default();
+            let name = name.map(Value::plain).unwrap_or_default();
             bail!(
                 "a different node ({name}) answers at {address}: set client.advertise on the intended node"
             );
@@ -189,11 +189,11 @@ impl Access {
 
 /// The members and joining nodes of RING STATUS, starting with the node that replied. It omits nodes that have left:
 /// they no longer answer, and another node may have their name.
-fn present(status: &Answer) -> anyhow::Result<Vec<&Answer>> {
-    let Some(Answer::List(nodes)) = status.field("nodes") else {
+fn present(status: &Value) -> anyhow::Result<Vec<&Value>> {
+    let Some(Value::Array(nodes)) = status.field("nodes") else {
         bail!("this server does not support RING STATUS");
     };
-    let is_gone = |node: &&Answer| {
+    let is_gone = |node: &&Value| {
         node.field("status")
             .is_some_and(|it| it.plain().starts_with("left"))
     };
@@ -209,7 +209,7 @@ pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
 
 /// Prints an error for `--json`.
 pub(super) fn fail_as_json(error: String) -> anyhow::Result<ExitCode> {
-    say(&show::json(&Answer::Error(error)))?;
+    say(&show::json(&Value::Error(error)))?;
     Ok(ExitCode::FAILURE)
 }
 
@@ -218,7 +218,7 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
     let url = &url.overridden(args.host.as_deref(), args.port)?;
     let (access, address) = (&Access::of(args, url)?, url.address.as_str());
     let node = Target { args, url, access };
-    let report = |answer: &Answer, is_degraded: bool| -> anyhow::Result<ExitCode> {
+    let report = |answer: &Value, is_degraded: bool| -> anyhow::Result<ExitCode> {
         let format = if args.json { show::json } else { show::table };
         say(&format(answer))?;
         Ok(degraded(is_degraded))
@@ -296,17 +296,17 @@ mod tests {
     /// A replacement may have the name of the node that has left.
     #[test]
     fn a_node_that_has_left_is_not_asked() {
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
+        let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         let node = |id, status| {
             let fields = [("name", "n3"), ("id", id), ("status", status)];
-            Answer::Map(
+            Value::Map(
                 fields
                     .map(|(name, value)| (text(name), text(value)))
                     .to_vec(),
             )
         };
         let nodes = vec![node("1", "left"), node("2", "member, reachable")];
-        let status = Answer::Map(vec![(text("nodes"), Answer::List(nodes))]);
+        let status = Value::Map(vec![(text("nodes"), Value::Array(nodes))]);
         let present = present(&status).expect("a status");
         assert_eq!(present, [&node("2", "member, reachable")]);
     }

@@ -1,5 +1,4 @@
-//! What `admin` and `demo` talk to a node with: one blocking connection, and answers of RESP2 and RESP3
-//! with their maps in order. The peer is a node of ours; an answer is bounded all the same.
+//! The blocking connection with which `admin` and `demo` talk to a node.
 
 mod tls;
 
@@ -11,42 +10,24 @@ use anyhow::{Context as _, bail};
 use rustls::ClientConnection;
 
 pub(super) use self::tls::{Connector, TlsArgs};
+use crate::resp::{ParseError, Value, request_of};
 use crate::tls::Failure;
 use crate::types::{MAX_BULK_BYTES, Printable};
 
 /// The longest answer that is read: a page of a backup with the longest value that there may be.
 const ANSWER_BYTES_MAX: usize = MAX_BULK_BYTES + (64 << 20);
 
-/// Answers of ours are maps of lists of maps.
-const DEPTH_MAX: usize = 32;
-
-/// What a node has answered.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Answer {
-    /// A status: `OK`.
-    Status(String),
-    /// Bytes.
-    Text(Vec<u8>),
-    Error(String),
-    Number(i64),
-    /// What RESP3 has beside: doubles, booleans, big numbers.
-    Other(String),
-    Null,
-    List(Vec<Answer>),
-    Map(Vec<(Answer, Answer)>),
-}
-
-impl Answer {
+impl Value {
     /// Returns the answer as one line, with control characters escaped.
     pub(super) fn plain(&self) -> String {
         match self {
-            Self::Status(text) | Self::Error(text) | Self::Other(text) => {
+            Self::Simple(text) | Self::Error(text) | Self::Other(text) => {
                 Printable::new(text).to_string()
             }
-            Self::Text(bytes) => Printable::new(bytes).to_string(),
-            Self::Number(number) => number.to_string(),
+            Self::Bulk(bytes) => Printable::new(bytes).to_string(),
+            Self::Integer(number) => number.to_string(),
             Self::Null => "(nil)".to_owned(),
-            Self::List(items) => {
+            Self::Array(items) => {
                 let items: Vec<String> = items.iter().map(Self::plain).collect();
                 items.join(", ")
             }
@@ -71,107 +52,38 @@ impl Answer {
     /// A field of a map that is a number; 0 without it.
     pub(super) fn count(&self, name: &str) -> i64 {
         match self.field(name) {
-            Some(Self::Number(number)) => *number,
+            Some(Self::Integer(number)) => *number,
             _ => 0,
         }
     }
 }
 
-/// Takes one answer from the front. `None`: it is not all there.
-pub(super) fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Answer, usize)>> {
-    let mut from = 0;
-    let answer = next(bytes, &mut from, DEPTH_MAX)?;
-    Ok(answer.map(|answer| (answer, from)))
-}
-
-fn next(bytes: &[u8], from: &mut usize, depth: usize) -> anyhow::Result<Option<Answer>> {
-    let rest = bytes.get(*from..).unwrap_or_default();
-    let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else {
-        return Ok(None);
+/// Parses the first reply, and returns it with its length. `None`: it is incomplete.
+pub(super) fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Value, usize)>> {
+    let (mut value, length) = match Value::parse(bytes) {
+        Err(ParseError::Incomplete) => return Ok(None),
+        parsed => parsed?,
     };
-    let line = rest.get(..end).unwrap_or_default();
-    let (kind, line) = line.split_first().context("the reply has an empty line")?;
-    let line = String::from_utf8_lossy(line).into_owned();
-    *from += end + 2;
-    Ok(Some(match kind {
-        b'+' => Answer::Status(line),
-        // Errors quote what clients have sent, and end up on a terminal.
-        b'-' => Answer::Error(Printable::new(&line).to_string()),
-        b':' => Answer::Number(line.parse().context("the server does not speak RESP")?),
-        b'_' => Answer::Null,
-        b',' | b'(' | b'#' => Answer::Other(line),
-        _ if line == "-1" => Answer::Null,
-        b'$' | b'=' | b'!' => {
-            let length: usize = line.parse().context("the server does not speak RESP")?;
-            let end = *from + length;
-            if length > ANSWER_BYTES_MAX || bytes.len() < end + 2 {
-                return Ok(None);
-            }
-            let text = bytes.get(*from..end).unwrap_or_default();
-            *from = end + 2;
-            match kind {
-                b'!' => Answer::Error(Printable::new(text).to_string()),
-                // Behind the kind of the text and a colon.
-                b'=' => Answer::Text(text.get(4..).unwrap_or_default().to_vec()),
-                _ => Answer::Text(text.to_vec()),
-            }
-        }
-        b'*' | b'~' | b'>' | b'%' => {
-            let count: usize = line.parse().context("the server does not speak RESP")?;
-            if depth == 0 {
-                bail!("the reply is nested deeper than {DEPTH_MAX} levels");
-            }
-            let count = if *kind == b'%' {
-                count.saturating_mul(2)
-            } else {
-                count
-            };
-            let mut items = Vec::new();
-            for _ in 0..count {
-                match next(bytes, from, depth - 1)? {
-                    Some(item) => items.push(item),
-                    None => return Ok(None),
-                }
-            }
-            if *kind == b'%' {
-                paired(items)
-            } else {
-                Answer::List(items)
-            }
-        }
-        _ => bail!("the server does not speak RESP"),
-    }))
+    escape_errors(&mut value);
+    Ok(Some((value, length)))
 }
 
-fn paired(items: Vec<Answer>) -> Answer {
-    let mut items = items.into_iter();
-    let mut pairs = Vec::new();
-    while let (Some(name), Some(value)) = (items.next(), items.next()) {
-        pairs.push((name, value));
+/// Errors quote what clients have sent, and end up on a terminal.
+fn escape_errors(value: &mut Value) {
+    match value {
+        Value::Error(text) => *text = Printable::new(&*text).to_string(),
+        Value::Array(items) => items.iter_mut().for_each(escape_errors),
+        Value::Map(pairs) => pairs
+            .iter_mut()
+            .flat_map(|(name, value)| [name, value])
+            .for_each(escape_errors),
+        _ => {}
     }
-    Answer::Map(pairs)
 }
 
 /// A command as bytes.
 pub(super) fn request<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
-    let mut request = Vec::new();
-    append_request(&mut request, words);
-    request
-}
-
-/// Appends a command.
-pub(super) fn append_request<W: AsRef<[u8]>>(out: &mut Vec<u8>, words: &[W]) {
-    fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
-        out.push(kind);
-        out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
-        out.extend_from_slice(b"\r\n");
-    }
-    header(out, b'*', words.len());
-    for word in words.iter().map(AsRef::as_ref) {
-        header(out, b'$', word.len());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
+    request_of(words.iter())
 }
 
 /// Tries each address in turn. The error is that of the last one.
@@ -233,15 +145,15 @@ impl Client {
     }
 
     /// The same; an error of the node is an error.
-    pub(super) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Answer> {
+    pub(super) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Value> {
         match self.call(words)? {
-            Answer::Error(text) => bail!("{text}"),
+            Value::Error(text) => bail!("{text}"),
             answer => Ok(answer),
         }
     }
 
     /// Sends a command and waits for its answer.
-    pub(super) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Answer> {
+    pub(super) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Value> {
         self.send(&request(words))?;
         self.receive()
     }
@@ -269,7 +181,7 @@ impl Client {
     }
 
     /// Waits for one answer.
-    pub(super) fn receive(&mut self) -> anyhow::Result<Answer> {
+    pub(super) fn receive(&mut self) -> anyhow::Result<Value> {
         let mut chunk = [0; 16 * 1024];
         loop {
             if let Some((answer, taken)) = parse(&self.arrived)? {
@@ -333,7 +245,7 @@ mod tests {
         let (answer, taken) = parse(wire).expect("RESP").expect("whole");
         assert_eq!(taken, wire.len() - 4);
         assert_eq!(answer.plain(), "a=1, (nil) b=hi");
-        assert_eq!(answer.field("b"), Some(&Answer::Text(b"hi".to_vec())));
+        assert_eq!(answer.field("b"), Some(&Value::Bulk(b"hi".to_vec())));
         for cut in 0..taken {
             assert_eq!(parse(&wire[..cut]).expect("RESP"), None, "{cut}");
         }

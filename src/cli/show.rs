@@ -7,24 +7,24 @@ use std::io;
 use serde::{Serialize, Serializer};
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 
-use super::client::Answer;
+use crate::resp::Value;
 use crate::types::Printable;
 
 /// The width of tables.
 const COLUMNS: usize = 100;
 
 /// As redis-cli shows it.
-pub(super) fn like_redis_cli(answer: &Answer, indent: usize) -> String {
+pub(super) fn like_redis_cli(answer: &Value, indent: usize) -> String {
     match answer {
-        Answer::Status(_) | Answer::Other(_) => answer.plain(),
-        Answer::Text(bytes) if bytes.contains(&b'\n') => lines(bytes),
-        Answer::Text(_) => format!("\"{}\"", answer.plain()),
-        Answer::Error(text) => format!("(error) {text}"),
-        Answer::Number(number) => format!("(integer) {number}"),
-        Answer::Null => "(nil)".to_owned(),
-        Answer::List(items) if items.is_empty() => "(empty array)".to_owned(),
-        Answer::Map(pairs) if pairs.is_empty() => "(empty hash)".to_owned(),
-        Answer::List(items) => {
+        Value::Simple(_) | Value::Other(_) => answer.plain(),
+        Value::Bulk(bytes) if bytes.contains(&b'\n') => lines(bytes),
+        Value::Bulk(_) => format!("\"{}\"", answer.plain()),
+        Value::Error(text) => format!("(error) {text}"),
+        Value::Integer(number) => format!("(integer) {number}"),
+        Value::Null => "(nil)".to_owned(),
+        Value::Array(items) if items.is_empty() => "(empty array)".to_owned(),
+        Value::Map(pairs) if pairs.is_empty() => "(empty hash)".to_owned(),
+        Value::Array(items) => {
             let width = items.len().to_string().len();
             let shown = items.iter().enumerate().map(|(place, item)| {
                 let shown = like_redis_cli(item, indent + width + 2);
@@ -32,7 +32,7 @@ pub(super) fn like_redis_cli(answer: &Answer, indent: usize) -> String {
             });
             joined(&shown.collect::<Vec<String>>(), indent)
         }
-        Answer::Map(pairs) => {
+        Value::Map(pairs) => {
             let width = pairs.len().to_string().len();
             let shown = pairs.iter().enumerate().map(|(place, (name, value))| {
                 let name = like_redis_cli(name, 0);
@@ -57,49 +57,49 @@ fn joined(lines: &[String], indent: usize) -> String {
 }
 
 /// Formats a map as one field per line, and a list of maps as a table. Both fit in [`COLUMNS`].
-pub(super) fn table(answer: &Answer) -> String {
+pub(super) fn table(answer: &Value) -> String {
     table_within(answer, COLUMNS)
 }
 
 /// Like [`table`], with lines of any length.
-pub(super) fn unwrapped(answer: &Answer) -> String {
+pub(super) fn unwrapped(answer: &Value) -> String {
     table_within(answer, usize::MAX)
 }
 
-fn table_within(answer: &Answer, width: usize) -> String {
+fn table_within(answer: &Value, width: usize) -> String {
     let lines = table_lines(answer, width);
     let lines = lines.iter().flat_map(|line| [line.trim_end(), "\n"]);
     lines.collect()
 }
 
-fn table_lines(answer: &Answer, width: usize) -> Vec<String> {
+fn table_lines(answer: &Value, width: usize) -> Vec<String> {
     match answer {
-        Answer::Map(pairs) if is_table(answer) => fields(pairs, width),
-        Answer::List(items) if is_table(answer) => grid::lines(&rows(items), width),
-        Answer::List(items) if !items.is_empty() => items.iter().map(Answer::plain).collect(),
-        Answer::Text(text) => vec![lines(text)],
+        Value::Map(pairs) if is_table(answer) => fields(pairs, width),
+        Value::Array(items) if is_table(answer) => grid::lines(&rows(items), width),
+        Value::Array(items) if !items.is_empty() => items.iter().map(Value::plain).collect(),
+        Value::Bulk(text) => vec![lines(text)],
         other => vec![cell(other)],
     }
 }
 
-fn is_table(answer: &Answer) -> bool {
+fn is_table(answer: &Value) -> bool {
     match answer {
-        Answer::Map(pairs) => !pairs.is_empty(),
-        Answer::List(items) => items.iter().any(|item| matches!(item, Answer::Map(_))),
+        Value::Map(pairs) => !pairs.is_empty(),
+        Value::Array(items) => items.iter().any(|item| matches!(item, Value::Map(_))),
         _ => false,
     }
 }
 
 /// A value on one line. An empty list is `none`, because a blank would look like a missing reply.
-fn cell(value: &Answer) -> String {
+fn cell(value: &Value) -> String {
     match value {
-        Answer::List(items) if items.is_empty() => "none".to_owned(),
-        Answer::Map(pairs) if pairs.is_empty() => "none".to_owned(),
+        Value::Array(items) if items.is_empty() => "none".to_owned(),
+        Value::Map(pairs) if pairs.is_empty() => "none".to_owned(),
         value => value.plain(),
     }
 }
 
-fn fields(pairs: &[(Answer, Answer)], width: usize) -> Vec<String> {
+fn fields(pairs: &[(Value, Value)], width: usize) -> Vec<String> {
     let plain = pairs.iter().filter(|(_, value)| !is_table(value));
     let lengths = plain.map(|(name, _)| name.plain().chars().count());
     let name_width = lengths.max().unwrap_or(0);
@@ -126,20 +126,20 @@ fn fields(pairs: &[(Answer, Answer)], width: usize) -> Vec<String> {
 }
 
 /// A field's value. Each sentence of a list gets its own line.
-fn paragraphs(value: &Answer) -> Vec<String> {
+fn paragraphs(value: &Value) -> Vec<String> {
     match value {
-        Answer::List(items) if items.iter().any(|item| item.plain().contains(' ')) => {
-            items.iter().map(Answer::plain).collect()
+        Value::Array(items) if items.iter().any(|item| item.plain().contains(' ')) => {
+            items.iter().map(Value::plain).collect()
         }
         value => vec![cell(value)],
     }
 }
 
 /// The header, and a row for each map.
-fn rows(items: &[Answer]) -> Vec<Vec<String>> {
+fn rows(items: &[Value]) -> Vec<Vec<String>> {
     let mut rows: Vec<Vec<String>> = Vec::new();
     for item in items {
-        let Answer::Map(pairs) = item else { continue };
+        let Value::Map(pairs) = item else { continue };
         if rows.is_empty() {
             rows.push(pairs.iter().map(|(name, _)| name.plain()).collect());
         }
@@ -149,7 +149,7 @@ fn rows(items: &[Answer]) -> Vec<Vec<String>> {
 }
 
 /// As JSON: maps are objects.
-pub(super) fn json(answer: &Answer) -> String {
+pub(super) fn json(answer: &Value) -> String {
     let mut out = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut out, NumericEscapes);
     Json(answer)
@@ -159,28 +159,28 @@ pub(super) fn json(answer: &Answer) -> String {
 }
 
 /// Returns an answer's own text. JSON has escapes of its own.
-fn unescaped(answer: &Answer) -> String {
+fn unescaped(answer: &Value) -> String {
     match answer {
-        Answer::Text(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Answer::Status(text) => text.clone(),
+        Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        Value::Simple(text) => text.clone(),
         other => other.plain(),
     }
 }
 
 /// An answer as a JSON value. Fields keep their order.
-struct Json<'a>(&'a Answer);
+struct Json<'a>(&'a Value);
 
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            Answer::Status(_) | Answer::Text(_) | Answer::Other(_) => {
+            Value::Simple(_) | Value::Bulk(_) | Value::Other(_) => {
                 serializer.serialize_str(&unescaped(self.0))
             }
-            Answer::Error(text) => serializer.collect_map([("error", text)]),
-            Answer::Number(number) => number.serialize(serializer),
-            Answer::Null => serializer.serialize_none(),
-            Answer::List(items) => serializer.collect_seq(items.iter().map(Json)),
-            Answer::Map(pairs) => serializer.collect_map(
+            Value::Error(text) => serializer.collect_map([("error", text)]),
+            Value::Integer(number) => number.serialize(serializer),
+            Value::Null => serializer.serialize_none(),
+            Value::Array(items) => serializer.collect_seq(items.iter().map(Json)),
+            Value::Map(pairs) => serializer.collect_map(
                 pairs
                     .iter()
                     .map(|(name, value)| (unescaped(name), Json(value))),
@@ -226,9 +226,9 @@ impl Formatter for NumericEscapes {
 }
 
 /// Parses INFO's reply into a map of sections, each a map of texts.
-pub(super) fn sections(info: &[u8]) -> Answer {
-    let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
-    let mut sections: Vec<(&str, Vec<(Answer, Answer)>)> = Vec::new();
+pub(super) fn sections(info: &[u8]) -> Value {
+    let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
+    let mut sections: Vec<(&str, Vec<(Value, Value)>)> = Vec::new();
     let info = String::from_utf8_lossy(info);
     for line in info.lines() {
         if let Some(name) = line.strip_prefix("# ") {
@@ -240,9 +240,9 @@ pub(super) fn sections(info: &[u8]) -> Answer {
         }
     }
     let sections = sections.into_iter();
-    Answer::Map(
+    Value::Map(
         sections
-            .map(|(name, fields)| (text(name), Answer::Map(fields)))
+            .map(|(name, fields)| (text(name), Value::Map(fields)))
             .collect(),
     )
 }
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
     use crate::cli::client::parse;
 
-    fn answer(wire: &str) -> Answer {
+    fn answer(wire: &str) -> Value {
         parse(wire.as_bytes()).expect("RESP").expect("whole").0
     }
 
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(table(&answer("$6\r\na\r\nb\r\x07\r\n")), "a\nb\\r\\x07\n");
         assert_eq!(
             answer("-ERR \x1b\r\n"),
-            Answer::Error("ERR \\x1b".to_owned())
+            Value::Error("ERR \\x1b".to_owned())
         );
     }
 

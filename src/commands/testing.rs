@@ -12,7 +12,7 @@ use crate::env::Clock;
 use crate::node::keyspace::expiry::reap_due;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Incoming, Locked, Node, Stage};
-use crate::resp::{Limits, Progress, Request, RequestReader};
+use crate::resp::{Limits, Progress, Request, RequestReader, Value};
 use crate::session::{ClientHandle, Session};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
 use crate::types::{ActorIndex, MAX_BULK_BYTES};
@@ -192,31 +192,22 @@ impl Bench {
 
 /// One RESP2 reply as text, and what stands behind it.
 pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
-    let end = bytes
-        .windows(2)
-        .position(|pair| pair == b"\r\n")
-        .expect("a reply begins with a line");
-    let (line, rest) = (&bytes[..end], &bytes[end + 2..]);
-    let line = String::from_utf8_lossy(line).into_owned();
-    let length = || line[1..].parse::<usize>().ok();
-    match (line.as_bytes()[0], length()) {
-        (b'+' | b'-' | b':', _) => (line, rest),
-        (b'$' | b'*', None) => ("nil".to_owned(), rest),
-        (b'$', Some(length)) => {
-            let text = String::from_utf8_lossy(&rest[..length]).into_owned();
-            (text, &rest[length + 2..])
+    fn text(value: &Value) -> String {
+        match value {
+            Value::Simple(line) => format!("+{line}"),
+            Value::Error(line) => format!("-{line}"),
+            Value::Integer(number) => format!(":{number}"),
+            Value::Null => "nil".to_owned(),
+            Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+            Value::Array(items) => format!(
+                "[{}]",
+                items.iter().map(text).collect::<Vec<_>>().join(", ")
+            ),
+            Value::Other(_) | Value::Map(_) => panic!("no RESP2 reply: {value:?}"),
         }
-        (b'*', Some(length)) => {
-            let (mut all, mut rest) = (Vec::new(), rest);
-            for _ in 0..length {
-                let (one, behind) = render(rest);
-                all.push(one);
-                rest = behind;
-            }
-            (format!("[{}]", all.join(", ")), rest)
-        }
-        _ => panic!("no RESP2 reply: {line}"),
     }
+    let (value, length) = Value::parse(bytes).expect("a reply");
+    (text(&value), &bytes[length..])
 }
 
 /// Two nodes that agree on what `before` has done part; each does its own; when they have met, both show the

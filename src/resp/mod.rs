@@ -26,7 +26,7 @@ pub use limits::{
 pub use reply::Reply;
 pub(crate) use reply::UNMEASURED_BYTES;
 pub use request::{Progress, Request, RequestReader};
-pub(crate) use value::{ErrorCode, Value};
+pub(crate) use value::{ErrorCode, ParseError, Value};
 
 /// The version of the protocol that a connection has chosen with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -55,6 +55,13 @@ impl Value {
         Some(bytes)
     }
 
+    pub(crate) fn as_array(&self) -> Option<&[Self]> {
+        match self {
+            Self::Array(items) => Some(items),
+            _ => None,
+        }
+    }
+
     pub(crate) fn code(&self) -> Option<ErrorCode> {
         let Self::Error(text) = self else { return None };
         Some(ErrorCode::of(text))
@@ -126,10 +133,14 @@ fn take(bytes: &mut &[u8], depth: usize) -> Result<Value, ParseError> {
 pub(crate) enum ErrorCode {
     Busy,
     ClusterDown,
+    Loading,
     Misconf,
+    NoPerm,
     NoReadQuorum,
+    NoScript,
     NoWriteQuorum,
     Oom,
+    Throttled,
     TryAgain,
     Unkillable,
     WrongType,
@@ -143,10 +154,14 @@ impl ErrorCode {
         match words.next().unwrap_or_default() {
             b"BUSY" => Self::Busy,
             b"CLUSTERDOWN" => Self::ClusterDown,
+            b"LOADING" => Self::Loading,
             b"MISCONF" => Self::Misconf,
+            b"NOPERM" => Self::NoPerm,
             b"NOQUORUM" if matches!(words.next(), Some([b'R', ..])) => Self::NoReadQuorum,
             b"NOQUORUM" => Self::NoWriteQuorum,
+            b"NOSCRIPT" => Self::NoScript,
             b"OOM" => Self::Oom,
+            b"THROTTLED" => Self::Throttled,
             b"TRYAGAIN" => Self::TryAgain,
             b"UNKILLABLE" => Self::Unkillable,
             b"WRONGTYPE" => Self::WrongType,
@@ -166,6 +181,12 @@ impl ErrorCode {
             self,
             Self::ClusterDown | Self::TryAgain | Self::NoReadQuorum
         )
+    }
+
+    /// Whether the cause passes by itself. A write may have taken effect.
+    pub(crate) fn is_transient(self) -> bool {
+        let is_busy = matches!(self, Self::Busy | Self::Loading | Self::Throttled);
+        is_busy || self.is_unavailable() || self == Self::NoWriteQuorum
     }
 
     /// Whether the error guarantees that nothing was written.

@@ -17,10 +17,11 @@ use anyhow::{Context as _, bail, ensure};
 pub(super) use self::copied::Copied;
 use super::progress::{Progress, size};
 use super::{Access, functions, present, users};
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::Client;
 use crate::env::directory::create_durably;
 use crate::env::{Clock, rng};
 use crate::node::backup::Claims;
+use crate::resp::Value;
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, Entries, Log, LogConfig, SavedRef, append_about};
 use crate::types::{PartitionId, SLOTS, slot_of};
@@ -37,7 +38,7 @@ pub(super) const INCOMPLETE: &[u8] = b"incomplete";
 
 struct Node {
     /// As the node that was asked first tells of it.
-    told: Answer,
+    told: Value,
     name: String,
     address: String,
     client: Option<Client>,
@@ -56,8 +57,8 @@ struct Backup<'a> {
     partition_count: usize,
 }
 
-fn word(answer: &Answer, field: &str) -> String {
-    answer.field(field).map(Answer::plain).unwrap_or_default()
+fn word(answer: &Value, field: &str) -> String {
+    answer.field(field).map(Value::plain).unwrap_or_default()
 }
 
 /// Copies everything, or with `only_here` what the node at `address` has.
@@ -76,10 +77,10 @@ pub(super) fn backup(
         client.ask(&["RING", "MAP"])?,
     );
     let known = present(&status)?;
-    let Answer::List(map) = map else {
+    let Value::Array(map) = map else {
         bail!("this server does not support RING MAP");
     };
-    let place = |(place, node): (usize, &&Answer)| Node {
+    let place = |(place, node): (usize, &&Value)| Node {
         told: (*node).clone(),
         name: word(node, "name"),
         // The one that is asked may be reached by another name than its own.
@@ -151,12 +152,12 @@ impl Backup<'_> {
     }
 
     /// What concurrent versions mean, as the commands that say so again.
-    fn policies(&mut self, list: &Answer) -> anyhow::Result<()> {
-        let Answer::Map(policies) = list else {
+    fn policies(&mut self, list: &Value) -> anyhow::Result<()> {
+        let Value::Map(policies) = list else {
             return Ok(());
         };
         for (prefix, policy) in policies {
-            let (Answer::Text(prefix), Answer::Map(fields)) = (prefix, policy) else {
+            let (Value::Bulk(prefix), Value::Map(fields)) = (prefix, policy) else {
                 continue;
             };
             // `conflict` comes first and `function` next. POLICY SET takes both without their names.
@@ -172,12 +173,12 @@ impl Backup<'_> {
         Ok(())
     }
 
-    fn partition(&mut self, row: &Answer, only: Option<&str>, enough: usize) -> anyhow::Result<()> {
+    fn partition(&mut self, row: &Value, only: Option<&str>, enough: usize) -> anyhow::Result<()> {
         let id = PartitionId(row.count("partition") as u16);
-        let Some(Answer::List(owners)) = row.field("owners") else {
+        let Some(Value::Array(owners)) = row.field("owners") else {
             bail!("this server does not support RING MAP");
         };
-        let mut owners: Vec<String> = owners.iter().map(Answer::plain).collect();
+        let mut owners: Vec<String> = owners.iter().map(Value::plain).collect();
         if let Some(only) = only {
             owners.retain(|owner| owner == only);
             if owners.is_empty() {
@@ -201,7 +202,7 @@ impl Backup<'_> {
             let stands = stands_for(&page, enough);
             // What a node has lost it may take for dead.
             if stands > 0
-                && let Some(Answer::Text(floor)) = page.field("floor")
+                && let Some(Value::Bulk(floor)) = page.field("floor")
             {
                 claims.know(floor);
             }
@@ -222,7 +223,7 @@ impl Backup<'_> {
     /// owner that is away and by whoever stood in for another.
     fn hints(
         &mut self,
-        known: &[&Answer],
+        known: &[&Value],
         only_here: bool,
         w: usize,
         partitions: u16,
@@ -255,7 +256,7 @@ impl Backup<'_> {
         from: &str,
         what: &str,
         mut see: impl FnMut(&SavedRef<'_>, bool),
-    ) -> anyhow::Result<Option<Answer>> {
+    ) -> anyhow::Result<Option<Value>> {
         let Some(place) = self.nodes.iter().position(|node| node.name == from) else {
             return Ok(None);
         };
@@ -275,7 +276,7 @@ impl Backup<'_> {
                     return Ok(None);
                 }
             };
-            let Some(Answer::Text(entries)) = page.field("entries") else {
+            let Some(Value::Bulk(entries)) = page.field("entries") else {
                 bail!("{from} does not support RING BACKUP");
             };
             for entry in Entries::new(entries) {
@@ -329,7 +330,7 @@ impl Backup<'_> {
 }
 
 /// How many of the copies that have everything together one stands for, by a page of it.
-fn stands_for(page: &Answer, enough: usize) -> usize {
+fn stands_for(page: &Value, enough: usize) -> usize {
     match (page.count("vouches"), page.count("lacks")) {
         (1, _) => enough,
         (_, lacks) => usize::from(lacks == 0),
@@ -346,7 +347,7 @@ fn missed(unread: Vec<(String, bool)>, w: usize) -> BTreeSet<String> {
 }
 
 /// A page of a node.
-fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Answer> {
+fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Value> {
     let client = match &mut node.client {
         Some(client) => client,
         none => {
@@ -451,8 +452,8 @@ mod tests {
         let page = |fields: &[(&str, i64)]| {
             let fields = fields.iter();
             let fields =
-                fields.map(|(name, it)| (Answer::Status((*name).to_owned()), Answer::Number(*it)));
-            stands_for(&Answer::Map(fields.collect()), 2)
+                fields.map(|(name, it)| (Value::Simple((*name).to_owned()), Value::Integer(*it)));
+            stands_for(&Value::Map(fields.collect()), 2)
         };
         assert_eq!(page(&[("vouches", 1), ("lacks", 0)]), 2);
         assert_eq!(page(&[("vouches", 0), ("lacks", 0)]), 1);

@@ -7,9 +7,9 @@ use clap::{Args as _, Command};
 
 use super::url::Url;
 use super::{Access, AdminArgs, degraded, say};
-use crate::cli::client::Answer;
 use crate::cli::{arguments, show};
 use crate::env::log;
+use crate::resp::Value;
 
 /// The node to send a command to.
 pub(super) struct Target<'a> {
@@ -59,16 +59,16 @@ impl Target<'_> {
         };
         let is_json = self.args.json;
         say(&match &answer {
-            Answer::Text(text) if is_json && starts_with(&words, &["info"]) => {
+            Value::Bulk(text) if is_json && starts_with(&words, &["info"]) => {
                 show::json(&show::sections(text))
             }
             _ if is_json => show::json(&answer),
-            Answer::Error(text) if name.is_empty() && text.starts_with("ERR unknown command") => {
+            Value::Error(text) if name.is_empty() && text.starts_with("ERR unknown command") => {
                 bail!("{text}\n{}", suggestion(words.first().unwrap_or(&"")))
             }
-            Answer::Error(text) => bail!("{text}"),
+            Value::Error(text) => bail!("{text}"),
             // The values of a hash or of CONFIG GET stay on one line, for scripts.
-            Answer::Map(_) if !starts_with(&words, &["ring"]) => show::unwrapped(&answer),
+            Value::Map(_) if !starts_with(&words, &["ring"]) => show::unwrapped(&answer),
             _ => show::table(&answer),
         })?;
         if !is_json
@@ -78,7 +78,7 @@ impl Target<'_> {
             say(&self.how_to_commit(&hash.plain()))?;
         }
         Ok(match &answer {
-            Answer::Error(_) => ExitCode::FAILURE,
+            Value::Error(_) => ExitCode::FAILURE,
             _ => degraded(is_degraded(&words, &answer)),
         })
     }
@@ -149,9 +149,9 @@ fn starts_with(words: &[&str], name: &[&str]) -> bool {
 
 /// Whether INFO or RING STATUS reports that the node rejects writes or that a member is unreachable. Other replies may
 /// hold a client's data, and are not examined.
-fn is_degraded(words: &[&str], answer: &Answer) -> bool {
+fn is_degraded(words: &[&str], answer: &Value) -> bool {
     match answer {
-        Answer::Text(text) if starts_with(words, &["info"]) => {
+        Value::Bulk(text) if starts_with(words, &["info"]) => {
             String::from_utf8_lossy(text).lines().any(|line| {
                 line == "disk_full:1"
                     || line
@@ -159,8 +159,8 @@ fn is_degraded(words: &[&str], answer: &Answer) -> bool {
                         .is_some_and(|reason| reason != "no")
             })
         }
-        Answer::Map(_) if starts_with(words, &["ring"]) => {
-            let takes_writes = |writes: &Answer| writes.plain() == "taken";
+        Value::Map(_) if starts_with(words, &["ring"]) => {
+            let takes_writes = |writes: &Value| writes.plain() == "taken";
             !answer.field("writes").is_none_or(takes_writes)
                 || answer.count("reachable") < answer.count("members")
                 || answer.count("partitions_without_seat") > 0
@@ -178,20 +178,20 @@ mod tests {
 
     #[test]
     fn a_node_that_takes_no_writes_is_degraded() {
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
+        let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         let info = |info: &str| is_degraded(&["INFO"], &text(info));
         assert!(info("# Dynamo\r\nlog_failed:EIO\r\n") && info("disk_full:1\r\n"));
         assert!(!info("log_failed:no\r\ndisk_full:0\r\n"));
         let status =
-            |writes| is_degraded(STATUS, &Answer::Map(vec![(text("writes"), text(writes))]));
+            |writes| is_degraded(STATUS, &Value::Map(vec![(text("writes"), text(writes))]));
         assert!(status("refused: the disk is nearly full") && !status("taken"));
     }
 
     #[test]
     fn a_cluster_with_an_unreachable_member_is_degraded() {
-        let field = |name: &str, value| (Answer::Status(name.to_owned()), Answer::Number(value));
+        let field = |name: &str, value| (Value::Simple(name.to_owned()), Value::Integer(value));
         let status = |reachable, unserved| {
-            Answer::Map(vec![
+            Value::Map(vec![
                 field("members", 3),
                 field("reachable", reachable),
                 field("partitions_without_seat", unserved),
@@ -200,7 +200,7 @@ mod tests {
         assert!(!is_degraded(STATUS, &status(3, 0)));
         assert!(is_degraded(STATUS, &status(2, 0)) && is_degraded(STATUS, &status(3, 1)));
         assert!(!is_degraded(&["hgetall"], &status(2, 1)), "a client's hash");
-        let text = Answer::Text(b"disk_full:1".to_vec());
+        let text = Value::Bulk(b"disk_full:1".to_vec());
         assert!(!is_degraded(&["get"], &text), "a client's string");
     }
 

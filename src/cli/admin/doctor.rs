@@ -4,12 +4,13 @@
 use std::fmt::Write as _;
 
 use super::{Access, present};
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::Client;
 pub(in crate::cli) use crate::commands::ring::report::Diagnosis;
 use crate::commands::ring::report::{Finding, Reported, Unanswered};
+use crate::resp::Value;
 
-fn word(answer: &Answer, field: &str) -> String {
-    answer.field(field).map(Answer::plain).unwrap_or_default()
+fn word(answer: &Value, field: &str) -> String {
+    answer.field(field).map(Value::plain).unwrap_or_default()
 }
 
 impl Diagnosis {
@@ -36,8 +37,8 @@ impl Diagnosis {
         Ok(diagnosis)
     }
 
-    fn take(&mut self, by: String, found: &Answer) {
-        let Answer::List(found) = found else { return };
+    fn take(&mut self, by: String, found: &Value) {
+        let Value::Array(found) = found else { return };
         let findings = found.iter().map(|one| Finding {
             severity: word(one, "severity"),
             finding: word(one, "finding"),
@@ -82,12 +83,12 @@ impl Diagnosis {
     }
 
     /// For programs.
-    pub(super) fn answer(&self) -> Answer {
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
-        let texts = |all: &[String]| Answer::List(all.iter().map(|one| text(one)).collect());
-        let map = |fields: Vec<(&str, Answer)>| {
+    pub(super) fn answer(&self) -> Value {
+        let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
+        let texts = |all: &[String]| Value::Array(all.iter().map(|one| text(one)).collect());
+        let map = |fields: Vec<(&str, Value)>| {
             let fields = fields.into_iter();
-            Answer::Map(fields.map(|(name, value)| (text(name), value)).collect())
+            Value::Map(fields.map(|(name, value)| (text(name), value)).collect())
         };
         let told = |Reported { finding, told_by }: &Reported| {
             map(vec![
@@ -104,10 +105,10 @@ impl Diagnosis {
             not_asked.map(|it| map(vec![("name", text(&it.name)), ("why", text(&it.why))]));
         map(vec![
             ("asked", texts(&self.asked)),
-            ("not_asked", Answer::List(not_asked.collect())),
+            ("not_asked", Value::Array(not_asked.collect())),
             (
                 "findings",
-                Answer::List(self.findings.iter().map(told).collect()),
+                Value::Array(self.findings.iter().map(told).collect()),
             ),
         ])
     }
@@ -117,8 +118,8 @@ impl Diagnosis {
 mod tests {
     use super::*;
 
-    fn found(severity: &str, finding: &str, about: &str) -> Answer {
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
+    fn found(severity: &str, finding: &str, about: &str) -> Value {
+        let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         let fields = [
             ("severity", severity),
             ("finding", finding),
@@ -127,20 +128,20 @@ mod tests {
             ("do", "Do that."),
         ];
         let fields = fields.map(|(name, value)| (text(name), text(value)));
-        Answer::Map(fields.to_vec())
+        Value::Map(fields.to_vec())
     }
 
     #[test]
     fn what_several_nodes_find_is_told_once() {
         let mut diagnosis = Diagnosis::default();
-        diagnosis.take("a".to_owned(), &Answer::List(vec![]));
+        diagnosis.take("a".to_owned(), &Value::Array(vec![]));
         assert!(!diagnosis.is_degraded());
         assert_eq!(diagnosis.text(), "a: no problems found.\n");
         let note = found("note", "drained", "c");
-        diagnosis.take("b".to_owned(), &Answer::List(vec![note.clone()]));
+        diagnosis.take("b".to_owned(), &Value::Array(vec![note.clone()]));
         assert!(!diagnosis.is_degraded(), "nobody gets up for a note");
         let silent = found("warning", "node-silent", "d");
-        diagnosis.take("c".to_owned(), &Answer::List(vec![silent, note]));
+        diagnosis.take("c".to_owned(), &Value::Array(vec![silent, note]));
         assert!(diagnosis.is_degraded());
         let text = diagnosis.text();
         assert!(

@@ -13,9 +13,9 @@ use super::Access;
 use super::import::journal::POSITION;
 use super::import::replica::Replica;
 use super::progress::{Observed, Progress, note, size, summary};
-use crate::cli::client::Answer;
-use crate::rdb::Value;
+use crate::rdb;
 use crate::rdb::file::{ERROR_FIELD, Item, SIBLINGS_FIELD, read_file};
+use crate::resp::Value;
 use crate::types::Printable;
 
 /// Write all databases and function libraries of the cluster to an RDB file that Redis 7.0 or later loads.
@@ -36,7 +36,7 @@ pub(in crate::cli) struct ExportArgs {
 }
 
 /// Exports the cluster of the node at `address`, and returns a summary.
-pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyhow::Result<Answer> {
+pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyhow::Result<Value> {
     let (path, shown) = (&args.file, args.file.display());
     ensure!(
         args.force || !path.exists(),
@@ -64,7 +64,7 @@ pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyho
     saved.context("the export has failed")
 }
 
-fn save(mut replica: Replica, file: &File) -> anyhow::Result<Answer> {
+fn save(mut replica: Replica, file: &File) -> anyhow::Result<Value> {
     let (mut progress, mut out, bytes) = (Progress::start(), BufWriter::new(file), Cell::new(0));
     let (mut keys, mut libraries, mut siblings, mut has_field_deadlines) = (0, 0, 0, false);
     let copy = |part: &[u8]| {
@@ -80,7 +80,7 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<Answer> {
             }
             Item::Piece(piece) => {
                 keys += u64::from(piece.is_last);
-                has_field_deadlines |= matches!(piece.value, Value::ExpiringHash(..));
+                has_field_deadlines |= matches!(piece.value, rdb::Value::ExpiringHash(..));
             }
             Item::Library(_) => libraries += 1,
             Item::Aux(name, count) if name == SIBLINGS_FIELD.as_bytes() => {

@@ -2,7 +2,8 @@
 
 use anyhow::bail;
 
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::Client;
+use crate::resp::Value;
 
 /// The first words of a library's entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
@@ -10,12 +11,12 @@ pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
 /// The code of each library. A node of an older release has none.
 pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
     let libraries = match client.call(&["FUNCTION", "LIST", "WITHCODE"])? {
-        Answer::List(libraries) => libraries,
-        Answer::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
+        Value::Array(libraries) => libraries,
+        Value::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
         other => bail!("{}", other.plain()),
     };
-    let code = |library: &Answer| match library.field("library_code") {
-        Some(Answer::Text(code)) => Ok(code.clone()),
+    let code = |library: &Value| match library.field("library_code") {
+        Some(Value::Bulk(code)) => Ok(code.clone()),
         _ => bail!("FUNCTION LIST has returned a library without its code"),
     };
     libraries.iter().map(code).collect()
@@ -24,7 +25,7 @@ pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
 /// Loads a library, unless the cluster has one of its name or one of its functions.
 pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<()> {
     match client.call(entry)? {
-        Answer::Error(text) if !text.ends_with("already exists") => bail!("{text}"),
+        Value::Error(text) if !text.ends_with("already exists") => bail!("{text}"),
         _ => Ok(()),
     }
 }

@@ -27,9 +27,9 @@ use self::source::Source;
 use self::translate::Translator;
 use super::Access;
 use super::progress::{Observed, Progress, note, size, summary};
-use crate::cli::client::Answer;
 use crate::rdb::check_file;
 use crate::rdb::file::END_MARK_BYTES;
+use crate::resp::Value;
 
 /// Load an RDB file, or copy a running Redis or Valkey, into the cluster.
 ///
@@ -94,7 +94,7 @@ impl Report {
 
 /// The outcome of an import.
 pub(super) struct Imported {
-    pub(super) summary: Answer,
+    pub(super) summary: Value,
     pub(super) has_skipped: bool,
 }
 

@@ -4,9 +4,9 @@
 use std::io::{IsTerminal as _, Read, Write as _};
 use std::time::{Duration, Instant};
 
-use crate::cli::client::Answer;
 use crate::env::Clock;
 pub(super) use crate::node::status::doctor::words::size;
+use crate::resp::Value;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -69,12 +69,12 @@ fn write(text: &str) {
 }
 
 /// The final figures of a task.
-pub(super) fn summary(counts: &[(&str, u64)]) -> Answer {
+pub(super) fn summary(counts: &[(&str, u64)]) -> Value {
     let field = |(name, count): &(&str, u64)| {
-        let name = Answer::Status((*name).to_owned());
-        (name, Answer::Number(*count as i64))
+        let name = Value::Simple((*name).to_owned());
+        (name, Value::Integer(*count as i64))
     };
-    Answer::Map(counts.iter().map(field).collect())
+    Value::Map(counts.iter().map(field).collect())
 }
 
 /// A reader that shows a function every byte that it returns.

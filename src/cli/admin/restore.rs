@@ -11,9 +11,9 @@ use super::backup::{BEGINS, ENDS, INCOMPLETE};
 use super::copies::{self, Copies};
 use super::progress::{Progress, size};
 use super::{functions, users};
-use crate::cli::client::{Answer, Client, request};
+use crate::cli::client::{Client, request};
 use crate::node::status::doctor::words::counted;
-use crate::resp::MAX_REQUEST_BYTES;
+use crate::resp::{ErrorCode, MAX_REQUEST_BYTES, Value};
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, replay, report};
 use crate::types::MAX_BULK_BYTES;
@@ -24,7 +24,6 @@ const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// What is refused unwritten, or unknown, is sent again: merging twice is merging once.
-const AGAIN: [&str; 3] = ["TRYAGAIN", "CLUSTERDOWN", "NOQUORUM"];
 const PAUSE: Duration = Duration::from_millis(200);
 const TRIES: usize = 300;
 
@@ -156,7 +155,7 @@ fn is_ever_taken(mut lengths: impl Iterator<Item = usize>) -> bool {
 fn ensure_taken(client: &mut Client, Longest { bytes, key }: &Longest) -> anyhow::Result<()> {
     const BOUND: &str = "client.max_bulk_bytes";
     let settings = client.ask(&["CONFIG", "GET", BOUND])?;
-    let bound = settings.field(BOUND).map(Answer::plain);
+    let bound = settings.field(BOUND).map(Value::plain);
     let bound = bound.and_then(|bound| bound.parse::<usize>().ok());
     ensure!(
         bound.is_none_or(|bound| *bytes <= bound),
@@ -305,19 +304,19 @@ impl Sender<'_> {
             return Ok(());
         };
         self.flush()?;
-        if self.client.ask(&[&b"POLICY"[..], b"GET", prefix])? != Answer::Null {
+        if self.client.ask(&[&b"POLICY"[..], b"GET", prefix])? != Value::Null {
             return Ok(());
         }
         match (self.client.call(words)?, words) {
             // The data matters more than its policy, and SIBLINGS hides none of it.
-            (Answer::Error(text), [_, _, _, b"merge", _, options @ ..]) => {
+            (Value::Error(text), [_, _, _, b"merge", _, options @ ..]) => {
                 tracing::warn!(prefix = %Printable::new(prefix), "restoring a MERGE policy as SIBLINGS: {text}");
                 let siblings: [&[u8]; 4] = [b"POLICY", b"SET", prefix, b"SIBLINGS"];
                 self.client
                     .ask(&[&siblings[..], options].concat())
                     .map(drop)
             }
-            (Answer::Error(text), _) => bail!("{text}"),
+            (Value::Error(text), _) => bail!("{text}"),
             _ => Ok(()),
         }
     }
@@ -332,11 +331,11 @@ impl Sender<'_> {
             let mut again = Vec::new();
             for request in waiting {
                 match self.client.receive()? {
-                    Answer::Error(text) if AGAIN.iter().any(|word| text.starts_with(word)) => {
+                    Value::Error(text) if ErrorCode::of(text.as_str()).is_transient() => {
                         again.push(request);
                         why = text;
                     }
-                    Answer::Error(text) => bail!("{text}"),
+                    Value::Error(text) => bail!("{text}"),
                     answer => self.count(&answer.plain()),
                 }
             }
@@ -378,7 +377,7 @@ impl Outcome {
     }
 
     /// For people and programs.
-    pub(super) fn answer(&self) -> Answer {
+    pub(super) fn answer(&self) -> Value {
         let fields = [
             ("taken", self.taken),
             ("known", self.known),
@@ -389,11 +388,11 @@ impl Outcome {
             ("elapsed_ms", self.elapsed_ms),
         ];
         let fields = fields.into_iter();
-        let counts = fields.map(|(name, count)| (name, Answer::Number(count as i64)));
-        let too_long = self.too_long.iter().cloned().map(Answer::Text).collect();
-        let fields = counts.chain([("too_long", Answer::List(too_long))]);
-        let fields = fields.map(|(name, value)| (Answer::Status(name.to_owned()), value));
-        Answer::Map(fields.collect())
+        let counts = fields.map(|(name, count)| (name, Value::Integer(count as i64)));
+        let too_long = self.too_long.iter().cloned().map(Value::Bulk).collect();
+        let fields = counts.chain([("too_long", Value::Array(too_long))]);
+        let fields = fields.map(|(name, value)| (Value::Simple(name.to_owned()), value));
+        Value::Map(fields.collect())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Users in a backup. Each is one entry: the words of the ACL SETUSER that creates it.
 
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::Client;
+use crate::resp::Value;
 
 /// The first words of a user's entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"ACL", b"SETUSER"];
@@ -11,12 +12,12 @@ const DEFAULT: &[u8] = b"default";
 const UNCHANGED: &[u8] = b"ACL SETUSER default on ~* &* +@all";
 
 /// The entries for a reply of ACL LIST. They omit the default user's password, which belongs to each deployment.
-pub(super) fn entries(list: &Answer) -> Vec<Vec<&[u8]>> {
-    let Answer::List(lines) = list else {
+pub(super) fn entries(list: &Value) -> Vec<Vec<&[u8]>> {
+    let Value::Array(lines) = list else {
         return Vec::new();
     };
     let entries = lines.iter().filter_map(|line| {
-        let Answer::Text(line) = line else {
+        let Value::Bulk(line) = line else {
             return None;
         };
         let words = line.split(|byte| *byte == b' ').skip(1);
@@ -45,7 +46,7 @@ pub(super) fn restore(
         return Ok(0);
     }
     let status = client.ask(&["RING", "STATUS"])?;
-    if status.field("cluster").map(Answer::plain).as_ref() == source {
+    if status.field("cluster").map(Value::plain).as_ref() == source {
         return Ok(0);
     }
     let list = client.ask(&["ACL", "LIST"])?;

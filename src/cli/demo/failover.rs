@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::cli::client::{Answer, Client, Connector};
+use crate::cli::client::{Client, Connector};
+use crate::resp::Value;
 
 /// How long a node has for a command.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -24,7 +25,7 @@ struct Link {
 #[derive(Default)]
 pub(super) struct Sent {
     /// `None`: no node answered.
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<Value>,
     /// The answer is not from the node whose turn it was.
     pub(super) failed_over: bool,
     /// A node received the command and did not answer, so it may still run it.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use super::{Demo, say};
-use crate::cli::client::{Answer, request};
+use crate::cli::client::request;
+use crate::resp::Value;
 
 /// Commands on their way at a time.
 const BATCH: u64 = 200;
@@ -29,7 +30,7 @@ impl Demo {
         let from = self.filled;
         let words = |number| vec!["SET".to_owned(), key(number), value(number)];
         self.each(1, from..from + count, words, |_, answer| match answer {
-            Answer::Status(_) => Ok(()),
+            Value::Simple(_) => Ok(()),
             other => bail!("{}", other.plain()),
         })?;
         self.filled = from + count;
@@ -55,7 +56,7 @@ impl Demo {
         node: usize,
         all: std::ops::Range<u64>,
         words: impl Fn(u64) -> Vec<String>,
-        take: impl Fn(u64, &Answer) -> anyhow::Result<()>,
+        take: impl Fn(u64, &Value) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let mut from = all.start;
         while from < all.end {
@@ -71,7 +72,7 @@ impl Demo {
     }
 
     /// The answers to some requests; they are asked again while one is refused, as a busy machine may.
-    fn answered(&mut self, node: usize, requests: &[Vec<u8>]) -> anyhow::Result<Vec<Answer>> {
+    fn answered(&mut self, node: usize, requests: &[Vec<u8>]) -> anyhow::Result<Vec<Value>> {
         let client = self.nodes.client(node)?;
         let mut answers = Vec::new();
         for _ in 0..TRIES {
@@ -82,7 +83,7 @@ impl Demo {
             }
             if !answers
                 .iter()
-                .any(|answer| matches!(answer, Answer::Error(_)))
+                .any(|answer| matches!(answer, Value::Error(_)))
             {
                 break;
             }

@@ -20,10 +20,10 @@ use anyhow::{Context as _, bail, ensure};
 use self::nodes::Nodes;
 use self::prompt::{HELP, Input, Prompt};
 use self::workload::Workload;
-use super::client::Answer;
 use super::signals::Signals;
 use super::{DemoArgs, show};
 use crate::env::task;
+use crate::resp::Value;
 
 /// The default of `cluster.n`.
 const REPLICAS: usize = 3;
@@ -175,8 +175,8 @@ impl Demo {
         let has_context =
             verb.is_some_and(|verb| ["GETVERSIONS", "PUTCTX", "DELCTX"].contains(&verb.as_str()));
         if has_context
-            && let Answer::List(parts) = &answer
-            && let Some(Answer::Text(context)) = parts.first()
+            && let Value::Array(parts) = &answer
+            && let Some(Value::Bulk(context)) = parts.first()
         {
             self.context = String::from_utf8_lossy(context).into_owned();
         }

@@ -16,7 +16,8 @@ use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::client::{Answer, Client, Connector, TlsArgs};
+use crate::cli::client::{Client, Connector, TlsArgs};
+use crate::resp::Value;
 use crate::tls::Generated;
 
 /// A command that is not answered for so long is given up.
@@ -278,7 +279,7 @@ impl Nodes {
         &mut self,
         number: usize,
         words: &[W],
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<Value> {
         let answer = self.client(number)?.call(words);
         if answer.is_err() {
             self.node(number)?.client = None;
@@ -386,7 +387,7 @@ impl Nodes {
                 words.push("TO".to_owned());
                 words.extend(one_way.iter().map(|to| format!("node{to}")));
             }
-            if let Answer::Error(text) = self.call(from, &words)? {
+            if let Value::Error(text) = self.call(from, &words)? {
                 bail!("{text}");
             }
         }

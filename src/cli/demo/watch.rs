@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 
 use super::{Demo, say};
 use crate::cli::admin::{Access, Diagnosis};
-use crate::cli::client::Answer;
+use crate::resp::Value;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(100);
@@ -56,10 +56,7 @@ impl Demo {
                 continue;
             }
             let status = self.nodes.call(number, &["RING", "STATUS"])?;
-            let said = status
-                .field("change")
-                .map(Answer::plain)
-                .unwrap_or_default();
+            let said = status.field("change").map(Value::plain).unwrap_or_default();
             if said != "none" {
                 change = said;
             }
@@ -68,8 +65,8 @@ impl Demo {
                 lacking.push(format!("node {number} is rebuilding {lacks} partitions"));
             }
             // Any node tells it of all.
-            let name = |one: &Answer| one.field("node").map(Answer::plain).unwrap_or_default();
-            if let (true, Answer::List(transfers)) = (
+            let name = |one: &Value| one.field("node").map(Value::plain).unwrap_or_default();
+            if let (true, Value::Array(transfers)) = (
                 exchanges.is_empty(),
                 self.nodes.call(number, &["RING", "TRANSFERS"])?,
             ) {

@@ -10,8 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::failover::Failover;
-use crate::cli::client::{Answer, Client, Connector};
+use crate::cli::client::{Client, Connector};
 use crate::env::task;
+use crate::resp::Value;
 
 /// Between two commands.
 const PACE: Duration = Duration::from_millis(2);
@@ -92,8 +93,8 @@ impl Workload {
         for (number, (acknowledged, tried)) in &outcomes.written {
             let answer = client.call(&["GET", &key(*number)])?;
             let found = match &answer {
-                Answer::Text(text) => String::from_utf8_lossy(text).parse().unwrap_or(0),
-                Answer::Null => 0,
+                Value::Bulk(text) => String::from_utf8_lossy(text).parse().unwrap_or(0),
+                Value::Null => 0,
                 other => anyhow::bail!("{} cannot be read: {}", key(*number), other.plain()),
             };
             if !(*acknowledged..=*tried).contains(&found) && !outcomes.in_doubt.contains(&found) {
@@ -129,7 +130,7 @@ fn run(mut nodes: Failover, mut turn: u64, stop: &AtomicBool, outcomes: &Mutex<O
             nodes.call(&["GET", &key(number)])
         };
         let outcome = match &sent.answer {
-            Some(Answer::Error(text)) => text.split(' ').next().unwrap_or_default(),
+            Some(Value::Error(text)) => text.split(' ').next().unwrap_or_default(),
             Some(_) => "ok",
             None => "no answer",
         };

@@ -10,9 +10,9 @@ use tokio::net::UnixStream;
 use super::failure::Failure;
 use super::guard::Credentials;
 use crate::commands::ring::name;
-use crate::commands::ring::report::{Field, Unanswered, codec};
+use crate::commands::ring::report::{Field, Unanswered};
 use crate::node::Node;
-use crate::resp::{Protocol, Reply, reply_length};
+use crate::resp::{Value, reply_length, request};
 use crate::server::listener::in_process::Connector;
 
 /// The console reads no longer reply.
@@ -72,10 +72,11 @@ impl Client {
     }
 
     /// Runs a command, whose first words are in `command`, and returns its reply.
-    pub(super) async fn call(&mut self, command: &str, args: &[&[u8]]) -> Result<Vec<u8>, Failure> {
+    pub(super) async fn call(&mut self, command: &str, args: &[&[u8]]) -> Result<Value, Failure> {
         let lost = || Failure::of_reply("TRYAGAIN the node closed the console's connection");
         let mut stream = self.stream.take().ok_or_else(lost)?;
-        let request = request(command, args);
+        let name: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        let request = request(&[&name, args].concat());
         stream.write_all(&request).await.map_err(|_| lost())?;
         let mut reply = Vec::new();
         while reply_length(&reply).is_none() {
@@ -89,9 +90,9 @@ impl Client {
             }
         }
         self.stream = Some(stream);
-        match error_in(&reply) {
-            Some(error) => Err(Failure::of_reply(&error)),
-            None => Ok(reply),
+        match Value::parse(&reply).map_err(|_| unexpected(command))?.0 {
+            Value::Error(error) => Err(Failure::of_reply(&error)),
+            reply => Ok(reply),
         }
     }
 
@@ -113,15 +114,17 @@ impl Client {
     ) -> Result<Replies<T>, Failure> {
         let own = self.ask(command, args).await?;
         let others = self.call(&format!("RING OTHERS {command}"), args).await?;
-        let others = codec::elements(&others).ok_or_else(|| unexpected(command))?;
+        let others = others.as_array().ok_or_else(|| unexpected(command))?;
         let (mut answered, mut unanswered) = (vec![(self.name.clone(), own)], Vec::new());
         for [name, reply] in others.as_chunks::<2>().0 {
             let name = String::read(name).unwrap_or_default();
             if let Some(report) = T::read(reply) {
                 answered.push((name, report));
             } else {
-                let why = error_in(reply).unwrap_or_else(|| unexpected(command).error);
-                let why = why.trim_start_matches("ERR ").to_owned();
+                let why = match reply {
+                    Value::Error(text) => text.trim_start_matches("ERR ").to_owned(),
+                    _ => unexpected(command).error,
+                };
                 unanswered.push(Unanswered { name, why });
             }
         }
@@ -138,23 +141,6 @@ impl Client {
         }
         Ok(())
     }
-}
-
-/// A request is an array of bulk strings, as a reply can be.
-fn request(command: &str, args: &[&[u8]]) -> Vec<u8> {
-    let mut words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-    words.extend(args);
-    let mut request = Vec::new();
-    let mut writer = Reply::new(&mut request, Protocol::Resp2);
-    writer.array(words.len());
-    words.iter().for_each(|word| writer.bulk(word));
-    drop(writer);
-    request
-}
-
-fn error_in(reply: &[u8]) -> Option<String> {
-    let text = reply.strip_prefix(b"-")?;
-    Some(String::from_utf8_lossy(text).trim_end().to_owned())
 }
 
 fn unexpected(command: &str) -> Failure {

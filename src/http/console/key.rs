@@ -12,6 +12,7 @@ use super::failure::{Failure, Part};
 use super::params::{Params, url};
 use super::text::Text;
 use crate::commands::ring::report::{Explained, LocalRecord, Unanswered, reports};
+use crate::resp::Value;
 use crate::types::Hlc;
 
 /// The values of one page share this budget, within the bounds for one value.
@@ -215,13 +216,10 @@ async fn collections(client: &mut Client, key: &[u8], entries: &[Entry]) -> Vec<
         && !entries
             .iter()
             .any(|it| it.is_string() && it.value.is_some())
+        && let Ok(Value::Simple(name)) = client.call("TYPE", &[key]).await
+        && !["none", "string"].contains(&name.as_str())
     {
-        let reply = client.call("TYPE", &[key]).await.unwrap_or_default();
-        let reply = String::from_utf8_lossy(&reply);
-        let name = reply.trim_start_matches('+').trim_end();
-        if !["", "none", "string"].contains(&name) {
-            all.push((name.to_owned(), None));
-        }
+        all.push((name, None));
     }
     let collection = |(r#type, length)| Collection { r#type, length };
     all.into_iter().map(collection).collect()

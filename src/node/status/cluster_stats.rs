@@ -10,6 +10,7 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, Route, View};
 use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
+use crate::resp::ErrorCode;
 
 /// See the module's head.
 #[derive(Debug, Default)]
@@ -45,11 +46,11 @@ pub struct Peers {
 impl Peers {
     /// A command failed for the cluster's sake, with this error.
     pub fn failed(&self, error: &str) {
-        let counter = match error.split(' ').next() {
-            Some("NOQUORUM") if error.starts_with("NOQUORUM R") => &self.unmet_r,
-            Some("NOQUORUM") => &self.unmet_w,
-            Some("CLUSTERDOWN") => &self.unreachable,
-            Some("TRYAGAIN") => &self.busy,
+        let counter = match ErrorCode::of(error) {
+            ErrorCode::NoReadQuorum => &self.unmet_r,
+            ErrorCode::NoWriteQuorum => &self.unmet_w,
+            ErrorCode::ClusterDown => &self.unreachable,
+            ErrorCode::TryAgain => &self.busy,
             _ => return,
         };
         counter.fetch_add(1, Relaxed);

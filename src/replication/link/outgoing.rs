@@ -12,6 +12,7 @@ use crate::replication::codec::{self, CommandItem, Malformed, Outcome, ReadItem}
 use crate::replication::link::request_age::{CLOCK, PeerClock, begin_window_us, clock_of, hold_us};
 use crate::replication::quorum::hedge::travel_ms;
 use crate::replication::rpc;
+use crate::resp::ErrorCode;
 use crate::version::wire::Reader;
 
 /// The number of the request that asks for the peer's clock. Other requests are numbered from 1.
@@ -299,7 +300,8 @@ impl Link {
 
     /// The peer has answered a command.
     pub(crate) fn answered(&mut self, number: u64, answered: Answered) {
-        if matches!(&answered, Answered::Reply(reply) if reply.starts_with(b"-NOSCRIPT")) {
+        if matches!(&answered, Answered::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript))
+        {
             // It may have forgotten what it was told.
             self.scripts.clear();
         }

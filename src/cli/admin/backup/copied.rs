@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::cli::client::Answer;
+use crate::resp::Value;
 
 /// What has been copied.
 #[derive(Debug, Default)]
@@ -28,29 +28,29 @@ impl Copied {
     }
 
     /// For people and programs.
-    pub(in crate::cli::admin) fn answer(&self, directory: &Path) -> Answer {
-        let number = |number: u64| Answer::Number(number as i64);
-        let text = |text: &str| Answer::Text(text.as_bytes().to_vec());
-        let fields: BTreeMap<&str, Answer> = BTreeMap::from([
+    pub(in crate::cli::admin) fn answer(&self, directory: &Path) -> Value {
+        let number = |number: u64| Value::Integer(number as i64);
+        let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
+        let fields: BTreeMap<&str, Value> = BTreeMap::from([
             ("bytes", number(self.bytes)),
             ("directory", text(&directory.display().to_string())),
             ("elapsed_ms", number(self.elapsed_ms)),
             (
                 "incomplete",
-                Answer::List(self.incomplete.iter().map(|id| number(*id)).collect()),
+                Value::Array(self.incomplete.iter().map(|id| number(*id)).collect()),
             ),
             ("partitions", number(self.partitions)),
             (
                 "problems",
-                Answer::List(self.problems.iter().map(|it| text(it)).collect()),
+                Value::Array(self.problems.iter().map(|it| text(it)).collect()),
             ),
             ("records", number(self.records)),
             (
                 "unread_hints",
-                Answer::List(self.unread_hints.iter().map(|it| text(it)).collect()),
+                Value::Array(self.unread_hints.iter().map(|it| text(it)).collect()),
             ),
         ]);
         let fields = fields.into_iter();
-        Answer::Map(fields.map(|(name, value)| (text(name), value)).collect())
+        Value::Map(fields.map(|(name, value)| (text(name), value)).collect())
     }
 }

@@ -3,7 +3,8 @@
 use anyhow::bail;
 
 use super::Report;
-use crate::cli::client::{Answer, append_request, parse};
+use crate::cli::client::parse;
+use crate::resp::{Value, append_request};
 use crate::types::Printable;
 
 /// A batch is full with so many commands or bytes.
@@ -67,7 +68,7 @@ impl Batch {
 
     pub(super) fn push(&mut self, words: &[&[u8]]) {
         self.starts.push(self.bytes.len());
-        append_request(&mut self.bytes, words);
+        append_request(&mut self.bytes, words.iter());
     }
 
     pub(super) fn append(&mut self, other: &Self) {
@@ -96,20 +97,20 @@ impl Batch {
     /// The words of a command.
     pub(super) fn command(&self, index: usize) -> Vec<Vec<u8>> {
         let bytes = self.starts.get(index).and_then(|at| self.bytes.get(*at..));
-        let Ok(Some((Answer::List(words), _))) = parse(bytes.unwrap_or_default()) else {
+        let Ok(Some((Value::Array(words), _))) = parse(bytes.unwrap_or_default()) else {
             return Vec::new();
         };
         let words = words.into_iter().filter_map(|word| match word {
-            Answer::Text(word) => Some(word),
+            Value::Bulk(word) => Some(word),
             _ => None,
         });
         words.collect()
     }
 
     /// Fails if the cluster has refused a command.
-    pub(super) fn ensure_accepted(&self, replies: &[Answer]) -> anyhow::Result<()> {
+    pub(super) fn ensure_accepted(&self, replies: &[Value]) -> anyhow::Result<()> {
         for (index, reply) in replies.iter().enumerate() {
-            if let Answer::Error(text) = reply {
+            if let Value::Error(text) = reply {
                 let command = describe(&self.command(index));
                 bail!("the cluster has refused {command}: {text}");
             }
@@ -118,13 +119,13 @@ impl Batch {
     }
 
     /// Reports the commands that have failed inside a transaction. The others of that transaction have taken effect.
-    pub(super) fn report_failures(&self, replies: &[Answer], is_retry: bool, report: &mut Report) {
+    pub(super) fn report_failures(&self, replies: &[Value], is_retry: bool, report: &mut Report) {
         for (end, reply) in replies.iter().enumerate() {
-            let Answer::List(results) = reply else {
+            let Value::Array(results) = reply else {
                 continue;
             };
             for (index, result) in (end.saturating_sub(results.len())..).zip(results) {
-                if let Answer::Error(text) = result
+                if let Value::Error(text) = result
                     && !(is_retry && REPEATED.iter().any(|start| text.starts_with(start)))
                 {
                     report.skip(&describe(&self.command(index)), text);

@@ -11,19 +11,10 @@ use super::batch::{Batch, describe};
 use super::translate::Abilities;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::{Access, present};
-use crate::cli::client::{Answer, Client};
+use crate::cli::client::Client;
 use crate::env::{Clock, rng};
+use crate::resp::{ErrorCode, Value};
 use crate::types::slot_of;
-
-/// Errors that pass. After `NOQUORUM`, as after a broken connection, a write may or may not have taken effect.
-const TRANSIENT: [&str; 6] = [
-    "TRYAGAIN",
-    "CLUSTERDOWN",
-    "NOQUORUM",
-    "BUSY ",
-    "LOADING",
-    "THROTTLED",
-];
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -43,12 +34,12 @@ pub(super) struct Cluster<'a> {
     /// Of node 0, which the command line names.
     address: &'a str,
     /// The entries of RING STATUS for nodes 1 and up.
-    others: Vec<Answer>,
+    others: Vec<Value>,
     /// The node that is the seat of each partition.
     seats: Vec<usize>,
     /// The client name of this import's connections.
     name: String,
-    pub(super) id: Option<Answer>,
+    pub(super) id: Option<Value>,
     pub(super) abilities: Abilities,
 }
 
@@ -56,7 +47,7 @@ impl<'a> Cluster<'a> {
     /// A user who may not use RING sends everything to one node.
     pub(super) fn discover(access: &'a Access, address: &'a str) -> anyhow::Result<Self> {
         let mut client = access.connect_first(address)?;
-        let Answer::List(commands) = client.ask(&["COMMAND", "LIST"])? else {
+        let Value::Array(commands) = client.ask(&["COMMAND", "LIST"])? else {
             bail!("this server does not support COMMAND LIST");
         };
         let commands: BTreeSet<_> = commands.iter().map(|it| it.plain().into_bytes()).collect();
@@ -70,12 +61,12 @@ impl<'a> Cluster<'a> {
         let databases = databases.and_then(|count| count.plain().parse().ok());
         let status = client.call(&["RING", "STATUS"])?;
         let nodes = present(&status).unwrap_or_default();
-        let seat = |row: &Answer| {
-            let is_seat = |node: &&Answer| node.field("name") == row.field("seat");
+        let seat = |row: &Value| {
+            let is_seat = |node: &&Value| node.field("name") == row.field("seat");
             nodes.iter().position(is_seat).unwrap_or(0)
         };
         let seats = match client.call(&["RING", "MAP"])? {
-            Answer::List(rows) if !rows.is_empty() => rows.iter().map(seat).collect(),
+            Value::Array(rows) if !rows.is_empty() => rows.iter().map(seat).collect(),
             _ => vec![0],
         };
         Ok(Self {
@@ -186,24 +177,22 @@ impl<'a> Link<'a> {
     }
 
     /// The replies to the batch that was sent. The errors among them are permanent.
-    pub(super) fn receive(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+    pub(super) fn receive(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         let client = self.client.as_mut().context("not connected")?;
         // All replies are awaited, so that no command of this attempt runs after the next attempt.
         let replies = (0..batch.len()).map(|_| client.receive());
         let replies = replies.collect::<anyhow::Result<Vec<_>>>()?;
         let first_error = replies.iter().find_map(|reply| match reply {
-            Answer::Error(text) => Some(text),
+            Value::Error(text) => Some(text),
             _ => None,
         });
         match first_error {
-            Some(text) if TRANSIENT.iter().any(|start| text.starts_with(start)) => {
-                Err(anyhow!("{text}"))
-            }
+            Some(text) if ErrorCode::of(text.as_str()).is_transient() => Err(anyhow!("{text}")),
             _ => Ok(replies),
         }
     }
 
-    pub(super) fn attempt(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+    pub(super) fn attempt(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         self.send(batch)?;
         self.receive(batch)
     }
@@ -229,7 +218,7 @@ impl<'a> Link<'a> {
         self.outage = None;
     }
 
-    fn repeat(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+    fn repeat(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         loop {
             match self.attempt(batch) {
                 Ok(replies) => {
@@ -242,14 +231,14 @@ impl<'a> Link<'a> {
     }
 
     /// Runs a batch that may take effect twice, until all of it has succeeded.
-    pub(super) fn run(&mut self, batch: &Batch) -> anyhow::Result<Vec<Answer>> {
+    pub(super) fn run(&mut self, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         let replies = self.repeat(batch)?;
         batch.ensure_accepted(&replies)?;
         Ok(replies)
     }
 
     /// [`Self::run`] for one command.
-    pub(super) fn ask(&mut self, database: u64, words: &[&[u8]]) -> anyhow::Result<Answer> {
+    pub(super) fn ask(&mut self, database: u64, words: &[&[u8]]) -> anyhow::Result<Value> {
         let mut replies = self.run(&Batch::of(database, words))?;
         replies.pop().context("no reply")
     }
@@ -262,7 +251,7 @@ impl<'a> Link<'a> {
     ) -> anyhow::Result<bool> {
         match self.repeat(&Batch::of(0, words))?.pop() {
             // An earlier attempt at FUNCTION DELETE has taken effect.
-            Some(Answer::Error(text)) if text != "ERR Library not found" => {
+            Some(Value::Error(text)) if text != "ERR Library not found" => {
                 report.skip(&describe(words), &text);
                 Ok(false)
             }

@@ -11,7 +11,7 @@ use anyhow::bail;
 use super::batch::Batch;
 use super::cluster::Link;
 use crate::cli::admin::progress::Progress;
-use crate::cli::client::Answer;
+use crate::resp::Value;
 use crate::types::WallMs;
 
 /// Deadlines below this, which is in the year 2109, are postponed. No import reaches the later ones.
@@ -77,12 +77,12 @@ pub(super) fn restore(
 }
 
 /// The cursor and the elements of a reply to SCAN or HSCAN.
-fn page(reply: Answer) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
-    if let Answer::List(both) = reply
-        && let Ok([Answer::Text(cursor), Answer::List(elements)]) = <[Answer; 2]>::try_from(both)
+fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+    if let Value::Array(both) = reply
+        && let Ok([Value::Bulk(cursor), Value::Array(elements)]) = <[Value; 2]>::try_from(both)
     {
         let texts = elements.into_iter().filter_map(|element| match element {
-            Answer::Text(text) => Some(text),
+            Value::Bulk(text) => Some(text),
             _ => None,
         });
         return Ok((cursor, texts.collect()));
@@ -95,7 +95,7 @@ fn matching<'k>(
     link: &mut Link<'_>,
     (database, keys): (u64, &'k [Vec<u8>]),
     command: &[u8],
-    test: impl Fn(&Answer) -> bool,
+    test: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<Vec<&'k [u8]>> {
     let mut batch = Batch::default();
     batch.select(database);
@@ -113,7 +113,7 @@ fn push_script(script: &str, key: &[u8], fields: &[&[u8]], batch: &mut Batch) {
 }
 
 fn restore_keys(link: &mut Link<'_>, database: u64, keys: &[Vec<u8>]) -> anyhow::Result<()> {
-    let is_late = |reply: &Answer| matches!(reply, Answer::Number(at) if *at >= DELAY_MS as i64);
+    let is_late = |reply: &Value| matches!(reply, Value::Integer(at) if *at >= DELAY_MS as i64);
     let mut batch = Batch::default();
     batch.select(database);
     for key in matching(link, (database, keys), b"PEXPIRETIME", is_late)? {

@@ -17,10 +17,10 @@ use super::source::Source;
 use super::translate::{Step, Translator};
 use super::{Report, load};
 use crate::cli::admin::progress::{Progress, note, size};
-use crate::cli::client::Answer;
 use crate::cli::signals::Signals;
 use crate::env::{Clock, task};
 use crate::rdb::file::FileError;
+use crate::resp::Value;
 
 const POLL: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
@@ -84,7 +84,7 @@ pub(super) fn follow<'a>(
     } else {
         for database in 0..cluster.abilities.databases {
             ensure!(
-                journal.link.ask(database, &[b"DBSIZE"])? == Answer::Number(0),
+                journal.link.ask(database, &[b"DBSIZE"])? == Value::Integer(0),
                 "--follow needs an empty cluster, but database {database} has keys; add --flush to delete them all"
             );
         }

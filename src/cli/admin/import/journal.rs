@@ -14,7 +14,7 @@ use super::Report;
 use super::batch::Batch;
 use super::cluster::Link;
 use super::deadlines::Postponed;
-use crate::cli::client::Answer;
+use crate::resp::Value;
 
 /// Both are in database 0. Their slots are in different halves, so they are in different partitions.
 pub(in crate::cli::admin) const POSITION: &[u8] = b"dynamo:import:position";
@@ -87,8 +87,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    fn of(replies: &[Answer]) -> Self {
-        let mut texts = replies.iter().rev().map(Answer::plain);
+    fn of(replies: &[Value]) -> Self {
+        let mut texts = replies.iter().rev().map(Value::plain);
         Self {
             counter: texts.next().and_then(|text| text.parse().ok()),
             entry: texts.next().and_then(|text| Entry::decode(&text)),
@@ -204,7 +204,7 @@ impl<'a> Journal<'a> {
             Err(error) => return Ok(Err(error)),
         };
         transaction.ensure_accepted(&replies)?;
-        if replies.last() == Some(&Answer::Null) {
+        if replies.last() == Some(&Value::Null) {
             return Ok(Err(anyhow!(
                 "the position has changed during the transaction"
             )));
@@ -245,7 +245,7 @@ mod tests {
     fn a_position_is_intact_only_if_the_counter_agrees() {
         let stored = |counter: &str| {
             let texts = ["abc 120 3 true false 2 7", counter];
-            Stored::of(&texts.map(|text| Answer::Text(text.into())))
+            Stored::of(&texts.map(|text| Value::Bulk(text.into())))
         };
         let entry = stored("7").intact().map(Entry::encode);
         assert_eq!(entry.as_deref(), Some("abc 120 3 true false 2 7"));

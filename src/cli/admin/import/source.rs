@@ -9,7 +9,8 @@ use super::replica::{Replica, Start};
 use crate::cli::admin::Access;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::url::Url;
-use crate::cli::client::{Answer, Client, TlsArgs};
+use crate::cli::client::{Client, TlsArgs};
+use crate::resp::Value;
 
 /// Keeps the password out of the list of processes.
 const PASSWORD_VARIABLE: &str = "SOURCE_REDISCLI_AUTH";
@@ -95,7 +96,7 @@ impl Source {
         };
         self.client = Some(client);
         let text = match &reply {
-            Answer::Text(text) => String::from_utf8_lossy(text),
+            Value::Bulk(text) => String::from_utf8_lossy(text),
             _ => "".into(),
         };
         let mut values = text

@@ -6,7 +6,7 @@ use std::thread::sleep;
 use anyhow::{Context as _, bail};
 
 use super::{LOOK, LOOKS, Nodes};
-use crate::cli::client::Answer;
+use crate::resp::Value;
 
 impl Nodes {
     /// Starts one more node, and waits until it is a member, if it becomes one by itself.
@@ -17,7 +17,7 @@ impl Nodes {
         self.spawn(number, false)?;
         self.until_up(number)?;
         let joins = self.call(self.first(), &["CONFIG", "GET", "cluster.auto_join"])?;
-        let joins = joins.field("cluster.auto_join").map(Answer::plain);
+        let joins = joins.field("cluster.auto_join").map(Value::plain);
         if joins.as_deref() == Some("yes") {
             self.until_members(before + 1)?;
         }
@@ -55,7 +55,7 @@ impl Nodes {
         for number in 1..=self.len() {
             if self.answers(number) {
                 let status = self.call(number, &["RING", "STATUS"])?;
-                if status.field("change").map(Answer::plain).as_deref() != Some("none") {
+                if status.field("change").map(Value::plain).as_deref() != Some("none") {
                     return Ok(false);
                 }
             }
@@ -67,7 +67,7 @@ impl Nodes {
     pub(in crate::cli::demo) fn leave(&mut self, number: usize) -> anyhow::Result<()> {
         let name = format!("node{number}");
         let words = ["RING", "STAGE", "LEAVE", &name, "NOW"];
-        if let Answer::Error(text) = self.call(number, &words)? {
+        if let Value::Error(text) = self.call(number, &words)? {
             bail!("{text}");
         }
         for _ in 0..LOOKS {
@@ -107,15 +107,15 @@ impl Nodes {
 
     fn is_settled(&mut self, number: usize) -> anyhow::Result<bool> {
         let status = self.call(number, &["RING", "STATUS"])?;
-        let Some(Answer::List(known)) = status.field("nodes") else {
+        let Some(Value::Array(known)) = status.field("nodes") else {
             bail!(
                 "node {number} does not support RING STATUS: {}",
                 status.plain()
             );
         };
         for node in known {
-            let name = node.field("name").map(Answer::plain).unwrap_or_default();
-            let state = node.field("status").map(Answer::plain).unwrap_or_default();
+            let name = node.field("name").map(Value::plain).unwrap_or_default();
+            let state = node.field("status").map(Value::plain).unwrap_or_default();
             let Some(other) = name.strip_prefix("node").and_then(|n| n.parse().ok()) else {
                 return Ok(false);
             };

@@ -2,35 +2,19 @@
 
 use bytes::Bytes;
 
-use crate::resp::{Reply, line_number, reply_length, split_line};
+use crate::resp::{Reply, Value};
 
 /// A value in a report.
 pub(crate) trait Field: Sized {
     fn write(&self, reply: &mut Reply<'_>);
 
     /// Reads one RESP2 reply. `None`: it has another shape.
-    fn read(reply: &[u8]) -> Option<Self>;
+    fn read(reply: &Value) -> Option<Self>;
 
     /// Whether a map leaves this field out.
     fn is_omitted(&self) -> bool {
         false
     }
-}
-
-/// The elements of an array, each a whole reply.
-pub(crate) fn elements(reply: &[u8]) -> Option<Vec<&[u8]>> {
-    let (line, mut rest) = split_line(reply).filter(|_| reply.starts_with(b"*"))?;
-    let next = |_| {
-        let element;
-        (element, rest) = rest.split_at_checked(reply_length(rest)?)?;
-        Some(element)
-    };
-    (0..line_number(line)).map(next).collect()
-}
-
-fn bulk(reply: &[u8]) -> Option<&[u8]> {
-    let (line, rest) = split_line(reply).filter(|_| reply.starts_with(b"$"))?;
-    rest.get(..usize::try_from(line_number(line)).ok()?)
 }
 
 /// Writes a field's name and value. `name` may be a raw identifier.
@@ -42,10 +26,10 @@ pub(crate) fn write_field(reply: &mut Reply<'_>, name: &str, value: &impl Field)
 }
 
 /// Reads a field from the elements of a map. A field that an older node does not send has its default.
-pub(crate) fn read_field<T: Field + Default>(map: &[&[u8]], name: &str) -> Option<T> {
+pub(crate) fn read_field<T: Field + Default>(map: &[Value], name: &str) -> Option<T> {
     let name = name.trim_start_matches("r#").as_bytes();
     let mut pairs = map.as_chunks::<2>().0.iter();
-    match pairs.find(|[field, _]| bulk(field) == Some(name)) {
+    match pairs.find(|[field, _]| field.as_bulk() == Some(name)) {
         Some([_, value]) => T::read(value),
         None => Some(T::default()),
     }
@@ -69,9 +53,9 @@ macro_rules! reports {
                 $(codec::write_field(reply, stringify!($field), &self.$field);)*
             }
 
-            fn read(reply: &[u8]) -> Option<Self> {
+            fn read(reply: &$crate::resp::Value) -> Option<Self> {
                 use $crate::commands::ring::report::codec;
-                let map = codec::elements(reply)?;
+                let map = reply.as_array()?;
                 Some(Self {
                     $($field: codec::read_field(&map, stringify!($field))?,)*
                 })
@@ -86,8 +70,8 @@ impl Field for Bytes {
         reply.bulk(self);
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        bulk(reply).map(Self::copy_from_slice)
+    fn read(reply: &Value) -> Option<Self> {
+        reply.as_bulk().map(Self::copy_from_slice)
     }
 }
 
@@ -96,8 +80,10 @@ impl Field for String {
         reply.bulk(self.as_bytes());
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        bulk(reply).map(|bytes| Self::from_utf8_lossy(bytes).into_owned())
+    fn read(reply: &Value) -> Option<Self> {
+        reply
+            .as_bulk()
+            .map(|bytes| Self::from_utf8_lossy(bytes).into_owned())
     }
 }
 
@@ -106,9 +92,11 @@ impl Field for i64 {
         reply.integer(*self);
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        let (line, _) = split_line(reply)?;
-        line.starts_with(b":").then(|| line_number(line))
+    fn read(reply: &Value) -> Option<Self> {
+        match reply {
+            Value::Integer(number) => Some(*number),
+            _ => None,
+        }
     }
 }
 
@@ -117,7 +105,7 @@ impl Field for u64 {
         reply.integer(i64::try_from(*self).unwrap_or(i64::MAX));
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
+    fn read(reply: &Value) -> Option<Self> {
         i64::read(reply)?.try_into().ok()
     }
 }
@@ -127,7 +115,7 @@ impl Field for bool {
         reply.integer(i64::from(*self));
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
+    fn read(reply: &Value) -> Option<Self> {
         i64::read(reply).map(|number| number != 0)
     }
 }
@@ -140,8 +128,8 @@ impl<T: Field> Field for Option<T> {
         }
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        if reply.starts_with(b"$-1") {
+    fn read(reply: &Value) -> Option<Self> {
+        if *reply == Value::Null {
             return Some(None);
         }
         T::read(reply).map(Some)
@@ -154,8 +142,8 @@ impl<T: Field> Field for Vec<T> {
         self.iter().for_each(|element| element.write(reply));
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        elements(reply)?.into_iter().map(T::read).collect()
+    fn read(reply: &Value) -> Option<Self> {
+        reply.as_array()?.iter().map(T::read).collect()
     }
 }
 
@@ -166,8 +154,8 @@ impl<A: Field, B: Field> Field for (A, B) {
         self.1.write(reply);
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
-        match *elements(reply)? {
+    fn read(reply: &Value) -> Option<Self> {
+        match reply.as_array()? {
             [first, second] => A::read(first).zip(B::read(second)),
             _ => None,
         }
@@ -183,7 +171,7 @@ impl Field for IfAny {
         self.0.write(reply);
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
+    fn read(reply: &Value) -> Option<Self> {
         Field::read(reply).map(Self)
     }
 
@@ -206,6 +194,10 @@ mod tests {
         }
     }
 
+    fn parse(wire: &[u8]) -> Option<Example> {
+        Example::read(&Value::parse(wire).ok()?.0)
+    }
+
     #[test]
     fn a_report_is_a_map_in_the_order_of_its_fields() {
         let example = Example {
@@ -217,14 +209,14 @@ mod tests {
         example.write(&mut Reply::new(&mut wire, Protocol::Resp2));
         let expected = "*6|$2|do|$4|a|b|$4|left|$-1|$5|flags|*2|:1|:0|";
         assert_eq!(wire, expected.replace('|', "\r\n").as_bytes());
-        let read = Example::read(&wire).expect("it was just written");
+        let read = parse(&wire).expect("it was just written");
         assert_eq!(format!("{read:?}"), format!("{example:?}"));
-        assert!(Example::read(&wire[..wire.len() - 1]).is_none());
+        assert!(parse(&wire[..wire.len() - 1]).is_none());
     }
 
     #[test]
     fn another_release_may_send_fewer_or_more_fields() {
-        let read = |wire: &str| Example::read(wire.replace('|', "\r\n").as_bytes());
+        let read = |wire: &str| parse(wire.replace('|', "\r\n").as_bytes());
         let other = read("*4|$5|later|*1|:1|$4|left|:7|").expect("a map");
         assert_eq!((other.left, other.r#do.as_str()), (Some(7), ""));
         assert!(read("*2|$4|left|$1|x|").is_none());

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 pub(crate) use self::codec::{Field, IfAny, reports};
 pub(crate) use self::diagnosis::{Diagnosis, Reported, Unanswered};
-use crate::resp::Reply;
+use crate::resp::{Reply, Value};
 
 reports! {
     /// RING STATUS.
@@ -275,7 +275,7 @@ impl Field for Quorum {
         }
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
+    fn read(reply: &Value) -> Option<Self> {
         let number = u64::read(reply).map(Self::Configured);
         number.or_else(|| String::read(reply).map(Self::Clipped))
     }
@@ -319,7 +319,7 @@ impl Field for Health {
         reply.bulk(self.name().as_bytes());
     }
 
-    fn read(reply: &[u8]) -> Option<Self> {
+    fn read(reply: &Value) -> Option<Self> {
         let name = String::read(reply)?;
         Self::ALL.into_iter().find(|it| it.name() == name)
     }
