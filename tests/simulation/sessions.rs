@@ -81,3 +81,30 @@ fn a_policy_lowers_w_for_its_own_keys_only() {
         assert!(said[1].starts_with("-NOQUORUM W=2"), "{said:?}");
     });
 }
+
+#[test]
+fn an_exec_without_keys_checks_the_watched_keys() {
+    script(3, |cluster| async move {
+        let [key, other] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+        let bodies: [&[&str]; 7] = [
+            &[],
+            &["PING"],
+            &["SELECT 1"],
+            &["CLIENT GETNAME"],
+            &["PUBLISH channel message"],
+            &["EVAL return(1) 0"],
+            &["FLUSHDB"],
+        ];
+        let write = format!("INCR {key}");
+        for watch in [format!("WATCH {key}"), format!("WATCH {key} {other}")] {
+            for (node, body) in (0..3).flat_map(|node| bodies.map(|body| (node, body))) {
+                for between in [write.as_str(), "PING"] {
+                    let all = [&[watch.as_str(), between, "MULTI"], body, &["EXEC"]].concat();
+                    let reply = cluster.ask_all(node, &all).await.pop().unwrap();
+                    let wanted = if between == write { "(nil)" } else { "[" };
+                    assert!(reply.starts_with(wanted), "node {node}, {all:?}: {reply}");
+                }
+            }
+        }
+    });
+}

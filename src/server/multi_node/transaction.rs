@@ -65,7 +65,9 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
     let commands: Vec<(Role, OwnedArgv)> = roles.collect();
     let mut out = sub.reply(|reply| reply.array(commands.len()));
     let mut has_run = false;
-    for part in commands.split_inclusive(|(role, _)| *role == Role::Flush) {
+    let parts = commands.split_inclusive(|(role, _)| *role == Role::Flush);
+    // An empty EXEC still has to check the watched keys.
+    for part in parts.chain(commands.is_empty().then_some(&[][..])) {
         part.iter()
             .for_each(|(_, words)| preload_script(&sub.worker.node, words.argv()));
         let buffered = part
