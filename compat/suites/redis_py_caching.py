@@ -44,6 +44,16 @@ def repeated_reads_do_not_reach_the_server() -> None:
 
 
 @case
+def a_client_reads_its_own_write_at_once() -> None:
+    with caching_clients() as clients:
+        for client in clients:
+            for name in distant_keys("a", "b", "c") * 10:
+                client.get(name)
+                written = b"%d" % client.incr(name)
+                equal(client.get(name), written)
+
+
+@case
 def a_write_through_any_node_reaches_every_cache() -> None:
     text, fields = distant_keys("text", "fields")
     with caching_clients() as clients:

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::pipeline::{Pipeline, Step};
 use super::socket::Socket;
+use super::tracking::append_invalidations;
 use crate::commands::end_trials;
 use crate::env::net::Stream;
 use crate::session::Session;
@@ -81,6 +82,11 @@ impl Connection {
                     pipeline.await_woken().await;
                 }
                 pipeline.end_batch(session, &step);
+                if session.is_tracking
+                    && (!pipeline.output.is_empty() || matches!(step, Step::Read))
+                {
+                    append_invalidations(&worker.node, session, &mut pipeline.output).await;
+                }
                 let is_last = matches!(step, Step::Read) && socket.ends_with_reply(pipeline).await;
                 socket.flush(session, &mut pipeline.output).await?;
                 match step {

@@ -2,18 +2,20 @@
 //!
 //! While no client in the cluster tracks keys, the task sleeps and sends nothing.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use crate::commands::acl;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::tracking::Source;
 use crate::protocol::tracking::Cursor;
 use crate::replication::rpc;
-use crate::session::ClientHandle;
+use crate::session::{ClientHandle, Session};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, NodeId};
 use crate::worker::Worker;
@@ -21,7 +23,7 @@ use crate::worker::Worker;
 /// A feed is read at least this often. While it cannot be read, this is how long a client keeps a value.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The least time between two reads of a feed, so that a busy one is read in batches.
+/// The least time between two reads of a feed, so that a busy one is read in batches. A waiting reply ends it.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Runs as long as the worker lives.
@@ -60,6 +62,7 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
     let (node, tracking) = (&worker.node, &worker.node.keyspace.tracking);
     let mut cursor = Cursor::default();
     while tracking.has_clients() && node.tracked_peers().contains(&peer) {
+        let waiting = std::mem::take(&mut *source.waiting.lock());
         let request = rpc::feed_request(node.id, cursor.position());
         let answer = worker.ask_inner(peer, &[rpc::CHANGES, &request]).await;
         let notices = cursor.advance(answer.as_deref());
@@ -67,9 +70,16 @@ async fn follow(worker: Rc<Worker>, peer: NodeId, source: Arc<Source>) {
             tracking.invalidate(notices.as_deref());
         }
         source.is_tried.store(true, Relaxed);
-        sleep(PAUSE).await;
-        // A wake-up and the timeout both lead to the next read.
-        let _ = tokio::time::timeout(PERIOD, source.wake.notified()).await;
+        drop(waiting);
+        let due = async {
+            sleep(PAUSE).await;
+            tokio::time::timeout(PERIOD, source.wake.notified()).await
+        };
+        tokio::select! {
+            biased;
+            () = source.urgent.notified() => {}
+            _ = due => {}
+        }
     }
     tracking.sources.lock().remove(&peer);
     // The peer's last notices are unread.
@@ -84,4 +94,32 @@ pub(super) async fn await_feeds(node: &Node, handle: &ClientHandle) {
         sleep(PAUSE).await;
     }
     handle.with_tracker(|tracker| tracker.is_starting = false);
+}
+
+/// Appends the invalidations of a client's own writes to their replies, so that its cache never hides those writes.
+pub(super) async fn append_invalidations(node: &Node, session: &mut Session, output: &mut Vec<u8>) {
+    let (tracking, handle) = (&node.keyspace.tracking, &session.handle);
+    let written = handle.with_tracker(|tracker| std::mem::take(&mut tracker.written));
+    let seat_of = |key: Box<[u8]>| {
+        let view = node.view.load();
+        let seat = view.route(node.keyspace.partition_of(&key)).seat?;
+        Some(view.node(seat)?.id)
+    };
+    let due = written
+        .into_iter()
+        .flatten()
+        .filter(|key| tracking.reports_own_write(handle.id, key));
+    let seats: BTreeSet<NodeId> = due.filter_map(seat_of).collect();
+    // A seat adds a write to its feed before it acknowledges the write.
+    let reads = seats.into_iter().filter_map(|it| tracking.request_read(it));
+    for read in reads.collect::<Vec<_>>() {
+        if tokio::time::timeout(PERIOD, read).await.is_err() {
+            handle.with_tracker(|tracker| tracker.invalidate(handle, None));
+            break;
+        }
+    }
+    // The mailbox may also hold messages of a channel that the user has lost. That kills the connection.
+    if !acl::refresh(node, session) && !session.handle.killed.load(Relaxed) {
+        session.handle.mailbox.drain(output);
+    }
 }

@@ -44,6 +44,8 @@ pub(crate) struct Tracker {
     pub(crate) has_caching: bool,
     /// CLIENT TRACKING ON has not replied yet, so the client has cached nothing.
     pub(crate) is_starting: bool,
+    /// The keys that the client may have written on other nodes since its last replies.
+    pub(crate) written: BTreeSet<Box<[u8]>>,
     /// A tracked read has begun, and its reply has not been written.
     is_reading: bool,
     /// `None` invalidates everything.

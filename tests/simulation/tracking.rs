@@ -74,6 +74,36 @@ fn a_healthy_cluster_invalidates_each_write_once() {
     });
 }
 
+#[test]
+fn a_cache_never_hides_its_own_write() {
+    script(5, |cluster| async move {
+        let key = key(&cluster);
+        let other = key_of(&cluster, |owners| owners[0] == 3);
+        cluster.slow(0, 4, 20);
+        for options in ["", "BCAST"] {
+            let mut cache = Cache::tracking(4, options).await.unwrap();
+            for (writes, value) in [
+                ("SET <key> 1", "1"),
+                ("MSET <key> 2 <other> 2", "2"),
+                ("MULTI;INCR <key>;EXEC", "3"),
+                ("MULTI;INCR <key>;INCR <other>;EXEC", "4"),
+                ("EVAL redis.call('INCR',KEYS[1]) 1 <key>", "5"),
+                ("EVAL redis.call('INCR',ARGV[1]) 0 <key>", "6"),
+                ("RENAME <key> <other>", "(nil)"),
+            ] {
+                cache.get(&key).await;
+                let writes = writes.replace("<key>", &key).replace("<other>", &other);
+                cache.ask(&writes.split(';').collect::<Vec<_>>()).await;
+                // The cache's two connections differ by their jitter, which is far less than a trip from the seat.
+                cluster.wait_ms(12).await;
+                assert_eq!(cache.get(&key).await, value, "{options} {writes}");
+                cluster.wait_ms(200).await;
+                assert_eq!(cache.heard().iter().filter(|it| **it == key).count(), 1);
+            }
+        }
+    });
+}
+
 /// The seat's notice arrives before its write reaches the replica from which the client reads again.
 #[test]
 fn a_lagging_replica_invalidates_what_it_has_shown() {

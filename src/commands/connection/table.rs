@@ -408,7 +408,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 acl: &[Acl::Connection],
                 summary: "Turns the invalidations of client-side caching on or off.",
                 divergence: Some(
-                    "On a cluster, an invalidation can follow the reply to the write, and can be repeated. REDIRECT \
+                    "On a cluster, an invalidation can follow the reply to another connection's write, and can be \
+                     repeated. REDIRECT \
                      names a connection to the same node.",
                 ),
                 args: &[

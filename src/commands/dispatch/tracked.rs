@@ -39,7 +39,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// Registers the keys that a request may read. For a script, these are its declared keys.
+/// Registers the keys that a request may read or write. For a script, these are its declared keys.
 #[inline(never)]
 pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
     if !session.is_tracking {
@@ -54,20 +54,34 @@ pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
         for call in queued(session).filter(|(it, _)| may_read(it)) {
             remember(node, session, call, has_caching);
         }
-    } else if session.queue.is_none() && may_read(command) {
-        remember(node, session, (command, argv), false);
+        queued(session).for_each(|call| note_write(session, call));
+    } else if session.queue.is_none() {
+        note_write(session, (command, argv));
+        if may_read(command) {
+            remember(node, session, (command, argv), false);
+        }
     }
 }
 
 /// Registers the keys of a command that is about to run here, unless it `was_routed`.
 #[inline]
 pub(super) fn track_read(context: &Context<'_>, call: (&Command, Argv<'_>), was_routed: bool) {
-    if context.session.is_tracking
-        && !was_routed
-        && call.0.spec.has(Flag::Readonly)
-        && !is_script(call.0)
-    {
+    if !context.session.is_tracking || was_routed || is_script(call.0) {
+        return;
+    }
+    if call.0.spec.has(Flag::Readonly) {
         remember(context.node, context.session, call, false);
+    } else if context.keys.stage.draft.is_some() {
+        note_write(context.session, call);
+    }
+}
+
+/// Notes the keys of a write, so that its reply can wait for their invalidations.
+#[inline(never)]
+fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {
+    if command.write {
+        let keys = command.keys(argv).map(Box::from);
+        session.handle.with_tracker(|it| it.written.extend(keys));
     }
 }
 

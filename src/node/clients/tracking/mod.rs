@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::notices::{Cause, Notices};
 use self::table::{Client, Table};
@@ -35,6 +35,10 @@ const EXPIRING_MAX: usize = 100_000;
 pub(crate) struct Source {
     /// The peer has more notices.
     pub(crate) wake: Notify,
+    /// Replies that wait for the next read, which drops these senders when it has ended.
+    pub(crate) waiting: Mutex<Vec<oneshot::Sender<()>>>,
+    /// A reply has begun to wait.
+    pub(crate) urgent: Notify,
     /// The first read has ended, with an answer or without.
     pub(crate) is_tried: AtomicBool,
 }
@@ -77,6 +81,20 @@ impl Tracking {
     pub(crate) fn remember<'k>(&self, client: u64, keys: impl Iterator<Item = &'k [u8]>) {
         let mut table = self.table.lock();
         keys.for_each(|key| table.remember(client, key));
+    }
+
+    /// Whether a client is due an invalidation if it has changed this key itself.
+    pub(crate) fn reports_own_write(&self, client: u64, key: &[u8]) -> bool {
+        self.table.lock().reports_own_write(client, key)
+    }
+
+    /// Asks for an immediate read of a peer's feed. The receiver closes once its notices have been delivered.
+    pub(crate) fn request_read(&self, peer: NodeId) -> Option<oneshot::Receiver<()>> {
+        let source = Arc::clone(self.sources.lock().get(&peer)?);
+        let (sender, receiver) = oneshot::channel();
+        source.waiting.lock().push(sender);
+        source.urgent.notify_one();
+        Some(receiver)
     }
 
     /// INFO's counts of clients, keys, items and prefixes.

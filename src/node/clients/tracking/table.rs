@@ -136,6 +136,17 @@ impl Table {
         !self.clients.is_empty()
     }
 
+    /// Whether the client's own write of this key would invalidate it for that client.
+    pub(super) fn reports_own_write(&self, id: u64, key: &[u8]) -> bool {
+        let has_read = self
+            .keys
+            .get(key)
+            .is_some_and(|ids| ids.binary_search(&id).is_ok());
+        let client = self.clients.get(&id).filter(|it| it.writer.is_none());
+        client
+            .is_some_and(|it| has_read || it.prefixes.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
     pub(super) fn remember(&mut self, id: u64, key: &[u8]) {
         let Some(readers) = self.keys.get_mut(key) else {
             self.keys.insert(key.into(), Readers::from_slice(&[id]));
