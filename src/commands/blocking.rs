@@ -95,6 +95,11 @@ pub(crate) fn may_block(command: &Command, argv: Argv<'_>) -> bool {
     command.waits && (command.spec.group != Group::Stream || has_timeout())
 }
 
+/// The consumer group of a stream read, if it has one.
+pub(crate) fn consumer_group(argv: Argv<'_>) -> Option<&[u8]> {
+    Some(Request::parse(argv, WallMs(0)).ok()?.reader?.0)
+}
+
 /// Does it take from its first key and put into its second?
 pub fn moves(command: &Command) -> bool {
     matches!(command.spec.keys, KeySpec::Range { last: 2, .. })

@@ -42,6 +42,8 @@ pub(crate) enum Capability {
     Conflicts = 14,
     /// Requests to evict keys on all their owners.
     SeatEviction = 17,
+    /// Wait queues that know the consumer group of a blocked client.
+    ConsumerTurns = 20,
 }
 
 impl Capability {
@@ -58,6 +60,7 @@ impl Capability {
         Self::FieldExpiry,
         Self::Conflicts,
         Self::SeatEviction,
+        Self::ConsumerTurns,
     ];
 
     /// The name that operators see.
@@ -74,6 +77,7 @@ impl Capability {
             Self::FieldExpiry => "field-expiry",
             Self::Conflicts => "conflicts",
             Self::SeatEviction => "seat-eviction",
+            Self::ConsumerTurns => "consumer-turns",
         }
     }
 

@@ -33,7 +33,7 @@ mod gc;
 mod tracking;
 
 pub use blocked::line;
-pub(crate) use blocked::{PROMISED, QUEUED};
+pub(crate) use blocked::{PROMISED, QUEUED, line_in_group};
 pub use gc::{decode_floor, encode_floor, take_floors};
 pub(crate) use tracking::feed_request;
 

@@ -14,7 +14,7 @@ use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Moment, Node, Stage};
 use crate::repair::gc::{PERIODS, period_ms};
-use crate::types::{Hlc, PartitionId, WallMs};
+use crate::types::{Hlc, NodeId, PartitionId, WallMs};
 use crate::worker::Worker;
 
 /// How often.
@@ -192,6 +192,18 @@ fn ended(node: &Node) -> u64 {
     period.saturating_sub(PERIODS - 1) * length
 }
 
+/// Removes a node's clients from the wait queues when it becomes unreachable. `known`: the nodes that were down before.
+fn remove_unreachable_waiters(node: &Node, known: &mut Vec<NodeId>, now: WallMs) {
+    let view = node.view.load();
+    let peers = (0..).map(NodeIndex).zip(&view.nodes).skip(1);
+    let down = peers.filter(|(index, _)| !view.is_reachable(*index));
+    let down: Vec<NodeId> = down.map(|(_, peer)| peer.id).collect();
+    if down != *known {
+        node.keyspace.remove_waiters(now, &down);
+        *known = down;
+    }
+}
+
 /// Every so many steps whoever waits and has not been heard of is forgotten.
 const SILENT_STEPS: u64 = 100;
 
@@ -203,6 +215,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         number: 0,
         since: node.clock.now(),
     };
+    let mut down = Vec::new();
     let mut steps = 0_u64;
     let (mut lets_go, mut forgets) = (false, false);
     loop {
@@ -222,6 +235,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.lease_in_memory(now);
         node.keyspace.drop_idle_sieves(now);
         node.keyspace.tracking.publish_due(now);
+        remove_unreachable_waiters(&node, &mut down, now);
         steps += 1;
         if steps.is_multiple_of(SILENT_STEPS) {
             node.keyspace.forget_silent_waiters(now);

@@ -1,5 +1,6 @@
 //! What a connection is promised on a cluster: by WATCH, and by the quorums of its keys.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use dynamo::sim::script;
@@ -105,6 +106,95 @@ fn an_exec_without_keys_checks_the_watched_keys() {
                     assert!(reply.starts_with(wanted), "node {node}, {all:?}: {reply}");
                 }
             }
+        }
+    });
+}
+
+/// Consumers on the seat and on two other nodes wait for a queue. `<key>` and `<node>` are replaced in the commands.
+fn consumers_take_turns(prepare: &'static str, push: &'static str, pop: &'static str) {
+    script(3, move |cluster| async move {
+        let key = key_of(&cluster, |owners| owners[0] == 0);
+        let [prepare, push, pop] = [prepare, push, pop].map(|it| it.replace("<key>", &key));
+        cluster.ask(0, &prepare).await;
+        let (cluster, served) = (Rc::new(cluster), Rc::new(RefCell::new(Vec::new())));
+        for node in [2, 1, 0] {
+            let (client, served) = (Rc::clone(&cluster), Rc::clone(&served));
+            let pop = pop.replace("<node>", &node.to_string());
+            spawn_local(async move {
+                while client.ask(node, &pop).await.contains("job") {
+                    served.borrow_mut().push(node);
+                }
+            });
+            cluster.wait_ms(50).await;
+        }
+        let produce = async |rounds: u8, burst: usize| {
+            for round in 0..rounds {
+                cluster
+                    .ask_all(round % 2, &vec![push.as_str(); burst])
+                    .await;
+                cluster.wait_ms(50 * burst as u64).await;
+            }
+            served.take()
+        };
+        assert_eq!(produce(9, 1).await, [2, 1, 0].repeat(3));
+        // The consumer of the dead node is first in the queue.
+        cluster.kill(2);
+        cluster.wait_ms(2_000).await;
+        assert_eq!(produce(4, 1).await, [1, 0, 1, 0]);
+        assert_eq!(produce(1, 5).await.len(), 5);
+    });
+}
+
+#[test]
+fn consumers_of_a_stream_take_turns() {
+    consumers_take_turns(
+        "XGROUP CREATE <key> g $ MKSTREAM",
+        "XADD <key> * job 1",
+        "XREADGROUP GROUP g <node> COUNT 1 BLOCK 0 STREAMS <key> >",
+    );
+}
+
+#[test]
+fn consumers_of_a_list_take_turns() {
+    for pop in [
+        "BLPOP <key> 0",
+        "BRPOP a b c <key> 0",
+        "BLMOVE <key> active<node> LEFT LEFT 0",
+    ] {
+        consumers_take_turns("PING", "RPUSH <key> job", pop);
+    }
+}
+
+#[test]
+fn a_burst_and_a_delete_reach_the_consumers_of_every_group() {
+    script(3, |cluster| async move {
+        let (cluster, mut consumers) = (Rc::new(cluster), Vec::new());
+        for group in ["a", "b"] {
+            cluster
+                .ask(0, &format!("XGROUP CREATE s {group} $ MKSTREAM"))
+                .await;
+            for number in 0..4 {
+                let read =
+                    format!("XREADGROUP GROUP {group} {number} COUNT 1 BLOCK 2000 STREAMS s >");
+                let client = Rc::clone(&cluster);
+                consumers.push(spawn_local(
+                    async move { client.ask(number % 3, &read).await },
+                ));
+                cluster.wait_ms(50).await;
+            }
+        }
+        cluster
+            .ask_all(
+                0,
+                &["MULTI", "XADD s * first 1", "XADD s * second 1", "EXEC"],
+            )
+            .await;
+        cluster.wait_ms(200).await;
+        cluster.ask(0, "DEL s").await;
+        let wanted = ["first", "second", "-NOGROUP", "-NOGROUP"].repeat(2);
+        for (consumer, wanted) in consumers.into_iter().zip(wanted) {
+            let reply = consumer.await.unwrap();
+            assert!(reply.contains(wanted), "{wanted}: {reply}");
         }
     });
 }

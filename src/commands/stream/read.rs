@@ -45,7 +45,7 @@ pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
 /// The arguments of a call.
 pub(in crate::commands) struct Request<'a> {
     /// The group and the consumer.
-    reader: Option<(&'a [u8], &'a [u8])>,
+    pub(in crate::commands) reader: Option<(&'a [u8], &'a [u8])>,
     count: usize,
     /// 0: for ever.
     pub(in crate::commands) block_ms: Option<u64>,

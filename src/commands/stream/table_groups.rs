@@ -249,7 +249,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
             STREAMS,
         ],
         divergence: Some(
-            "A new entry can go to any blocked consumer, not only to the one that has waited longest. \
+            "A new call can take an entry before the blocked consumer that was woken for it. \
              Like every write to a group, it fails a WATCH on the key.",
         ),
         run: read::read,

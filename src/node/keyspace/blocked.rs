@@ -5,9 +5,14 @@
 //!
 //! What is always true: whoever waits longest is invited first, one at a time; the next one when it has
 //! left the line, if anything is left for it. An invitation promises nothing: whoever comes and finds
-//! nothing keeps its place. The readers of a stream are all invited at once, because one entry can be for all of them.
+//! nothing keeps its place.
+//!
+//! An entry of a stream is for every XREAD and every consumer group. So it wakes all plain readers, and the first
+//! consumer of each group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use super::Keyspace;
 use super::locked::Locked;
@@ -24,6 +29,10 @@ const SILENT_MS: u64 = 30_000;
 /// The types whose elements go to one client each.
 const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
+fn is_void(invited: WallMs, now: WallMs) -> bool {
+    now.0.saturating_sub(invited.0) > VOID_MS
+}
+
 /// A connection that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter {
@@ -39,6 +48,8 @@ struct Standing {
     waiter: Waiter,
     /// The type that it can take something of.
     kind: Kind,
+    /// The consumer group of an XREADGROUP.
+    group: Option<Bytes>,
     invited: Option<WallMs>,
     /// When it last said so, if it must: connections of this node leave by themselves.
     heard: Option<WallMs>,
@@ -59,32 +70,56 @@ struct Line {
 
 impl Line {
     /// Takes a place at the end, or keeps the one it has.
-    fn enter(&mut self, kind: Kind, waiter: Waiter, heard: Option<WallMs>) {
+    fn enter(&mut self, kind: Kind, waiter: Waiter, heard: Option<WallMs>) -> &mut Standing {
         let next = self.places.last_key_value();
         let next = next.map_or(0, |(last, _)| last + 1);
         let number = *self.numbers.entry((waiter, kind)).or_insert(next);
         let standing = Standing {
             waiter,
             kind,
+            group: None,
             invited: None,
             heard,
         };
-        self.places.insert(number, standing);
         self.has_readers |= kind == Kind::Stream;
+        self.places.entry(number).insert_entry(standing).into_mut()
+    }
+
+    /// Wakes the plain readers of a stream, and the first consumer of each group.
+    fn wake_readers(&mut self, now: WallMs, invited: &mut Vec<Waiter>) {
+        let (mut served, mut stalled) = (BTreeSet::new(), BTreeSet::new());
+        for one in self
+            .places
+            .values_mut()
+            .filter(|it| it.kind == Kind::Stream)
+        {
+            if let Some(group) = one.group.as_deref() {
+                // The clients behind one that does not react may be unreachable too, so the whole group is woken.
+                if one.invited.is_some_and(|at| is_void(at, now)) {
+                    stalled.insert(group);
+                }
+                if !served.insert(group) && !stalled.contains(group) {
+                    continue;
+                }
+            }
+            // A reader enters again before it reads, so one wake-up is enough until then.
+            if one.invited.is_none() {
+                one.invited = Some(now);
+                invited.push(one.waiter);
+            }
+        }
     }
 
     /// What it has waited for, if it did.
-    fn leave(&mut self, waiter: Waiter) -> Option<Kind> {
+    fn leave(&mut self, waiter: Waiter) -> Option<Standing> {
         let mut kinds = AWAITED.into_iter().chain([Kind::Stream]);
         let number = kinds.find_map(|kind| self.numbers.remove(&(waiter, kind)))?;
-        self.places.remove(&number).map(|gone| gone.kind)
+        self.places.remove(&number)
     }
 
-    /// Takes out whoever was last heard of too long ago.
-    fn forget(&mut self, is_silent: impl Fn(WallMs) -> bool) {
-        let gone = self
-            .places
-            .extract_if(.., |_, one| one.heard.is_some_and(&is_silent));
+    /// Removes the clients that have gone.
+    fn forget(&mut self, is_gone: impl Fn(&Standing) -> bool) {
+        let gone = self.places.extract_if(.., |_, one| is_gone(one));
         for (_, one) in gone {
             self.numbers.remove(&(one.waiter, one.kind));
         }
@@ -110,17 +145,18 @@ impl Waiting {
         }
         for kind in AWAITED {
             if collection.count(kind) > 0 {
-                invited.extend(self.invite(key, kind, now));
+                invited.extend(self.invite(key, (kind, None), now));
             }
         }
-        self.stream_changed(key, || Stream(collection).signal(), invited);
+        self.stream_changed(key, || Stream(collection).signal(), now, invited);
     }
 
-    /// Invites all readers of a stream if its signal has changed. That of a deleted stream is 0.
+    /// Wakes the readers of a stream if its signal has changed. That of a deleted stream is 0.
     pub(in crate::node) fn stream_changed(
         &mut self,
         key: &[u8],
         signal: impl FnOnce() -> u64,
+        now: WallMs,
         invited: &mut Vec<Waiter>,
     ) {
         let Some(line) = self.0.get_mut(key).filter(|line| line.has_readers) else {
@@ -130,41 +166,44 @@ impl Waiting {
         if std::mem::replace(&mut line.signal, signal) == signal {
             return;
         }
-        for one in line.places.values_mut() {
-            // A reader enters again before it reads, so one invitation is enough until then.
-            if one.kind == Kind::Stream && one.invited.replace(WallMs(0)).is_none() {
-                invited.push(one.waiter);
-            }
-        }
+        line.wake_readers(now, invited);
     }
 
-    fn enter(&mut self, key: &[u8], kind: Kind, waiter: Waiter, heard: Option<WallMs>) {
-        let line = match self.0.get_mut(key) {
-            Some(line) => line,
-            None => self.0.entry(key.into()).or_default(),
-        };
-        line.enter(kind, waiter, heard);
+    fn enter(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        waiter: Waiter,
+        heard: Option<WallMs>,
+    ) -> &mut Standing {
+        let line = self.0.entry(key.into()).or_default();
+        line.enter(kind, waiter, heard)
     }
 
     /// What it has waited for; `None`: it did not, or nobody is left in the line.
-    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Kind> {
+    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Standing> {
         let line = self.0.get_mut(key)?;
-        let kind = line.leave(waiter)?;
+        let left = line.leave(waiter)?;
         if line.places.is_empty() {
             self.0.remove(key);
             return None;
         }
-        Some(kind)
+        Some(left)
     }
 
-    /// The first in the line, unless it is invited already.
-    fn invite(&mut self, key: &[u8], kind: Kind, now: WallMs) -> Option<Waiter> {
-        let is_void = |at: WallMs| now.0.saturating_sub(at.0) > VOID_MS;
+    /// Wakes the first client of this type and consumer group, unless it has been woken already.
+    fn invite(
+        &mut self,
+        key: &[u8],
+        (kind, group): (Kind, Option<&[u8]>),
+        now: WallMs,
+    ) -> Option<Waiter> {
         let line = self.0.get_mut(key)?;
         let first = line
             .places
             .values_mut()
-            .find(|one| one.kind == kind && !one.invited.is_some_and(is_void))?;
+            .filter(|one| one.kind == kind && one.group.as_deref() == group)
+            .find(|one| !one.invited.is_some_and(|at| is_void(at, now)))?;
         if first.invited.is_some() {
             return None;
         }
@@ -172,11 +211,11 @@ impl Waiting {
         Some(first.waiter)
     }
 
-    /// Takes connections out that have not been heard of for long.
-    fn forget_silent(&mut self, now: WallMs) {
+    /// Removes the clients that have not renewed their places, and those of the nodes that are down.
+    fn forget_silent(&mut self, now: WallMs, down: &[NodeId]) {
         let is_silent = |at: WallMs| now.0.saturating_sub(at.0) > SILENT_MS;
         self.0.retain(|_, line| {
-            line.forget(is_silent);
+            line.forget(|one| one.heard.is_some_and(is_silent) || down.contains(&one.waiter.node));
             !line.places.is_empty()
         });
     }
@@ -185,12 +224,17 @@ impl Waiting {
 impl Keyspace {
     /// Forgets connections of other nodes that have gone without a word.
     pub fn forget_silent_waiters(&self, now: WallMs) {
+        self.remove_waiters(now, &[]);
+    }
+
+    /// Also removes the clients of these unreachable nodes, which would hold up the clients behind them.
+    pub(crate) fn remove_waiters(&self, now: WallMs, down: &[NodeId]) {
         for id in self.partition_ids() {
             let Ok(mut partition) = self.lock_unless_busy(id) else {
                 continue;
             };
             let spaces = partition.spaces_mut();
-            spaces.for_each(|(_, space)| space.waiting.forget_silent(now));
+            spaces.for_each(|(_, space)| space.waiting.forget_silent(now, down));
         }
     }
 }
@@ -199,14 +243,20 @@ impl Locked<'_> {
     /// Takes a place in the line of a locked key, or keeps the one it has. True: something is there
     /// already. `renews`: the connection says again now and then that it waits.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
-        self.take_place(key, kind, waiter, renews);
+        self.take_place(key, (kind, None), waiter, renews);
         self.has_some(key, kind)
     }
 
     /// The same without a look at the key, which may be cold.
-    pub(crate) fn take_place(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) {
+    pub(crate) fn take_place(
+        &mut self,
+        key: &[u8],
+        (kind, group): (Kind, Option<Bytes>),
+        waiter: Waiter,
+        renews: bool,
+    ) {
         let heard = renews.then_some(self.now);
-        self.line_of(key).enter(key, kind, waiter, heard);
+        self.line_of(key).enter(key, kind, waiter, heard).group = group;
     }
 
     /// Are all elements of a locked key promised to clients that stand before this one?
@@ -227,8 +277,7 @@ impl Locked<'_> {
             .take_while(|one| one.waiter != waiter);
         // Only a fresh invitation shows that the line moves. Its first client may be on a node that has died.
         let invited = ahead.next().and_then(|first| first.invited);
-        invited.is_some_and(|at| now.0.saturating_sub(at.0) <= VOID_MS)
-            && 1 + ahead.take(count).count() >= count
+        invited.is_some_and(|at| !is_void(at, now)) && 1 + ahead.take(count).count() >= count
     }
 
     /// Does another client stand before this one in the line of a locked key?
@@ -241,13 +290,16 @@ impl Locked<'_> {
     /// Gives a place up, whether something was taken or not. What is left is for the next one.
     pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
         let left = self.line_of(key).leave(key, waiter);
-        let Some(kind) = left.filter(|kind| AWAITED.contains(kind)) else {
+        let takes_turns = |it: &Standing| AWAITED.contains(&it.kind) || it.group.is_some();
+        let Some(Standing { kind, group, .. }) = left.filter(takes_turns) else {
             return;
         };
         // A key that has left the table meanwhile may have something: whoever comes loads it.
-        if self.has_some(key, kind) || self.lacks_cells(key, std::iter::empty()) {
+        // Only a consumer's own read can tell whether its group has more entries, or has been destroyed.
+        if group.is_some() || self.has_some(key, kind) || self.lacks_cells(key, std::iter::empty())
+        {
             let now = self.now;
-            let next = self.line_of(key).invite(key, kind, now);
+            let next = self.line_of(key).invite(key, (kind, group.as_deref()), now);
             self.stage.invited.extend(next);
         }
     }
@@ -395,7 +447,10 @@ mod tests {
             waiting.enter(KEY, Kind::List, client(who), Some(now));
         }
         for who in 0..MANY {
-            assert_eq!(waiting.invite(KEY, Kind::List, now), Some(client(who)));
+            assert_eq!(
+                waiting.invite(KEY, (Kind::List, None), now),
+                Some(client(who))
+            );
             let is_last = who == MANY - 1;
             assert_eq!(waiting.leave(KEY, client(who)).is_none(), is_last);
         }
@@ -414,7 +469,7 @@ mod tests {
         assert_eq!(invited(&mut fixture), [2]);
         let later = WallMs(fixture.now.0 + SILENT_MS);
         fixture.run(|l| {
-            l.line_of(KEY).forget_silent(later);
+            l.line_of(KEY).forget_silent(later, &[]);
             let left = l.line_of(KEY).0.values();
             let left = left.flat_map(|line| line.places.values());
             assert_eq!(left.map(|one| one.waiter.client).collect::<Vec<_>>(), [2]);

@@ -1,5 +1,7 @@
 //! Internal requests of blocking commands: join a key's wait queue, leave it, and wake a client.
 
+use bytes::Bytes;
+
 use super::{ENTER, INVITE};
 use crate::node::{Locked, Node, Waiter};
 use crate::record::Kind;
@@ -11,25 +13,42 @@ use crate::types::NodeId;
 /// The words that concern a connection, and the lines of these keys: what; node (16 bytes), its number
 /// there (8) and the type that it waits for (1); the keys.
 pub fn line(what: &[u8], waiter: Waiter, kind: Kind, keys: &[&[u8]]) -> Vec<Box<[u8]>> {
+    line_in_group(what, waiter, (kind, None), keys)
+}
+
+/// The same with a consumer group, for a node with the capability `consumer-turns`. The byte 1 and the group's name
+/// follow the type.
+pub(crate) fn line_in_group(
+    what: &[u8],
+    waiter: Waiter,
+    (kind, group): (Kind, Option<&[u8]>),
+    keys: &[&[u8]],
+) -> Vec<Box<[u8]>> {
     let mut who = waiter.node.0.to_le_bytes().to_vec();
     who.extend_from_slice(&waiter.client.to_le_bytes());
     who.push(kind as u8);
+    if let Some(group) = group {
+        who.push(1);
+        who.extend_from_slice(group);
+    }
     let keys = keys.iter().copied();
     let words = [what, &who].into_iter().chain(keys);
     words.map(Box::from).collect()
 }
 
-fn take_who(bytes: &[u8]) -> Result<(Waiter, Kind), Malformed> {
+fn take_who(bytes: &[u8]) -> Result<(Waiter, Kind, Option<Bytes>), Malformed> {
     let (node, rest) = bytes.split_first_chunk::<16>().ok_or(Malformed)?;
     let (client, rest) = rest.split_first_chunk::<8>().ok_or(Malformed)?;
-    let &[kind] = rest else {
-        return Err(Malformed);
+    let (&kind, group) = match rest {
+        [kind] => (kind, None),
+        [kind, 1, group @ ..] => (kind, Some(Bytes::copy_from_slice(group))),
+        _ => return Err(Malformed),
     };
     let waiter = Waiter {
         node: NodeId(u128::from_le_bytes(*node)),
         client: u64::from_le_bytes(*client),
     };
-    Ok((waiter, Kind::from_code(kind).ok_or(Malformed)?))
+    Ok((waiter, Kind::from_code(kind).ok_or(Malformed)?, group))
 }
 
 /// An answer to ENTER: the keys have elements, but only enough for earlier clients.
@@ -50,7 +69,7 @@ pub(super) fn answer(
         reply.error("ERR missing waiter ID");
         return None;
     };
-    let Ok((waiter, kind)) = take_who(who) else {
+    let Ok((waiter, kind, group)) = take_who(who) else {
         reply.error("ERR malformed waiter ID");
         return None;
     };
@@ -59,7 +78,7 @@ pub(super) fn answer(
     for key in keys {
         locked.lock_one(key);
         if **what == *ENTER {
-            locked.take_place(key, kind, waiter, waiter.node != node.id);
+            locked.take_place(key, (kind, group.clone()), waiter, waiter.node != node.id);
         } else {
             locked.leave_line(key, waiter);
         }
@@ -104,7 +123,13 @@ mod tests {
         };
         let words = line(ENTER, waiter, Kind::SortedSet, &[b"a", b"b"]);
         assert_eq!(words.len(), 4);
-        assert_eq!(take_who(&words[1]), Ok((waiter, Kind::SortedSet)));
+        assert_eq!(take_who(&words[1]), Ok((waiter, Kind::SortedSet, None)));
+        let consumer = line_in_group(ENTER, waiter, (Kind::Stream, Some(b"g")), &[]);
+        assert_eq!(consumer[1][25..], *b"\x01g");
+        assert_eq!(
+            take_who(&consumer[1]),
+            Ok((waiter, Kind::Stream, Some("g".into())))
+        );
         assert_eq!(take_who(&words[1][1..]), Err(Malformed));
         assert_eq!(take_who(&[255; 25]), Err(Malformed));
     }

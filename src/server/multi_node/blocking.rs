@@ -18,6 +18,7 @@ use super::{Subrequests, With};
 use crate::commands::blocking::Awaited;
 use crate::commands::context::Nothing;
 use crate::commands::{Command, Group, acl};
+use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
 use crate::replication::{Question, rpc};
@@ -65,7 +66,7 @@ pub(super) async fn run(
     handle.await_invitation();
     sub.parent.trim(sub.session, sub.socket);
     let reply = if command.spec.group == Group::Stream {
-        streams::run(sub, &awaited, deadline, (command, argv)).await
+        streams::run(sub, &awaited, deadline, argv).await
     } else {
         wait_in_queues(sub, &awaited, deadline, argv).await
     };
@@ -114,7 +115,7 @@ async fn wait_in_queues(
     let (mut is_first, mut refused) = (!is_alone(sub), false);
     loop {
         // A later push wakes the client. An earlier one shows in the answer.
-        let found = enter(sub, awaited).await;
+        let found = enter(sub, awaited, None).await;
         let has_element = found == Found::Something;
         is_first &= found != Found::Queued;
         if found == Found::Promised || !is_first && (!has_element || refused) {
@@ -159,9 +160,9 @@ fn give_up(sub: &mut Subrequests<'_>, ended: &Woken) -> Vec<u8> {
 }
 
 /// Joins each wait queue, or renews the place in it.
-async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited) -> Found {
+async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited, group: Option<&[u8]>) -> Found {
     wait_for_scripts(sub, awaited).await;
-    let questions = seat_requests(sub, rpc::ENTER, awaited);
+    let questions = seat_requests(sub, rpc::ENTER, awaited, group);
     let replies = sub.ask(&questions).await;
     let numbers = || {
         replies.iter().map(|reply| match reply {
@@ -181,8 +182,14 @@ async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited) -> Found {
 }
 
 /// One request for each seat, with its keys.
-fn seat_requests(sub: &Subrequests<'_>, verb: &[u8], awaited: &Awaited) -> Vec<Question> {
+fn seat_requests(
+    sub: &Subrequests<'_>,
+    verb: &[u8],
+    awaited: &Awaited,
+    group: Option<&[u8]>,
+) -> Vec<Question> {
     let plane = sub.worker.plane.borrow();
+    let group = group.filter(|_| plane.view.supports(Capability::ConsumerTurns));
     let mut seats: BTreeMap<NodeIndex, Vec<&[u8]>> = BTreeMap::new();
     for key in &awaited.keys {
         let partition = sub.worker.node.keyspace.place(key).partition;
@@ -193,7 +200,7 @@ fn seat_requests(sub: &Subrequests<'_>, verb: &[u8], awaited: &Awaited) -> Vec<Q
     let question = |(to, keys): (NodeIndex, Vec<&[u8]>)| Question {
         to,
         inner: true,
-        words: rpc::line(verb, waiter_of(sub), awaited.kind, &keys),
+        words: rpc::line_in_group(verb, waiter_of(sub), (awaited.kind, group), &keys),
     };
     seats.into_iter().map(question).collect()
 }
@@ -210,7 +217,7 @@ fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
     let turn = sub.session.handle.decline().or(sub.parent.held.turn.take());
     let worker = Rc::clone(&sub.worker);
     let waiter = waiter_of(sub);
-    let requests = seat_requests(sub, rpc::LEAVE, awaited);
+    let requests = seat_requests(sub, rpc::LEAVE, awaited, None);
     {
         // This node may have been the seat when the wait began.
         let stage = &mut *worker.stage.borrow_mut();

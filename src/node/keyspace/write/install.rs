@@ -71,7 +71,7 @@ impl Write<'_> {
                 drop_collection(beside, &mut space.stale, (found, token), stage);
                 space
                     .waiting
-                    .stream_changed(self.key, || 0, &mut stage.invited);
+                    .stream_changed(self.key, || 0, self.hlc.wall(), &mut stage.invited);
             } else {
                 space.hashes.toggle(token, found.record());
             }

@@ -1,13 +1,12 @@
 //! XREAD and XREADGROUP with BLOCK.
 //!
 //! Only the command can tell whether a stream has something for this client. So the connection joins the wait queues,
-//! runs the command, and then waits. Every append wakes all clients of the stream.
+//! runs the command, and then waits. The consumers of a group are woken one at a time, in the order of their arrival.
 
 use std::time::Instant;
 
 use super::{Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null};
-use crate::commands::Command;
-use crate::commands::blocking::Awaited;
+use crate::commands::blocking::{Awaited, consumer_group};
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Value};
 
 /// Runs the command until it has a reply or the wait is over.
@@ -15,9 +14,10 @@ pub(super) async fn run(
     sub: &mut Subrequests<'_>,
     awaited: &Awaited,
     deadline: Option<Instant>,
-    (command, argv): (&Command, Argv<'_>),
+    argv: Argv<'_>,
 ) -> Vec<u8> {
-    let is_plain = !command.write;
+    let group = consumer_group(argv);
+    let is_plain = group.is_none();
     let mut words: Vec<Vec<u8>> = argv.iter().map(Vec::from).collect();
     // The `$` of an XREAD must mean the same entry in every attempt.
     let ids = words.iter_mut().rev().zip(awaited.keys.iter().rev());
@@ -32,7 +32,7 @@ pub(super) async fn run(
     let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
     let mut is_first = true;
     loop {
-        let found = enter(sub, awaited).await;
+        let found = enter(sub, awaited, group).await;
         let reply = attempt(sub, words.argv()).await;
         let code = ErrorCode::of_reply(&reply);
         // A client that is blocked already waits for the cluster to recover. XREAD also outlasts a key of another
