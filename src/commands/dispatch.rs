@@ -1,6 +1,7 @@
 //! From arguments to a reply: look up, check, lock, run, count. The same way for a single command and
 //! for each command of an EXEC.
 
+mod batch;
 mod cold;
 mod count;
 pub(crate) mod foresee;
@@ -10,6 +11,7 @@ mod locking;
 mod tracked;
 mod unknown;
 
+pub(crate) use batch::{admit_to_batch, may_batch};
 pub(crate) use cold::add_cold_keys;
 pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};

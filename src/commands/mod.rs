@@ -43,7 +43,8 @@ mod zset;
 
 pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{
-    end_caching, report_calls, report_end, report_start, show, track_request,
+    admit_to_batch, end_caching, may_batch, report_calls, report_end, report_start, show,
+    track_request,
 };
 pub use elsewhere::is_to_write;
 pub use error::CommandError;

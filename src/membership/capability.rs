@@ -40,6 +40,8 @@ pub(crate) enum Capability {
     FieldExpiry = 12,
     /// CONFLICTS, and merge functions in policies.
     Conflicts = 14,
+    /// Seats that answer a transaction with digests, so that its executor can copy from its own replica.
+    LocalCopies = 15,
     /// Requests to evict keys on all their owners.
     SeatEviction = 17,
     /// Wait queues that know the consumer group of a blocked client.
@@ -59,6 +61,7 @@ impl Capability {
         Self::Tracking,
         Self::FieldExpiry,
         Self::Conflicts,
+        Self::LocalCopies,
         Self::SeatEviction,
         Self::ConsumerTurns,
     ];
@@ -76,6 +79,7 @@ impl Capability {
             Self::Tracking => "tracking",
             Self::FieldExpiry => "field-expiry",
             Self::Conflicts => "conflicts",
+            Self::LocalCopies => "local-copies",
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
         }

@@ -124,7 +124,13 @@ impl Pipeline {
 
     /// Copies the next request, if it is complete. Adding the returned length to `executed` consumes it.
     pub(super) fn peek(&self) -> Option<(OwnedArgv, usize)> {
-        first_request(self.input.get(self.executed..)?)
+        self.peek_within(usize::MAX)
+    }
+
+    /// Like [`Self::peek`], if the request has at most this many bytes.
+    pub(super) fn peek_within(&self, bytes: usize) -> Option<(OwnedArgv, usize)> {
+        let pending = self.input.get(self.executed..)?;
+        first_request(pending.get(..bytes).unwrap_or(pending))
     }
 
     /// Runs every complete request of the input.

@@ -3,13 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::commands::{Executed, Job};
 use crate::node::transaction::Query;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::batches::Batches;
-use crate::types::Hlc;
 
 /// The quorums and the timeout of a job. Jobs share a batch only if these are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +37,6 @@ pub(crate) struct Queued {
     /// The keys that it declares.
     pub(crate) keys: Vec<Key>,
     pub(crate) quorums: Quorums,
-    /// Its age in conflicts over locks.
-    pub(crate) since: Hlc,
     /// No attempt begins after this.
     pub(crate) deadline: Instant,
     pub(crate) done: oneshot::Sender<(Job, Finish)>,
@@ -58,4 +55,6 @@ pub(crate) struct TransactionQueue {
     pub(crate) batches: RefCell<Batches<Queued, Quorums>>,
     /// A task is about to start the batches that can start.
     pub(crate) is_scheduled: Cell<bool>,
+    /// A batch is about to write to the seats.
+    pub(crate) committing: Notify,
 }

@@ -11,7 +11,10 @@ use crate::{named, number, report, tell};
 fn invariants_hold_on_fresh_seeds() {
     let variable = |name| std::env::var(name).ok();
     if let Some(filter) = variable("SIM_LOG") {
-        let _ = tracing_subscriber::fmt().with_env_filter(filter).without_time().try_init();
+        let _ = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .without_time()
+            .try_init();
     }
     let wrong = variable("SIM_WRONG").and_then(|name| named(&name));
     let only = variable("SIM_WORKLOAD");
@@ -20,7 +23,10 @@ fn invariants_hold_on_fresh_seeds() {
     let (began, mut runs, mut failed) = (Instant::now(), 0, Vec::new());
     let seeds = first..=number("SIM_SEED").unwrap_or(u64::MAX);
     for seed in seeds.take_while(|seed| *seed == first || began.elapsed() < limit) {
-        if only.as_ref().is_some_and(|name| *name != format!("{:?}", Workload::of(seed))) {
+        if only
+            .as_ref()
+            .is_some_and(|name| *name != format!("{:?}", Workload::of(seed)))
+        {
             continue;
         }
         let outcome = simulate_application(seed, wrong);
@@ -38,34 +44,56 @@ fn invariants_hold_on_fresh_seeds() {
 
 /// One of the workload's first hundred seeds must break `invariant` with the bug, and nothing without it.
 fn assert_caught(workload: Workload, wrong: Wrong, invariant: &str) {
-    let mut seeds = (0..).filter(|seed| Workload::of(*seed) == workload).take(100);
+    let mut seeds = (0..)
+        .filter(|seed| Workload::of(*seed) == workload)
+        .take(100);
     let seed = seeds.find(|seed| {
         let violations = simulate_application(*seed, Some(wrong)).violations;
         violations.iter().any(|it| it.invariant == invariant)
     });
     let seed = seed.unwrap_or_else(|| panic!("no seed catches {wrong:?}"));
     println!("{wrong:?}: seed {seed}");
-    assert_eq!(simulate_application(seed, None).violations, [], "seed {seed}");
+    assert_eq!(
+        simulate_application(seed, None).violations,
+        [],
+        "seed {seed}"
+    );
 }
 
 #[test]
 fn overwrites_catch_a_late_apply() {
-    assert_caught(Workload::Overwrites, Wrong::LateApplyIsANewWrite, "a transaction undoes no later write");
+    assert_caught(
+        Workload::Overwrites,
+        Wrong::LateApplyIsANewWrite,
+        "a transaction undoes no later write",
+    );
 }
 
 #[test]
 fn the_bank_catches_a_double_increment() {
-    assert_caught(Workload::Bank, Wrong::ReceiptsAreIgnored, "a transfer counts once in both accounts");
+    assert_caught(
+        Workload::Bank,
+        Wrong::ReceiptsAreIgnored,
+        "a transfer counts once in both accounts",
+    );
 }
 
 #[test]
 fn the_job_queue_catches_a_partial_script() {
-    assert_caught(Workload::Jobs, Wrong::AnEffectIsMissed, "a script's writes happen together, once");
+    assert_caught(
+        Workload::Jobs,
+        Wrong::AnEffectIsMissed,
+        "a script's writes happen together, once",
+    );
 }
 
 #[test]
 fn the_consumer_group_catches_a_skipped_entry() {
-    assert_caught(Workload::Streams, Wrong::LateEntriesAreSkipped, "a group delivers every entry");
+    assert_caught(
+        Workload::Streams,
+        Wrong::LateEntriesAreSkipped,
+        "a group delivers every entry",
+    );
 }
 
 #[test]

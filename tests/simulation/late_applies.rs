@@ -47,11 +47,13 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
         Fault::SeatIsCutOff => (2, &[0]),
         Fault::SuccessorIsLate => (3, &[0, 3]),
     };
-    let [tag, other] = [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat && !owners.contains(&3)));
+    let [tag, other] =
+        [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat && !owners.contains(&3)));
     let cases = [OVERWRITES, REMOVALS].concat();
     let column = |column: usize| -> Vec<String> {
         let all = cases.iter().enumerate();
-        all.map(|(n, case)| case[column].replace('@', &format!("{{{tag}}}{n}"))).collect()
+        all.map(|(n, case)| case[column].replace('@', &format!("{{{tag}}}{n}")))
+            .collect()
     };
     let send = async |commands: Vec<String>| {
         let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
@@ -64,7 +66,12 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
         send([begin, column(1), vec!["EXEC".to_owned()]].concat()).await;
         cluster.wait_ms(1_500).await;
         let replies = send(column(2)).await;
-        assert!(!replies[..OVERWRITES.len()].iter().any(|it| it.starts_with('-')), "{after_ms} ms: {replies:?}");
+        assert!(
+            !replies[..OVERWRITES.len()]
+                .iter()
+                .any(|it| it.starts_with('-')),
+            "{after_ms} ms: {replies:?}"
+        );
     };
     let cut = async {
         cluster.wait_ms(after_ms).await;
@@ -83,7 +90,10 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
     if !is_applied_once {
         replies.truncate(OVERWRITES.len());
     }
-    let wrong = cases.iter().zip(replies).filter(|(case, reply)| case[4] != reply);
+    let wrong = cases
+        .iter()
+        .zip(replies)
+        .filter(|(case, reply)| case[4] != reply);
     wrong.map(|(case, _)| *case).collect()
 }
 
@@ -96,7 +106,9 @@ fn check(nodes: u8, fault: Fault, witness: Case) {
         assert!(undone.is_empty(), "cut after {after_ms} ms: {undone:?}");
     }
     plant(Some(Wrong::LateApplyIsANewWrite));
-    let is_caught = times_ms.rev().any(|after_ms| run(after_ms).contains(&witness));
+    let is_caught = times_ms
+        .rev()
+        .any(|after_ms| run(after_ms).contains(&witness));
     plant(None);
     assert!(is_caught);
 }

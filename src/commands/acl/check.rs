@@ -158,8 +158,16 @@ pub(in crate::commands) fn allows(
             "ERR Wrong number of args for redis.acl_check_cmd()",
         ));
     }
-    let user = restricted(context.node, context.session);
-    Ok(user.is_none_or(|user| denial(user, command, argv).is_none()))
+    Ok(permits(context.node, context.session, (command, argv)))
+}
+
+/// Whether the user's current rules allow a call. It logs no denial.
+pub(in crate::commands) fn permits(
+    node: &Node,
+    session: &mut Session,
+    (command, argv): (&Command, Argv<'_>),
+) -> bool {
+    restricted(node, session).is_none_or(|user| denial(user, command, argv).is_none())
 }
 
 /// Checks a call against the session's cached rules, and logs a denial.

@@ -52,6 +52,21 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
+/// Counts a script if its user may run it now. A refusal leaves no trace, because dispatch repeats the check.
+pub(super) fn try_admit(node: &Node, session: &mut Session, call: (&Command, Argv<'_>)) -> bool {
+    if !acl::permits(node, session, call) || session.handle.killed.load(Acquire) {
+        return false;
+    }
+    let login = &session.login;
+    login.account.as_ref().is_none_or(|account| {
+        let is_within_rate = login
+            .max_rate
+            .is_none_or(|rate| account.take_token(rate, node.clock.now()));
+        account.commands.fetch_add(is_within_rate.into(), Relaxed);
+        is_within_rate
+    })
+}
+
 /// Counts a request. False: it exceeds the user's rate, and the connection pauses after it.
 fn count(login: &mut Login, now: Instant) -> bool {
     let Some(account) = &login.account else {

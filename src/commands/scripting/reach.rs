@@ -77,6 +77,11 @@ pub(in crate::commands) fn locks_all(
         && node.view.load().alone
 }
 
+/// Whether this node knows the script of a call, and has seen it finish quickly.
+pub(in crate::commands) fn is_quick(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    traits(node, command, argv).is_some_and(|(_, traits)| traits.pace == Pace::Quick)
+}
+
 /// Must the connection move to a script worker before this request runs? If so, the session says so afterwards.
 #[inline]
 pub(in crate::commands) fn moves(

@@ -3,14 +3,15 @@
 //! A run has no side effect, so the executor repeats it until nothing is missing. Every run of an attempt sees the same
 //! time and the same random numbers, so it asks for the same keys again.
 //!
-//! A key without a copy is assumed to be missing, and the run goes on. That finds all new keys in one run, and needs no
-//! second run if they are indeed missing, as `job:<INCR id>` is.
+//! For a key that is not locked yet, the run uses a guess and continues (`node/transaction/sources.rs`). That finds all
+//! new keys in one run, and needs no second run if the seats confirm the guesses.
 
 mod call;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(in crate::commands) use self::call::{Interrupt, call};
 use super::exec::{answer_at_once, in_databases, resolve};
@@ -18,17 +19,27 @@ use crate::commands::dispatch::{Ended, named};
 use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group};
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Call, Content, Copies, Effect, Key, Query, Snapshot, Text, Want};
+use crate::node::transaction::{
+    Call, Copies, Effect, Key, Parts, Query, Replica, Snapshot, Sources, Text, Want,
+};
 use crate::node::{Keyspace, Locked, Node, Refusal, Stage, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session, Watched};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, WallMs};
 
-/// One client's command, script or EXEC.
+/// A run takes no further command of a divisible job after this long, because it blocks its worker.
+const RUN_BUDGET: Duration = Duration::from_millis(50);
+
+/// The same after this many bytes of the job's replies.
+const REPLY_BUDGET_BYTES: usize = 1 << 20;
+
+/// One client's command, EXEC, or pipelined scripts.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) commands: Vec<OwnedArgv>,
+    /// The commands are separate requests. The run may stop after any of them, and the result then has fewer entries.
+    pub(crate) is_divisible: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
     pub(crate) protocol: Protocol,
@@ -96,7 +107,7 @@ pub(crate) enum Trial {
         wanted: Vec<Want>,
         /// Channels whose subscribers are to be counted.
         guessed: BTreeMap<Text, i64>,
-        /// The result if those keys are missing and the guesses are right. `None`: the run was interrupted.
+        /// The result if all guesses about those keys and channels are right. `None`: the run was interrupted.
         result: Option<Complete>,
     },
 }
@@ -104,16 +115,37 @@ pub(crate) enum Trial {
 /// What one attempt has read, and what all its runs share.
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    pub(crate) snapshots: BTreeMap<Key, Snapshot>,
+    pub(crate) snapshots: Arc<BTreeMap<Key, Snapshot>>,
+    replica: Option<Replica>,
+    /// The last run's guesses about keys that were not locked.
+    guesses: BTreeMap<Key, Snapshot>,
     pub(crate) audiences: BTreeMap<Text, i64>,
     again: Again,
 }
 
 impl Workspace {
+    /// The first request for a key.
+    pub(crate) fn first_want(replica: Option<&Replica>, key: Key) -> Want {
+        let parts = if replica.is_some_and(|replica| replica.has(&key)) {
+            Parts::Digest
+        } else {
+            Parts::Listed {
+                lacks: Text::default(),
+            }
+        };
+        Want { key, parts }
+    }
+
     /// Reads the clock, so the executor creates it once it holds the declared keys.
-    pub(crate) fn new(node: &Node, snapshots: BTreeMap<Key, Snapshot>) -> Self {
+    pub(crate) fn new(
+        node: &Node,
+        replica: Option<Replica>,
+        snapshots: BTreeMap<Key, Snapshot>,
+    ) -> Self {
         Self {
-            snapshots,
+            snapshots: Arc::new(snapshots),
+            replica,
+            guesses: BTreeMap::new(),
             audiences: BTreeMap::new(),
             again: Again::for_transaction(node),
         }
@@ -124,13 +156,15 @@ impl Workspace {
         WallMs(self.again.since_us / 1_000)
     }
 
-    /// Takes more snapshots. True: all of these keys are missing, as the last run has assumed.
+    /// Takes more snapshots. True: they confirm all guesses of the last run.
     pub(crate) fn learn(&mut self, snapshots: BTreeMap<Key, Snapshot>) -> bool {
-        let are_missing = snapshots
-            .values()
-            .all(|one| one.content == Content::Missing);
-        self.snapshots.extend(snapshots);
-        are_missing
+        let is_confirmed = self.guesses.iter().all(|(key, guess)| {
+            snapshots
+                .get(key)
+                .is_some_and(|it| it.has_same_versions(guess))
+        });
+        Arc::make_mut(&mut self.snapshots).extend(snapshots);
+        is_confirmed
     }
 
     /// Runs the jobs in order. The error: a snapshot does not decode.
@@ -140,8 +174,9 @@ impl Workspace {
         jobs: impl Iterator<Item = &'j Job>,
     ) -> Result<Trial, Refusal> {
         let (keyspace, mut stage) = Copies::keyspace(&node.keyspace, self.again.chance);
-        let now = self.now();
-        Copies(&mut lock(&keyspace, now, &mut stage)).load(&self.snapshots, self.again.chance)?;
+        let (now, budget_end) = (self.now(), node.clock.now() + RUN_BUDGET);
+        let snapshots = Arc::clone(&self.snapshots);
+        stage.draft().sources = Sources::new(snapshots, self.replica.clone(), self.again.chance);
         stage.draft().audiences.clone_from(&self.audiences);
         let (mut results, mut lacking, mut is_whole) = (Vec::new(), BTreeSet::new(), true);
         for (index, job) in jobs.enumerate() {
@@ -158,6 +193,7 @@ impl Workspace {
             // The connection reports the commands, once, after the commit.
             (session.in_exec, session.in_unit, session.again) = (true, true, true);
             let mut executed = Vec::with_capacity(job.commands.len());
+            let mut reply_bytes = 0;
             for (command, argv) in job.planned() {
                 let mut reply = Vec::new();
                 let mut context = Context {
@@ -174,6 +210,7 @@ impl Workspace {
                     return Ok(Trial::Asks(index, query));
                 }
                 let published = std::mem::take(&mut stage.published);
+                reply_bytes += reply.len();
                 match ran {
                     Ok(replay) => executed.push(Executed {
                         reply,
@@ -187,14 +224,23 @@ impl Workspace {
                         is_whole = false;
                     }
                 }
+                if job.is_divisible
+                    && (reply_bytes > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
+                {
+                    break;
+                }
             }
             results.push(Some(executed));
         }
         let (draft, effects) = Copies(&mut lock(&keyspace, now, &mut stage)).finish();
-        lacking.extend(draft.assumed);
+        let sources = draft.sources;
+        sources.failure.map_or(Ok(()), Err)?;
+        is_whole &= sources.needed.is_empty();
+        lacking.extend(sources.needed);
+        self.guesses = sources.guesses;
         let denyoom = draft.denyoom;
         Ok(Trial::Ran {
-            wanted: lacking.into_iter().map(|key| self.want(key)).collect(),
+            wanted: self.wanted(lacking),
             guessed: draft.guessed,
             result: is_whole.then_some(Complete {
                 results,
@@ -204,9 +250,18 @@ impl Workspace {
         })
     }
 
-    fn want(&self, key: Key) -> Want {
-        let parts = self.again.lacked(key.database, &key.name).map(Text::from);
-        Want { key, parts }
+    /// Asks for the guessed keys, and for the content of the `lacking` ones.
+    fn wanted(&self, lacking: BTreeSet<Key>) -> Vec<Want> {
+        let guessed = self.guesses.keys().filter(|key| !lacking.contains(key));
+        let mut wanted: Vec<Want> = guessed
+            .map(|key| Self::first_want(self.replica.as_ref(), key.clone()))
+            .collect();
+        wanted.extend(lacking.into_iter().map(|key| {
+            let lacks = self.again.lacked(key.database, &key.name).map(Text::from);
+            let parts = lacks.map_or(Parts::All, |lacks| Parts::Listed { lacks });
+            Want { key, parts }
+        }));
+        wanted
     }
 
     fn has_watch_failed(&self, keys: &mut Locked<'_>, job: &Job) -> bool {

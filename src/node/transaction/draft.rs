@@ -9,15 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::elements::element_operations;
-use super::{own_actor, select, snapshot};
+use super::{Sources, own_actor, select};
 use crate::env::rng::Sampler;
-use crate::node::{Founding, Keyspace, Locked, Refusal, Stage};
+use crate::node::{Founding, Keyspace, Locked, Stage};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
-use crate::protocol::transaction::message::{Content, Snapshot};
+use crate::record::Kind;
 use crate::record::collection::Value;
 use crate::record::stream::Writer;
-use crate::record::{CodecError, Kind};
 use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor};
@@ -87,9 +86,8 @@ struct Tracked {
 pub(crate) struct Draft {
     keys: BTreeMap<Key, Tracked>,
     effects: Vec<Effect>,
-    /// Keys that were used without a copy. The run assumes that they are missing.
-    pub(crate) assumed: Vec<Key>,
-    /// Commands that have run since the first such key.
+    pub(crate) sources: Sources,
+    /// Commands that have run since the run became speculative.
     pub(crate) speculative_calls: usize,
     /// Subscribers by channel, on all nodes.
     pub(crate) audiences: BTreeMap<Text, i64>,
@@ -157,14 +155,6 @@ impl Draft {
         let tracked = self.keys.entry(Key::new(database, name)).or_default();
         tracked.writer.get_or_insert(Writer::UNOWNED)
     }
-
-    /// A command is about to use a key.
-    pub(crate) fn uses(&mut self, key: Key) {
-        if !self.keys.contains_key(&key) {
-            self.assumed.push(key.clone());
-            self.keys.insert(key, Tracked::default());
-        }
-    }
 }
 
 fn encoded(value: &Value) -> Text {
@@ -198,48 +188,41 @@ impl Copies<'_, '_> {
         (keyspace, stage)
     }
 
-    /// Installs the copies, and begins the draft. `serial` seeds the random picks from excerpts.
-    pub(crate) fn load(
-        self,
-        snapshots: &BTreeMap<Key, Snapshot>,
-        serial: u64,
-    ) -> Result<(), Refusal> {
-        let (keys, mut draft) = (self.0, Box::<Draft>::default());
-        for (key, snapshot) in snapshots {
-            let name = select(keys, key);
-            match &snapshot.content {
-                Content::Missing => {}
-                Content::Excerpt { bytes, expiry }
-                | Content::Stream {
-                    bytes,
-                    expiry,
-                    is_excerpt: true,
-                    ..
-                } => {
-                    keys.put_excerpt(name, (bytes, serial), *expiry)?;
-                }
-                Content::Record { bytes } | Content::Stream { bytes, .. } => {
-                    let actors = &keys.keyspace().actors;
-                    let record =
-                        snapshot::decode(bytes, |actor| Some(actors.lock().intern(actor).0));
-                    let (record, place) = (record.ok_or(CodecError::Unknown)?, keys.place(name));
-                    keys.put(place, name, &record, record.last(), false);
-                }
-            }
-            let loaded = State::of(keys, name);
-            let tracked = Tracked {
-                loaded,
-                base: loaded,
-                marks: Marks::default(),
-                writer: match snapshot.content {
-                    Content::Stream { writer, .. } => Some(writer),
-                    _ => None,
-                },
-            };
-            draft.keys.insert(key.clone(), tracked);
+    /// Installs the copy of a key that a command is about to use. True: this is its first use.
+    pub(crate) fn uses(&mut self, key: Key) -> bool {
+        let is_first = !self.draft().keys.contains_key(&key);
+        if is_first {
+            self.unrecorded(|draft, keys| {
+                let writer = draft.sources.install(keys, &key);
+                let name = select(keys, &key);
+                let loaded = State::of(keys, name);
+                let tracked = Tracked {
+                    loaded,
+                    base: loaded,
+                    marks: Marks::default(),
+                    writer,
+                };
+                draft.keys.insert(key, tracked);
+            });
         }
+        is_first
+    }
+
+    /// Adds what the last command lacked to the excerpt of a key. False: the seat must send it.
+    pub(crate) fn extend(&mut self, key: &Key) -> bool {
+        self.unrecorded(|draft, keys| draft.sources.extend(keys, key).is_some())
+    }
+
+    /// Changes the copies in a way that does not count as a write of the transaction.
+    fn unrecorded<T>(&mut self, change: impl FnOnce(&mut Draft, &mut Locked<'_>) -> T) -> T {
+        let keys = &mut *self.0;
+        let (database, writes) = (keys.database, keys.stage.writes);
+        let mut draft = keys.stage.draft.take().unwrap_or_default();
+        let result = change(&mut draft, keys);
         keys.stage.draft = Some(draft);
-        Ok(())
+        (keys.database, keys.stage.writes) = (database, writes);
+        keys.forget_places();
+        result
     }
 
     fn draft(&mut self) -> &mut Draft {

@@ -5,6 +5,8 @@
 //! | `locks` | the lock tables that all workers share, and the tickets of waiting requests |
 //! | `ledger` | the hidden key of each partition that holds intents and decisions |
 //! | `snapshot` | copies a key from its seat to the executor |
+//! | `replica` | copies a key from the executor's own replica |
+//! | `sources` | chooses between those two for each key of a run |
 //! | `draft` | records what commands do to such copies, and turns it into effects |
 //! | `apply` | applies effects at the seat |
 //! | `unconfirmed` | the applied intents that a later seat could apply again |
@@ -13,7 +15,9 @@ mod apply;
 mod draft;
 mod ledger;
 mod locks;
+mod replica;
 mod snapshot;
+mod sources;
 mod unconfirmed;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -25,15 +29,17 @@ pub(crate) use self::draft::{Call, Copies, Draft, Query};
 pub(in crate::node) use self::ledger::LedgerKeys;
 pub(crate) use self::ledger::{Ledger, LedgerView};
 pub(crate) use self::locks::{Locks, Ticket};
+pub(crate) use self::replica::Replica;
 pub(crate) use self::snapshot::{history_of, snapshot};
+pub(crate) use self::sources::Sources;
 pub(crate) use self::unconfirmed::Unconfirmed;
 use super::{Keyspace, Locked, Node};
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;
 pub(crate) use crate::protocol::transaction::effect::{Effect, Operation, Text};
-pub(crate) use crate::protocol::transaction::message::{Content, Replies, Snapshot, Want};
+pub(crate) use crate::protocol::transaction::message::{Parts, Replies, Snapshot, Want};
 use crate::protocol::transaction::{LockId, Owner, TransactionId};
-use crate::types::{Actor, Database, Hlc};
+use crate::types::{Actor, Database, Hlc, WallMs};
 
 /// Counters for INFO and the metrics.
 #[derive(Debug, Default)]
@@ -81,7 +87,9 @@ impl Transactions {
 
 /// The age of a request that begins now. Hybrid time keeps a node with a fast clock from losing every conflict.
 pub(crate) fn age(node: &Node) -> Hlc {
-    let wall = Hlc::from_wall(node.clock.wall());
+    // Microseconds in the counter's bits order the requests of one millisecond.
+    let micros = node.clock.wall_micros();
+    let wall = Hlc(Hlc::from_wall(WallMs(micros / 1_000)).0 + micros % 1_000 * 64);
     wall.max(node.keyspace.clock.last())
 }
 

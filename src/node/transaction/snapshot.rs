@@ -1,6 +1,7 @@
 //! Copies a key from its seat to the executor of a transaction.
 //!
 //! A string or a small collection travels as its record, with all versions. A large collection travels as an excerpt.
+//! An executor that has a replica of a collection needs only its digest.
 
 use super::select;
 use crate::node::backup::portable::{self, Portable};
@@ -8,7 +9,7 @@ use crate::node::keyspace::merge::translated;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::Text;
-use crate::protocol::transaction::message::{Content, Snapshot, Want};
+use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
 use crate::record::collection::{Lack, Lacking, Reach};
 use crate::record::{CodecError, Collection, Kind, Record};
 use crate::types::{Actor, ActorIndex};
@@ -16,8 +17,8 @@ use crate::types::{Actor, ActorIndex};
 /// Elements from each end of a large list that every excerpt has. A queue then needs no second round.
 const LIST_END_CELLS: usize = 32;
 
-/// A stream with more elements travels as an excerpt. Scripts mostly append to one, and need none of its entries.
-const STREAM_WHOLE_CELLS: usize = 32;
+/// A collection with at most this many elements is always copied whole.
+const WHOLE_CELLS: usize = 32;
 
 /// Elements from the front that every excerpt of a stream has: its header, its runs, and a little of what follows.
 const STREAM_FRONT_CELLS: usize = 4;
@@ -28,78 +29,133 @@ const QUICK_BYTES: usize = 4_096;
 /// Reads a key for an executor. `None`: the key must be loaded first.
 pub(crate) fn snapshot(keys: &mut Locked<'_>, want: &Want) -> Result<Option<Snapshot>, Refusal> {
     let name = select(keys, &want.key);
+    snapshot_of(keys, name, &want.parts)
+}
+
+/// Like [`snapshot`], for a key of the selected database.
+pub(super) fn snapshot_of(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+    parts: &Parts,
+) -> Result<Option<Snapshot>, Refusal> {
     if keys.lacks_cells(name, std::iter::empty()) {
         return Ok(None);
     }
     let fingerprint = keys.fingerprint(name);
-    if keys.needs_merge(name) {
+    let content = if keys.needs_merge(name) {
         // The executor merges them, so a function that fails is the error of one command and not of the transaction.
         let bytes = record_of(keys, name).ok_or(CodecError::Unreadable)?;
-        return Ok(Some(Snapshot {
-            fingerprint,
-            content: Content::Record { bytes },
-        }));
-    }
-    if !keys.touch(name)? {
-        let content = Content::Missing;
-        return Ok(Some(Snapshot {
-            fingerprint,
-            content,
-        }));
-    }
-    let parts = want.parts.as_deref().map(Lack::decode).transpose()?;
-    let excerpt = keys.shown_collection(name)?.zip(parts);
-    let excerpt = excerpt.and_then(|(collection, lacks)| excerpt_of(collection, lacks));
+        Some(Content::Record { bytes })
+    } else if !keys.touch(name)? {
+        Some(Content::Missing)
+    } else if let Parts::Listed { lacks } = parts {
+        let lacks = Lack::decode(lacks)?;
+        let collection = keys.shown_collection(name)?;
+        let excerpt = collection.and_then(|collection| remote_excerpt(collection, lacks));
+        content_of(keys, name, excerpt)?
+    } else if *parts == Parts::Digest
+        && let Some(digest) = digest_of(keys, name)
+    {
+        let writer = keys.stream_writer(name);
+        Some(Content::Digest { digest, writer })
+    } else {
+        content_of(keys, name, None)?
+    };
+    Ok(content.map(|content| Snapshot {
+        fingerprint,
+        content,
+    }))
+}
+
+/// `None`: the key has no collection.
+pub(super) fn digest_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
+    let place = keys.place(name);
+    let collection = keys.collection_at(place, name)?;
+    collection.digest(keys.keyspace().actors.lock().entries())
+}
+
+/// The smallest copy of a collection, for an executor on this node. It can add elements without a round trip.
+pub(super) fn local_content(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+) -> Result<Option<Content>, Refusal> {
+    let place = keys.place(name);
+    let kind = keys.tree_at(place, name).and_then(divisible_kind);
+    let front = kind
+        .filter(|kind| *kind == Kind::Stream)
+        .map(|kind| end(kind, false, STREAM_FRONT_CELLS));
+    content_of(keys, name, kind.map(|kind| (kind, Vec::from_iter(front))))
+}
+
+/// Encodes an excerpt, or else the whole record. `None`: more of the key must be loaded first.
+fn content_of(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+    excerpt: Option<(Kind, Vec<Lack>)>,
+) -> Result<Option<Content>, Refusal> {
     let reach = excerpt
         .as_ref()
         .map(|(_, lacks)| Reach::Lacked(lacks.clone()));
     if keys.lacks_reach(name, |_| reach.unwrap_or(Reach::All)) {
         return Ok(None);
     }
+    let (place, writer) = (keys.place(name), keys.stream_writer(name));
+    let excerpt = excerpt
+        .and_then(|(kind, lacks)| Some(keys.tree_at(place, name)?.excerpt(kind, &lacks).into()));
+    let is_excerpt = excerpt.is_some();
+    let bytes = excerpt.or_else(|| record_of(keys, name));
+    let bytes = bytes.ok_or(CodecError::Unreadable)?;
+    if !is_excerpt && writer.is_none() {
+        return Ok(Some(Content::Record { bytes }));
+    }
     let expiry = keys.expiry_of(name)?.flatten();
-    let (bytes, is_excerpt) = match keys.shown_collection(name)?.zip(excerpt) {
-        Some((collection, (kind, lacks))) => (collection.excerpt(kind, &lacks).into(), true),
-        None => (record_of(keys, name).ok_or(CodecError::Unreadable)?, false),
-    };
-    let content = match keys.stream_writer(name) {
+    Ok(Some(match writer {
         Some(writer) => Content::Stream {
             bytes,
             is_excerpt,
             expiry,
             writer,
         },
-        None if is_excerpt => Content::Excerpt { bytes, expiry },
-        None => Content::Record { bytes },
-    };
-    Ok(Some(Snapshot {
-        fingerprint,
-        content,
+        None => Content::Excerpt { bytes, expiry },
     }))
 }
 
-/// The kind and the parts of an excerpt. `None`: the collection is sent whole.
-fn excerpt_of(collection: &Collection, mut lacks: Vec<Lack>) -> Option<(Kind, Vec<Lack>)> {
-    let (kind, count) = (Kind::Stream, collection.count(Kind::Stream));
-    if count > STREAM_WHOLE_CELLS && count == collection.len() && collection.has_elements_alone() {
-        lacks.push(Lack::Stretch(Lacking {
-            kind,
-            place: 0,
-            is_back: false,
-            cells: STREAM_FRONT_CELLS,
-        }));
-        return Some((kind, lacks));
+/// The type of a collection that an excerpt can stand for. An excerpt shows neither the packed encoding nor the
+/// insertion order of a small hash.
+fn divisible_kind(collection: &Collection) -> Option<Kind> {
+    collection.kinds().next().filter(|kind| {
+        let count = collection.count(*kind);
+        count > WHOLE_CELLS
+            && count == collection.len()
+            && collection.has_elements_alone()
+            && !collection.keeps_order(*kind)
+            && !collection.is_small()
+    })
+}
+
+/// The type and the parts of an excerpt for another node. `None`: the collection is sent whole.
+///
+/// Commands on lists and streams mostly use their ends. An excerpt of any other type usually costs a second round and
+/// a second run, which pays only for a large collection.
+fn remote_excerpt(collection: &Collection, mut lacks: Vec<Lack>) -> Option<(Kind, Vec<Lack>)> {
+    let kind = divisible_kind(collection)?;
+    match kind {
+        Kind::Stream => lacks.push(end(kind, false, STREAM_FRONT_CELLS)),
+        Kind::List => lacks.extend([false, true].map(|is_back| end(kind, is_back, LIST_END_CELLS))),
+        _ => return Some((collection.excerpt_kind(&lacks)?, lacks)),
     }
-    if collection.large_kind()? == Kind::List {
-        lacks.extend([(0, false), (u64::MAX, true)].map(|(place, is_back)| {
-            Lack::Stretch(Lacking {
-                kind: Kind::List,
-                place,
-                is_back,
-                cells: LIST_END_CELLS,
-            })
-        }));
-    }
-    Some((collection.excerpt_kind(&lacks)?, lacks))
+    let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
+    (kind == Kind::Stream || cells < collection.len()).then_some((kind, lacks))
+}
+
+fn end(kind: Kind, is_back: bool, cells: usize) -> Lack {
+    let place = if is_back { u64::MAX } else { 0 };
+    Lack::Stretch(Lacking {
+        kind,
+        place,
+        is_back,
+        cells,
+    })
 }
 
 fn record_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {

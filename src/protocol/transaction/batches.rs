@@ -10,6 +10,9 @@ use super::LockId;
 /// Most transactions in a batch. A restart repeats the whole batch.
 const BATCH_MAX: usize = 64;
 
+/// A batch takes no further transaction once it has declared this many keys, counting repeats.
+const KEYS_MAX: usize = 2_048;
+
 #[derive(Debug)]
 struct Queued<J, C> {
     job: J,
@@ -53,7 +56,10 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
         for queued in std::mem::take(&mut self.waiting) {
             let is_taken = |key| self.running.contains(key) || skipped.contains(key);
             let fits = jobs.is_empty()
-                || jobs.len() < BATCH_MAX && class.is_some() && class == queued.class;
+                || jobs.len() < BATCH_MAX
+                    && keys.len() < KEYS_MAX
+                    && class.is_some()
+                    && class == queued.class;
             if fits && !queued.keys.iter().any(is_taken) {
                 class = queued.class;
                 keys.extend(queued.keys);

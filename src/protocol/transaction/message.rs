@@ -44,11 +44,28 @@ pub(crate) type Answers = Vec<(PartitionId, Answer)>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Want {
     pub(crate) key: Key,
-    /// Of a large collection, the parts that are needed, encoded as for DUMPPART. `None`: all of it.
-    pub(crate) parts: Option<Text>,
+    pub(crate) parts: Parts,
 }
 
 wire_struct!(Want { key, parts });
+
+/// How much of a large collection the executor needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Parts {
+    All,
+    /// An excerpt with these parts, encoded as for DUMPPART.
+    Listed {
+        lacks: Text,
+    },
+    /// Only the digest, of a small collection too: the executor has a replica. Needs the capability `local-copies`.
+    Digest,
+}
+
+wire_enum!(Parts {
+    0 => All {},
+    1 => Listed { lacks },
+    2 => Digest {},
+});
 
 /// What a key holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +87,29 @@ pub(crate) enum Content {
         expiry: Option<WallMs>,
         writer: Writer,
     },
+    /// The hash of a collection's live dots, which is equal on all replicas with the same versions. A stream has a
+    /// `writer`.
+    Digest {
+        digest: u64,
+        writer: Option<Writer>,
+    },
+}
+
+impl Content {
+    pub(crate) fn digest(&self) -> Option<u64> {
+        match self {
+            Self::Digest { digest, .. } => Some(*digest),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn writer(&self) -> Option<Writer> {
+        match self {
+            Self::Stream { writer, .. } => Some(*writer),
+            Self::Digest { writer, .. } => *writer,
+            _ => None,
+        }
+    }
 }
 
 wire_struct!(Writer {
@@ -83,6 +123,7 @@ wire_enum!(Content {
     1 => Record { bytes },
     2 => Excerpt { bytes, expiry },
     3 => Stream { bytes, is_excerpt, expiry, writer },
+    4 => Digest { digest, writer },
 });
 
 /// A key as its seat had it under the lock.
@@ -97,6 +138,24 @@ wire_struct!(Snapshot {
     fingerprint,
     content
 });
+
+impl Snapshot {
+    pub(crate) const MISSING: Self = Self {
+        fingerprint: 0,
+        content: Content::Missing,
+    };
+
+    /// Compares the answers of two nodes to [`Parts::Digest`]. A record is a string there, and its fingerprint is a
+    /// hash of its dots.
+    pub(crate) fn has_same_versions(&self, other: &Self) -> bool {
+        match (&self.content, &other.content) {
+            (Content::Record { .. }, Content::Record { .. }) => {
+                self.fingerprint == other.fingerprint
+            }
+            (ours, theirs) => ours == theirs,
+        }
+    }
+}
 
 /// The keys that a transaction has locked in a partition, with the fingerprints that it read.
 pub(crate) type Reads = Vec<(Key, u64)>;

@@ -9,7 +9,8 @@ use super::effect::{Effect, Operation};
 use super::ledger::{Decision, Field, Intent, Participants, Prepared, decide};
 use super::locks::{LockTable, Scope};
 use super::message::{
-    Answer, Answers, CONTENDED, Content, Snapshot, Step, Steps, Terms, UNANSWERED, Want, Writes,
+    Answer, Answers, CONTENDED, Content, Parts, Snapshot, Step, Steps, Terms, UNANSWERED, Want,
+    Writes,
 };
 use super::recovery::{Action, DECISION_KEPT_MS, Entry, Recovery};
 use super::{Key, LockId, Owner, TransactionId, Verdict};
@@ -413,7 +414,10 @@ fn request() -> (Terms, Steps) {
     };
     let steps = [
         Step::Lock {
-            keys: vec![Want { key, parts: None }],
+            keys: vec![Want {
+                key,
+                parts: Parts::All,
+            }],
         },
         Step::Validate {
             reads,
@@ -528,6 +532,21 @@ fn the_ttl_of_a_hash_field_keeps_its_encoding() {
     };
     assert_eq!(hex(&encode(&operation)), "010701660101760105");
     assert_eq!(decode(&encode(&operation)), Ok(operation));
+}
+
+#[test]
+fn parts_and_digests_keep_their_encoding() {
+    let lacks = [9].into();
+    let parts = vec![Parts::All, Parts::Listed { lacks }, Parts::Digest];
+    let both = (
+        parts,
+        Content::Digest {
+            digest: 7,
+            writer: None,
+        },
+    );
+    assert_eq!(hex(&encode(&both)), "01030001010902040700");
+    assert_eq!(decode(&encode(&both)), Ok(both));
 }
 
 #[test]

@@ -127,23 +127,28 @@ impl Collection {
             out.push(DEADLINES);
             summary.encode(&mut out);
         }
+        self.put_items(kind, lacks, &mut out);
+        out
+    }
+
+    /// Appends the items of an excerpt that supply `lacks`.
+    pub(crate) fn put_items(&self, kind: Kind, lacks: &[Lack], out: &mut Vec<u8>) {
         // The key may have changed type since a request was made.
         for lack in lacks {
             match lack {
                 Lack::Cells(cells) => {
                     for (_, name) in cells.iter().filter(|(of, _)| *of == kind) {
-                        put_element(&mut out, name, self.element(kind, name));
+                        put_element(out, name, self.element(kind, name));
                     }
                 }
                 Lack::Stretch(lacking) if lacking.kind == kind => {
-                    self.put_stretch(lacking, &mut out);
+                    self.put_stretch(lacking, out);
                 }
-                Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, &mut out),
-                Lack::Scores(span) if span.is_of_deadlines() => self.put_deadlines(span, &mut out),
+                Lack::Scores(span) if kind == Kind::SortedSet => self.put_span(span, out),
+                Lack::Scores(span) if span.is_of_deadlines() => self.put_deadlines(span, out),
                 Lack::Stretch(_) | Lack::Scores(_) | Lack::All => {}
             }
         }
-        out
     }
 
     fn put_stretch(&self, lacking: &Lacking, out: &mut Vec<u8>) {
@@ -233,10 +238,22 @@ impl Collection {
             .toggle(Dot::new(dot.actor, Hlc(u64::MAX)));
         let made = Self::from_head_alone(head, Floor::NONE, serial, element_key);
         let mut made = made.ok_or(CodecError::Unknown)?;
+        made.learn_items(kind, reader.rest(), (dot, actors))?;
+        Ok(made)
+    }
+
+    /// Adds the items of an excerpt, each as if it had been written with `dot`.
+    pub(crate) fn learn_items(
+        &mut self,
+        kind: Kind,
+        items: &[u8],
+        (dot, actors): (Dot, &ActorTable),
+    ) -> Result<(), CodecError> {
+        let reader = &mut Reader::new(items);
         while !reader.is_empty() {
             match reader.byte()? {
-                NAME => made.learn((kind, take_bytes(reader)?), None, actors)?,
-                DEADLINES => made.field_index = Some(FieldIndex::unread(Summary::decode(reader)?)),
+                NAME => self.learn((kind, take_bytes(reader)?), None, actors)?,
+                DEADLINES => self.field_index = Some(FieldIndex::unread(Summary::decode(reader)?)),
                 item @ (ELEMENT | EXPIRING) => {
                     let name = take_bytes(reader)?;
                     let expiry = (item == EXPIRING).then(|| reader.varint().map(WallMs));
@@ -247,17 +264,17 @@ impl Collection {
                         value: Some(take_bytes(reader)?.to_vec().into()),
                         counts: Counts::default(),
                     }]);
-                    made.learn((kind, name), Some(&cell), actors)?;
+                    self.learn((kind, name), Some(&cell), actors)?;
                 }
                 PLACES => {
                     let places = (reader.fixed_u64()?, reader.fixed_u64()?);
-                    made.learn_stretch((kind, places), &[], actors)?;
+                    self.learn_stretch((kind, places), &[], actors)?;
                 }
-                MARKS => made.learned_scores(Mark::decode(reader)?, Mark::decode(reader)?),
+                MARKS => self.learned_scores(Mark::decode(reader)?, Mark::decode(reader)?),
                 _ => return Err(CodecError::Unknown),
             }
         }
-        Ok(made)
+        Ok(())
     }
 
     /// Takes and encodes the changes to a collection that was built from an excerpt.

@@ -18,7 +18,7 @@ use crate::protocol::transaction::ledger::{
 };
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Content, Reads, Step, Terms, UNSEATED, Want, Writes,
+    Answer, CONTENDED, Content, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::counter::{IntentId, Receipt};
@@ -180,7 +180,7 @@ impl<'a> Seat<'a> {
         for want in wanted {
             match snapshot(keys, want) {
                 Ok(Some(snapshot)) => {
-                    if want.parts.is_none() && snapshot.content != Content::Missing {
+                    if want.parts == Parts::All && snapshot.content != Content::Missing {
                         self.node
                             .transactions
                             .stats

@@ -9,6 +9,7 @@ mod listing;
 mod migrate_keys;
 mod per_key;
 mod scan;
+mod scripts;
 pub(super) mod snapshot;
 mod sort;
 mod transaction;
@@ -34,6 +35,11 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, is_new: bool) {
         return;
     };
     sub.parent.executed += length;
+    let mut batch = scripts::take_followers(sub, request.argv());
+    if !batch.is_empty() {
+        batch.push_front(request);
+        return scripts::run(sub, batch).await;
+    }
     let (worker, argv, began) = (Rc::clone(&sub.worker), request.argv(), sub.now());
     let (node, stats) = (&worker.node, &worker.stats);
     let command = resolve(argv).filter(|_| is_new && !sub.session.is_reported);

@@ -46,7 +46,8 @@ fn role(command: &Command) -> Role {
 
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
-    match run_job(sub, vec![argv.into()], Vec::new()).await {
+    let job = job(sub, vec![argv.into()]);
+    match run_job(sub, job).await {
         Ok(executed) => match executed.and_then(|mut all| all.pop()) {
             Some(executed) => conclude(sub, executed).await,
             None => Vec::new(),
@@ -74,7 +75,11 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
             .iter()
             .filter(|(role, _)| matches!(role, Role::Executor | Role::Both));
         let buffered = buffered.map(|(_, words)| words.clone()).collect();
-        match run_job(sub, buffered, std::mem::take(&mut watched)).await {
+        let job = Job {
+            watched: std::mem::take(&mut watched),
+            ..job(sub, buffered)
+        };
+        match run_job(sub, job).await {
             Ok(Some(executed)) => conclude_all(sub, part, executed, &mut out).await,
             Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
             Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
@@ -112,24 +117,28 @@ async fn conclude_all(
     }
 }
 
-/// Runs commands as one transaction. `None`: a watched key has changed. The error is the client's.
-async fn run_job(
-    sub: &mut Subrequests<'_>,
-    commands: Vec<OwnedArgv>,
-    watched: Vec<Watched>,
-) -> Result<Option<Vec<Executed>>, String> {
-    if commands.is_empty() && watched.is_empty() {
-        return Ok(Some(Vec::new()));
-    }
-    let worker = Rc::clone(&sub.worker);
-    let mut job = Job {
+/// The job of these commands in the client's session.
+pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
+    Job {
         commands,
-        watched,
+        is_divisible: false,
+        watched: Vec::new(),
         database: sub.session.database,
         protocol: sub.session.protocol,
         handle: Arc::clone(&sub.session.handle),
         answers: Arc::new(BTreeMap::new()),
-    };
+    }
+}
+
+/// Runs a job as one transaction. `None`: a watched key has changed. The error is the client's.
+pub(super) async fn run_job(
+    sub: &mut Subrequests<'_>,
+    mut job: Job,
+) -> Result<Option<Vec<Executed>>, String> {
+    if job.commands.is_empty() && job.watched.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let worker = Rc::clone(&sub.worker);
     // Each query makes the job start again. A script that never asks the same twice would go on for ever.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
     loop {
@@ -146,21 +155,26 @@ async fn run_job(
             Finish::Asks(query) => query,
         };
         let resp2 = With::Protocol(Protocol::Resp2);
-        let mut scope = sub.with([With::Database(database), resp2, With::Again(true)]);
+        let mut scope = sub.with([
+            With::Database(database),
+            resp2,
+            With::Reported(true),
+            With::Again(true),
+        ]);
         let reply = scope.run(request_of(words.iter())).await;
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.
-async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
+pub(super) async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
     broadcast::publish(sub, &executed.published).await;
     executed.reply
 }
 
-fn refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
+pub(super) fn refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
     sub.worker.node.stats.error(error);
     sub.reply(|reply| reply.error(error))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::transport::send;
@@ -9,6 +10,7 @@ use crate::commands::{Complete, Trial, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::Replica;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
@@ -32,6 +34,9 @@ const DISCOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// A node that takes longer to count its subscribers counts as having none.
 const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
+
+/// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
+const FORGET_DELAY: Duration = Duration::from_millis(10);
 
 /// See the module's head.
 pub(super) struct Attempt {
@@ -99,12 +104,12 @@ impl Attempt {
         let worker = Rc::clone(&self.worker);
         let (node, began) = (&worker.node, worker.node.clock.now());
         let declared: BTreeSet<&Key> = jobs.iter().flat_map(|queued| &queued.keys).collect();
-        let declared = declared.into_iter().map(|key| Want {
-            key: key.clone(),
-            parts: Some(Text::default()),
-        });
+        let replica = Replica::of(node);
+        let declared = declared
+            .into_iter()
+            .map(|key| Workspace::first_want(replica.as_ref(), key.clone()));
         let snapshots = self.lock(declared.collect()).await?;
-        let mut workspace = Workspace::new(node, snapshots);
+        let mut workspace = Workspace::new(node, replica, snapshots);
         while node.clock.now() < began + DISCOVERY_MAX {
             let started = node.clock.now();
             let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
@@ -174,7 +179,7 @@ impl Attempt {
             is_sloppy: self.terms.is_sloppy,
             ..Plan::default()
         };
-        for (key, snapshot) in workspace.snapshots {
+        for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
             let reads = plan
                 .reads
                 .entry(keyspace.partition_of(&key.name))
@@ -188,6 +193,7 @@ impl Attempt {
                 .push(effect);
         }
         let is_local = |at| worker.plane.borrow().seat(at) == Some(NodeIndex::ME);
+        worker.transactions.committing.notify_waiters();
         let (mut commit, mut next) = Commit::begin(plan, is_local);
         let patience = COMMIT_PATIENCE.max(Duration::from_millis(self.terms.wait_ms));
         let mut proposed: Option<Instant> = None;
@@ -241,6 +247,10 @@ impl Attempt {
         if !steps.is_empty() {
             let worker = Rc::clone(&self.worker);
             task::local("transaction cleanup", async move {
+                if matches!(*steps, [(_, Step::Forget)]) {
+                    let next_commit = worker.transactions.committing.notified();
+                    let _ = tokio::time::timeout(FORGET_DELAY, next_commit).await;
+                }
                 drop(send(&worker, terms, steps).await);
             });
         }

@@ -17,7 +17,7 @@ use crate::protocol::transaction::message::{CONTENDED, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
 use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
-use crate::types::PartitionId;
+use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
 use crate::worker::transactions::{Finish, Queued, Quorums};
 
@@ -52,7 +52,6 @@ pub(in crate::server) async fn execute(
         job,
         keys,
         quorums,
-        since: age(node),
         deadline: node.clock.now() + Duration::from_millis(quorums.patience_ms),
         done,
     };
@@ -65,6 +64,9 @@ pub(in crate::server) async fn execute(
     let (job, finish) = finished.await.ok()?;
     let stats = &node.transactions.stats;
     match finish {
+        Finish::Committed(Some(ref scripts)) if job.is_divisible => {
+            stats.committed.fetch_add(scripts.len() as u64, Relaxed);
+        }
         Finish::Committed(_) => drop(stats.committed.fetch_add(1, Relaxed)),
         Finish::Failed(_) => drop(stats.failed.fetch_add(1, Relaxed)),
         Finish::Asks(_) => {}
@@ -126,6 +128,7 @@ fn schedule(worker: &Rc<Worker>) {
             let running = Rc::new(Running {
                 worker: Rc::clone(&worker),
                 keys: batch.keys,
+                since: age(&worker.node),
             });
             spawn(&running, batch.jobs, BATCH_WAIT_MS);
         }
@@ -136,13 +139,16 @@ fn schedule(worker: &Rc<Worker>) {
 struct Running {
     worker: Rc<Worker>,
     keys: Vec<LockId>,
+    /// Its age in conflicts over locks. With the age of its oldest job, it would wound the batch of another executor
+    /// that has just been granted the keys.
+    since: Hlc,
 }
 
 fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
     let running = Rc::clone(running);
     task::local("transaction", async move {
         run(&running, jobs, first_wait_ms).await;
-        if let Some(Running { worker, keys }) = Rc::into_inner(running) {
+        if let Some(Running { worker, keys, .. }) = Rc::into_inner(running) {
             worker.transactions.batches.borrow_mut().finish(&keys);
             schedule(&worker);
         }
@@ -176,7 +182,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
         let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
         let terms = Terms {
-            owner: new_owner(node, first.since),
+            owner: new_owner(node, running.since),
             r,
             w,
             dw,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::seat::{self, LOAD_GRACE};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::transaction::codec;
-use crate::protocol::transaction::message::{Answer, Answers, Step, Steps, Terms};
+use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
 use crate::replication::transaction::SEAT_MOVING;
 use crate::replication::{Pass, rpc, travel_ms};
 use crate::types::PartitionId;
@@ -108,7 +108,7 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
 
 /// Does the step copy a large collection whole?
 fn reads_all(step: &Step) -> bool {
-    matches!(step, Step::Lock { keys } if keys.iter().any(|want| want.parts.is_none()))
+    matches!(step, Step::Lock { keys } if keys.iter().any(|want| want.parts == Parts::All))
 }
 
 /// Answers another node's request. `None`: it does not decode.

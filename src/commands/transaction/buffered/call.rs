@@ -3,12 +3,12 @@
 use super::queries;
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
-use crate::commands::{Command, Context, Flag, Trait, sort};
+use crate::commands::{Command, Context, Flag, Group, Trait, is_script, sort};
 use crate::node::transaction::{Call, Copies, Key, Text, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
 
-/// A run stops after this many commands on assumed keys. A script may loop for ever on a wrong assumption.
+/// A run stops after this many commands on guessed copies. A script may loop for ever on a wrong guess.
 const SPECULATIVE_CALLS_MAX: usize = 20_000;
 
 /// The command did not run. It needs more of this key if that is an excerpt. Otherwise the draft says what it needs.
@@ -26,7 +26,10 @@ pub(in crate::commands) fn call(
 ) -> Result<(Ended, Option<u64>), Interrupt> {
     let (node, database) = (context.node, context.session.database);
     context.keys.database = database;
-    supply(context, command, argv)?;
+    // A script needs only the keys that its commands use.
+    if !is_script(command) {
+        supply(context, command, argv)?;
+    }
     let is_shown = is_from_script && node.is_monitored() && !command.spec.has(Flag::SkipMonitor);
     let draft = context.keys.stage.draft();
     let index = draft.calls.len();
@@ -73,25 +76,41 @@ fn no_key(database: Database) -> Interrupt {
     Interrupt { database, key }
 }
 
-/// Notes the keys that a command uses, and checks that the excerpts have what it needs.
+/// Installs the copies that a command uses, and checks that the excerpts have what it needs.
 fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Result<(), Interrupt> {
     let Context { node, keys, .. } = context;
     let database = keys.database;
-    let draft = keys.stage.draft();
     for (database, name) in named(node, command, argv, database) {
-        draft.uses(Key::new(database, name));
+        Copies(keys).uses(Key::new(database, name));
+        if command.spec.group == Group::Dynamo {
+            keys.stage
+                .draft()
+                .sources
+                .require_seat(Key::new(database, name));
+        }
     }
-    draft.speculative_calls += usize::from(!draft.assumed.is_empty());
+    let draft = keys.stage.draft();
+    draft.speculative_calls += usize::from(draft.sources.is_speculative());
     if draft.speculative_calls > SPECULATIVE_CALLS_MAX {
         return Err(no_key(database));
     }
-    if let Some((database, key)) = next_cold(node, keys, command, argv) {
-        return Err(Interrupt { database, key });
+    loop {
+        while let Some((database, name)) = next_cold(node, keys, command, argv) {
+            let key = Key { database, name };
+            if !Copies(keys).extend(&key) {
+                let key = key.name;
+                return Err(Interrupt { database, key });
+            }
+        }
+        // The keys that SORT names by pattern are known only now, and their copies may be excerpts too.
+        let mut has_more = false;
+        for (name, _) in sort::others(keys, command, argv) {
+            has_more |= Copies(keys).uses(Key { database, name });
+        }
+        if !has_more {
+            return Ok(());
+        }
     }
-    for (name, _) in sort::others(keys, command, argv) {
-        keys.stage.draft().uses(Key { database, name });
-    }
-    Ok(())
 }
 
 /// The key of a command that only the seat can run exactly, because a copy lacks the real versions.

@@ -1,6 +1,7 @@
 //! Commands on copies, with their effects applied, must do what they do in place.
 
 mod field_expiry;
+mod replica;
 mod streams;
 
 use proptest::prelude::*;
@@ -17,6 +18,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     let words = |words: &Vec<&str>| OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     Job {
         commands: commands.iter().map(words).collect(),
+        is_divisible: false,
         watched: Vec::new(),
         database: Database(0),
         protocol: Protocol::Resp2,
@@ -44,17 +46,18 @@ fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {
     wanted.into_iter().map(read).collect()
 }
 
-/// Runs jobs as an executor does. Returns their result, and the number of runs.
+/// Runs jobs as an executor without a replica does. Returns their result, and the number of runs.
 fn draft(bench: &mut Bench, jobs: &[Job]) -> (Complete, usize) {
+    draft_with(bench, None, jobs)
+}
+
+fn draft_with(bench: &mut Bench, replica: Option<Replica>, jobs: &[Job]) -> (Complete, usize) {
     let declared = jobs.iter().flat_map(|job| job.keys(&bench.node));
     let declared = declared
-        .map(|key| Want {
-            key,
-            parts: Some(Text::default()),
-        })
+        .map(|key| Workspace::first_want(replica.as_ref(), key))
         .collect();
     let snapshots = read(bench, declared);
-    let mut workspace = Workspace::new(&bench.node, snapshots);
+    let mut workspace = Workspace::new(&bench.node, replica, snapshots);
     for runs in 1..100 {
         let trial = workspace
             .run((&bench.node, &bench.stats), jobs.iter())

@@ -4,9 +4,13 @@ use std::borrow::Cow;
 
 use super::{Locked, Refusal};
 use crate::node::storage::batch::Shape;
-use crate::record::Collection;
+use crate::record::collection::Lack;
+use crate::record::{CodecError, Collection};
 use crate::types::{Hlc, WallMs};
 use crate::version::Dot;
+
+/// The time of the dot that every element of an excerpt gets. It is before any write.
+const COPIED_AT: Hlc = Hlc(1);
 
 impl Locked<'_> {
     /// Puts the collection of an excerpt under a key that has nothing, to end at `expiry` or never.
@@ -17,7 +21,7 @@ impl Locked<'_> {
         expiry: Option<WallMs>,
     ) -> Result<(), Refusal> {
         let (keyspace, place) = (self.keyspace, self.place(key));
-        let dot = Dot::new(keyspace.actor(), Hlc(1));
+        let dot = Dot::new(keyspace.actor(), COPIED_AT);
         let actors = keyspace.actors.lock().clone();
         let made =
             Collection::from_excerpt(excerpt, (dot, &actors), serial, *keyspace.element_key())?;
@@ -34,7 +38,34 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// What has changed of it. `None`: the key has something else by now, or nothing.
+    /// What the last command lacked of a key.
+    pub(in crate::node) fn wanted(&mut self, key: &[u8]) -> Option<&Lack> {
+        let partition = self.place(key).partition;
+        self.partition(partition)
+            .space(self.database)?
+            .wanted
+            .get(key)
+    }
+
+    /// Adds items to the excerpt of a key. They must come from the same state of the collection as the excerpt.
+    pub(in crate::node) fn extend_excerpt(
+        &mut self,
+        key: &[u8],
+        items: &[u8],
+    ) -> Result<(), CodecError> {
+        let (keyspace, place, database) = (self.keyspace, self.place(key), self.database);
+        let number = self.number_of(place, key).ok_or(CodecError::Unknown)?;
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let excerpt = space
+            .collections
+            .get_mut(number)
+            .ok_or(CodecError::Unknown)?;
+        let kind = excerpt.kinds().next().ok_or(CodecError::Unknown)?;
+        let dot = Dot::new(keyspace.actor(), COPIED_AT);
+        excerpt.learn_items(kind, items, (dot, &keyspace.actors.lock()))
+    }
+
+    /// The changes to the excerpt of a key. `None`: the key has something else by now, or nothing.
     pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
         let (place, database) = (self.place(key), self.database);
         let number = self.number_of(place, key)?;

@@ -41,18 +41,15 @@ fn a_large_hash_is_counted_from_an_excerpt() {
     let mut seat = filled(20_000);
     seat.pass(10);
     let jobs = [job(&seat, &split(&["HLEN h"]))];
-    let want = Want {
-        key: Key::new(Database(0), b"h"),
-        parts: Some(Text::default()),
-    };
+    let want = Workspace::first_want(None, Key::new(Database(0), b"h"));
     let snapshots = read(&mut seat, vec![want]);
-    let mut workspace = Workspace::new(&seat.node, snapshots);
+    let mut workspace = Workspace::new(&seat.node, None, snapshots);
     let reply = (0..10).find_map(|_| {
         let trial = workspace.run((&seat.node, &seat.stats), jobs.iter());
         let Ok(Trial::Ran { wanted, result, .. }) = trial else {
             panic!("{trial:?}");
         };
-        assert!(wanted.iter().all(|want| want.parts.is_some()));
+        assert!(wanted.iter().all(|want| want.parts != Parts::All));
         workspace.learn(read(&mut seat, wanted));
         Some(render(&result?.results.pop()??.pop()?.reply).0)
     });

@@ -1,0 +1,129 @@
+//! The executor's own replica, as a source of copies for its transactions.
+//!
+//! The replica may lag behind the seat, and it takes no transaction locks. So whatever a run reads here counts only if
+//! the seat, under the key's lock, reports [the same versions](Snapshot::has_same_versions).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::snapshot::{digest_of, local_content, snapshot_of};
+use crate::env::rng::Sampler;
+use crate::membership::Capability;
+use crate::node::keyspace::partition::Known;
+use crate::node::replication::routing_table::View;
+use crate::node::{Keyspace, Locked, Node, Stage};
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::message::{Content, Parts, Snapshot};
+use crate::record::Kind;
+use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS};
+use crate::types::{Hlc, WallMs};
+
+/// The first range of a list or a sorted set has this many elements. Each further range doubles the copy.
+const FIRST_CELLS: usize = 4;
+
+/// A key as the local replica has it.
+#[derive(Debug)]
+pub(super) struct LocalCopy {
+    /// What a seat with the same versions answers to [`Parts::Digest`].
+    pub(super) snapshot: Snapshot,
+    /// The record or the excerpt, if that answer is a digest.
+    pub(super) content: Option<Content>,
+}
+
+/// The keys that this node owns and has entirely in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct Replica {
+    keyspace: Arc<Keyspace>,
+    view: Arc<View>,
+}
+
+impl Replica {
+    /// `None`: a member is too old to answer with digests.
+    pub(crate) fn of(node: &Node) -> Option<Self> {
+        let (keyspace, view) = (Arc::clone(&node.keyspace), node.view.load_full());
+        view.supports(Capability::LocalCopies)
+            .then_some(Self { keyspace, view })
+    }
+
+    /// Whether a read of the key is likely to succeed.
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        if self.keyspace.may_be_cold.load(Relaxed) {
+            self.read(key, WallMs(0), |_| Some(())).is_some()
+        } else {
+            self.view.route(self.keyspace.partition_of(&key.name)).mine
+        }
+    }
+
+    /// No version that has been read is later than this.
+    pub(super) fn latest(&self) -> Hlc {
+        self.keyspace.clock.last()
+    }
+
+    pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<LocalCopy> {
+        self.read(key, now, |keys| {
+            let snapshot = snapshot_of(keys, &key.name, &Parts::Digest).ok()??;
+            let content = match snapshot.content {
+                Content::Digest { .. } => Some(local_content(keys, &key.name).ok()??),
+                _ => None,
+            };
+            Some(LocalCopy { snapshot, content })
+        })
+    }
+
+    /// More items for an excerpt that has `copied` elements so far. `None`: the collection no longer has this digest, or
+    /// the seat should send it whole.
+    pub(super) fn items(
+        &self,
+        (key, digest): (&Key, u64),
+        (mut lack, copied): (Lack, usize),
+        now: WallMs,
+    ) -> Option<Vec<u8>> {
+        self.read(key, now, |keys| {
+            digest_of(keys, &key.name).filter(|current| *current == digest)?;
+            let collection = keys.shown_collection(&key.name).ok()??;
+            let kind = collection.kinds().next()?;
+            // The usual minimum saves disk reads and round trips. Neither is needed here.
+            let least = copied.clamp(FIRST_CELLS, LEAST_CELLS);
+            match &mut lack {
+                Lack::Stretch(range) if range.cells == LEAST_CELLS && kind == Kind::List => {
+                    range.cells = least;
+                }
+                Lack::Scores(span) if span.most == LEAST_CELLS => span.most = least,
+                Lack::All if collection.len() > MOST_CELLS => return None,
+                Lack::All if collection.field_deadlines().is_some() => return None,
+                Lack::All => {
+                    lack = Lack::Stretch(Lacking {
+                        kind,
+                        place: 0,
+                        is_back: false,
+                        cells: usize::MAX,
+                    });
+                }
+                _ => {}
+            }
+            let mut items = Vec::new();
+            collection.put_items(kind, &[lack], &mut items);
+            Some(items)
+        })
+    }
+
+    fn read<T>(
+        &self,
+        key: &Key,
+        now: WallMs,
+        read: impl FnOnce(&mut Locked<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let place = self.keyspace.place(&key.name);
+        if !self.view.route(place.partition).mine {
+            return None;
+        }
+        let mut stage = Stage::sampling(Sampler::seeded(0));
+        let mut keys = Locked::new(&self.keyspace, key.database, now, &mut stage);
+        keys.try_lock_one(&key.name, Some(place)).ok()?;
+        let partition = keys.partition(place.partition);
+        match partition.look(key.database, place.token, &key.name) {
+            Known::Here(_) | Known::Absent => read(&mut keys),
+            Known::Partly(_) | Known::Cold | Known::Loading => None,
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Supplies one run of a transaction with copies, each at the first use of its key.
+//!
+//! | The seat has sent | The copy comes from | The run counts |
+//! |---|---|---|
+//! | the key's content | that content | always |
+//! | a digest | the local replica | if the replica has that digest |
+//! | nothing yet | the local replica; without one the key is assumed to be missing | if the seat later confirms the guess |
+//!
+//! A run that cannot count continues all the same, to find the other keys that the next run will need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::replica::Replica;
+use super::{select, snapshot};
+use crate::node::{Locked, Refusal};
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::message::{Content, Snapshot};
+use crate::record::CodecError;
+use crate::record::collection::Lack;
+use crate::record::stream::Writer;
+
+/// A copy that came from the local replica.
+#[derive(Debug)]
+struct Local {
+    /// `None` for a string.
+    digest: Option<u64>,
+    /// What the copy lacked last. Lacking the same again means that the replica cannot supply it.
+    lacked: Option<Lack>,
+}
+
+/// The sources of one run, and what the seats must still send or confirm.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    snapshots: Arc<BTreeMap<Key, Snapshot>>,
+    replica: Option<Replica>,
+    /// Seeds the random picks from excerpts.
+    serial: u64,
+    local: BTreeMap<Key, Local>,
+    /// Keys that were used without a lock, as the run saw them.
+    pub(crate) guesses: BTreeMap<Key, Snapshot>,
+    /// Keys whose content must come from their seats. If there is one, the run does not count.
+    pub(crate) needed: BTreeSet<Key>,
+    /// A copy did not decode.
+    pub(crate) failure: Option<Refusal>,
+}
+
+impl Sources {
+    pub(crate) fn new(
+        snapshots: Arc<BTreeMap<Key, Snapshot>>,
+        replica: Option<Replica>,
+        serial: u64,
+    ) -> Self {
+        Self {
+            snapshots,
+            replica,
+            serial,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the run may have read data that its seat does not have.
+    pub(crate) fn is_speculative(&self) -> bool {
+        !self.guesses.is_empty() || !self.needed.is_empty()
+    }
+
+    /// The run needs the causal history of a key. Replicas with the same versions can differ in that.
+    pub(crate) fn require_seat(&mut self, key: Key) {
+        if self.local.contains_key(&key) {
+            self.needed.insert(key);
+        }
+    }
+
+    /// Adds the copy of a key to `copies`. Returns what a write may assume, if the key is a stream.
+    pub(super) fn install(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<Writer> {
+        let snapshots = Arc::clone(&self.snapshots);
+        let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
+        if let Some(content) = sent.filter(|content| content.digest().is_none()) {
+            self.put(copies, key, content);
+            return content.writer();
+        }
+        let replica = self.replica.as_ref();
+        let copy = replica.and_then(|replica| {
+            let copy = replica.copy(key, copies.now)?;
+            copies.keyspace().clock.observe(replica.latest());
+            Some(copy)
+        });
+        let (seen, content) =
+            copy.map_or((Snapshot::MISSING, None), |it| (it.snapshot, it.content));
+        self.put(copies, key, content.as_ref().unwrap_or(&seen.content));
+        let (digest, writer) = (
+            seen.content.digest(),
+            sent.unwrap_or(&seen.content).writer(),
+        );
+        if seen.content != Content::Missing {
+            let lacked = None;
+            self.local.insert(key.clone(), Local { digest, lacked });
+        }
+        match sent {
+            Some(sent) if sent.digest() == digest => {}
+            Some(_) => drop(self.needed.insert(key.clone())),
+            None => drop(self.guesses.insert(key.clone(), seen)),
+        }
+        writer
+    }
+
+    /// Adds what the last command lacked to an excerpt from the local replica. `None`: the seat must send it.
+    pub(super) fn extend(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<()> {
+        let (local, name) = (self.local.get_mut(key)?, select(copies, key));
+        let lack = copies.wanted(name)?.clone();
+        if local.lacked.replace(lack.clone()).as_ref() == Some(&lack) {
+            return None;
+        }
+        let copied = copies.partly(name)?.len_here();
+        let replica = self.replica.as_ref()?;
+        let items = replica.items((key, local.digest?), (lack, copied), copies.now)?;
+        copies.extend_excerpt(name, &items).ok()
+    }
+
+    fn put(&mut self, copies: &mut Locked<'_>, key: &Key, content: &Content) {
+        let name = select(copies, key);
+        let put = match content {
+            Content::Missing | Content::Digest { .. } => Ok(()),
+            Content::Excerpt { bytes, expiry }
+            | Content::Stream {
+                bytes,
+                expiry,
+                is_excerpt: true,
+                ..
+            } => copies.put_excerpt(name, (bytes, self.serial), *expiry),
+            Content::Record { bytes } | Content::Stream { bytes, .. } => {
+                put_record(copies, name, bytes)
+            }
+        };
+        self.failure = self.failure.take().or(put.err());
+    }
+}
+
+fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
+    let actors = &copies.keyspace().actors;
+    let record = snapshot::decode(bytes, |actor| Some(actors.lock().intern(actor).0));
+    let (record, place) = (record.ok_or(CodecError::Unknown)?, copies.place(name));
+    copies.put(place, name, &record, record.last(), false);
+    Ok(())
+}
