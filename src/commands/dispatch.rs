@@ -31,6 +31,7 @@ use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{KeySpec, Trait};
 use super::transaction;
+use super::unread::{NO_OWNER, must_refuse};
 use super::{blocking, cluster, notifications, scripting, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage};
@@ -276,6 +277,14 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             };
             if before == Before::Again {
                 return Ended::Again;
+            }
+            if must_refuse(
+                (self.node, context.session),
+                (&[(command, argv)], &[]),
+                elsewhere.unread(),
+            ) {
+                drop(context);
+                return self.refuse(session, Some(command), &CommandError::text(NO_OWNER), out);
             }
         }
         let waits = self.elsewhere.is_some();

@@ -68,6 +68,21 @@ pub trait Elsewhere {
         Before::Run
     }
 
+    /// After [`Self::before`] has let a command run: those of its keys of which no owner could be read, sorted.
+    fn unread(&self) -> &[(Database, Box<[u8]>)] {
+        &[]
+    }
+
+    /// An EXEC has run here and written nothing. It has read these keys, which may be in several databases.
+    fn ran_reads(
+        &mut self,
+        session: &Session,
+        keys: &mut Locked<'_>,
+        read: &mut dyn Iterator<Item = (Database, &[u8])>,
+    ) {
+        self.ran(session, keys, &mut read.map(|(_, key)| key), false);
+    }
+
     /// It has run here, its partitions still locked; `wrote`: it changed something, or published.
     fn ran(
         &mut self,

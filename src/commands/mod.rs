@@ -39,6 +39,7 @@ mod string;
 #[cfg(test)]
 mod testing;
 mod transaction;
+pub(crate) mod unread;
 mod zset;
 
 pub use context::{Context, Flow, Outcome, Wait};
@@ -57,8 +58,8 @@ pub(crate) use scripting::{
 };
 pub(crate) use server::SWAPDB_ON_CLUSTER;
 pub use spec::{
-    Acl, Arg, ArgKind, Asking, Broadcast, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan,
-    Scan, Semantics, Trait,
+    Acl, Arg, ArgKind, Asking, Broadcast, Cells, CommandSpec, Dependence, Flag, Group, Join,
+    KeySpec, Plan, Scan, Semantics, Trait,
 };
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{Complete, Executed, Job, Trial, Workspace};

@@ -4,12 +4,14 @@
 mod acl;
 mod arg;
 mod cells;
+mod dependence;
 mod plan;
 mod traits;
 
 pub use acl::Acl;
 pub use arg::{Arg, ArgKind};
 pub use cells::{Asking, Cells};
+pub use dependence::Dependence;
 pub use plan::{Broadcast, Join, Plan, Scan};
 pub use traits::Trait;
 
@@ -64,6 +66,8 @@ pub struct CommandSpec {
     pub narrower_usage: fn(Argv<'_>) -> Option<&'static [&'static str]>,
     /// Checks a blocking call's arguments, other than its keys and its timeout, before the client blocks.
     pub check_options: fn(Argv<'_>) -> Result<(), CommandError>,
+    /// How a call depends on what its keys hold.
+    pub dependence: fn(Argv<'_>) -> Dependence,
     /// The code.
     pub run: Run,
 }
@@ -92,6 +96,7 @@ impl CommandSpec {
         secrets: None,
         narrower_usage: |_| None,
         check_options: |_| Ok(()),
+        dependence: |_| Dependence::Reads,
         run: super::container,
     };
 

@@ -58,6 +58,8 @@ pub struct Hook<'a> {
     partitions: SmallVec<[PartitionId; 4]>,
     /// What has been read for the command that runs next.
     consulted: Consulted,
+    /// Its keys of which no owner could be read.
+    unread: Vec<(Database, Box<[u8]>)>,
     /// Other owners have shown what they hold of what it reads.
     compared: bool,
     /// How the session of the present command asks.
@@ -87,6 +89,7 @@ impl<'a> Hook<'a> {
             unplaced: 0,
             partitions: SmallVec::new(),
             consulted: Consulted::default(),
+            unread: Vec::new(),
             compared: false,
             asks: (Database(0), None),
             left_ms: u64::MAX,
@@ -381,6 +384,19 @@ impl Elsewhere for Hook<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         self.may_read(keys, named)
+    }
+
+    fn unread(&self) -> &[(Database, Box<[u8]>)] {
+        &self.unread
+    }
+
+    fn ran_reads(
+        &mut self,
+        session: &Session,
+        keys: &mut Locked<'_>,
+        read: &mut dyn Iterator<Item = (Database, &[u8])>,
+    ) {
+        self.await_reads(session, keys, read);
     }
 
     fn keep(&mut self, queue: Queue, watched: Vec<Watched>) {

@@ -13,7 +13,8 @@ use super::data_plane::Plane;
 use super::pipeline::{Pass, Settled, Span};
 use super::route::Hook;
 use crate::commands::ReplayRoom;
-use crate::commands::elsewhere::Before;
+use crate::commands::elsewhere::{Before, Elsewhere as _};
+use crate::commands::unread::NO_OWNER;
 use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Ledger, Ticket, select};
@@ -30,6 +31,9 @@ use crate::types::{Database, Hlc, PartitionId};
 /// The answer of a node that is not, or not yet, the partition's seat.
 pub(crate) const SEAT_MOVING: &str =
     "TRYAGAIN the partition is changing its seat; nothing was written";
+
+/// The R of a transaction that may lock keys of which no owner can be read.
+pub(crate) const R_NONE: u8 = 0;
 
 /// Keys to load from the disk.
 pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
@@ -149,6 +153,12 @@ impl Participant {
             keys.lock_at(self.partition);
             self.prepare_keys(&mut keys, &mut hook, terms)
                 .and_then(|intent| {
+                    if !hook.unread().is_empty()
+                        && matches!(self.step, Step::Lock { .. })
+                        && terms.r != R_NONE
+                    {
+                        return Ok(Answer::refused(NO_OWNER));
+                    }
                     let seat = steps::Seat {
                         node: &node,
                         view: &view,

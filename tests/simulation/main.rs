@@ -30,6 +30,7 @@ mod sessions;
 mod streams;
 mod tracking;
 mod transactions;
+mod unread_keys;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

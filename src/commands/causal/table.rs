@@ -3,7 +3,8 @@
 use super::{excerpts, export, policy, quorum, versions};
 use crate::commands::generic::walks;
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Scan, Semantics, Trait,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Scan,
+    Semantics, Trait,
 };
 
 const READ: CommandSpec = CommandSpec {
@@ -110,6 +111,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, true)),
         traits: &[Trait::WritesVersions],
+        dependence: |_| Dependence::Blind,
         run: versions::putctx,
         ..WRITE
     },
@@ -128,6 +130,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
         traits: &[Trait::WritesVersions],
+        dependence: |_| Dependence::Blind,
         run: versions::delctx,
         ..WRITE
     },

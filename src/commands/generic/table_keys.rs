@@ -2,7 +2,8 @@
 
 use super::{existing, walks};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Scan, Semantics, Trait,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Scan,
+    Semantics, Trait,
 };
 
 /// The table.
@@ -158,6 +159,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Trait::Transfers,
             Trait::SparesDestination,
         ],
+        dependence: |_| Dependence::Conditional,
         run: existing::renamenx,
         ..CommandSpec::DEFAULT
     },

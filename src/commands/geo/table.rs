@@ -2,7 +2,7 @@
 
 use super::{places, search};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 use crate::record::Kind;
 
@@ -37,6 +37,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         cells: Cells::Reach(places::reach_of_added),
+        dependence: Dependence::of_zadd,
         run: places::geoadd,
         ..CommandSpec::DEFAULT
     },

@@ -2,7 +2,9 @@
 
 use super::{fields, numbers, show};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+};
 use crate::record::Kind;
 use crate::record::collection::Reach;
 
@@ -31,6 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .many(),
         ],
         semantics: Semantics::QuorumWrite,
+        dependence: |_| Dependence::Blind,
         run: fields::hset,
         ..CommandSpec::DEFAULT
     },
@@ -51,6 +54,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("value", ArgKind::String),
         ],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: fields::hsetnx,
         ..CommandSpec::DEFAULT
     },
@@ -77,6 +81,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .many(),
         ],
         semantics: Semantics::QuorumWrite,
+        dependence: |_| Dependence::Blind,
         run: fields::hmset,
         ..CommandSpec::DEFAULT
     },
@@ -241,6 +246,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("increment", ArgKind::Integer),
         ],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: numbers::hincrby,
         ..CommandSpec::DEFAULT
     },

@@ -2,7 +2,9 @@
 
 use super::expiry;
 use super::expiry_args::{Unit, first_cold};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+};
 use crate::record::Kind;
 
 const KEY: Arg = Arg::key("key");
@@ -166,6 +168,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         divergence: Some(
             "With a time in the past, it sends no notification unless it removes a field.",
         ),
+        dependence: Dependence::of_hsetex,
         run: expiry::hsetex,
         ..WRITE
     },

@@ -1,6 +1,8 @@
 //! `HyperLogLogs`: the table.
 
-use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
+use crate::commands::{
+    Acl, Arg, ArgKind, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
+};
 
 /// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -19,6 +21,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("element", ArgKind::String).maybe().many(),
         ],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: super::pfadd,
         ..CommandSpec::DEFAULT
     },

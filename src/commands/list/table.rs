@@ -2,7 +2,7 @@
 
 use super::{ends, items};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 
 /// The table.
@@ -20,6 +20,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).many()],
         semantics: Semantics::QuorumWrite,
+        dependence: |_| Dependence::Blind,
         run: ends::lpush,
         ..CommandSpec::DEFAULT
     },
@@ -36,6 +37,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).many()],
         semantics: Semantics::QuorumWrite,
+        dependence: |_| Dependence::Blind,
         run: ends::rpush,
         ..CommandSpec::DEFAULT
     },

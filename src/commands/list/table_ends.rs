@@ -1,7 +1,9 @@
 //! Lists: the table of what takes elements from an end.
 
 use super::ends;
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+};
 
 /// The table.
 pub(in crate::commands) const ENDS: &[CommandSpec] = &[
@@ -18,6 +20,7 @@ pub(in crate::commands) const ENDS: &[CommandSpec] = &[
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).many()],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: ends::lpushx,
         ..CommandSpec::DEFAULT
     },
@@ -34,6 +37,7 @@ pub(in crate::commands) const ENDS: &[CommandSpec] = &[
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).many()],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: ends::rpushx,
         ..CommandSpec::DEFAULT
     },

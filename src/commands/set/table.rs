@@ -2,7 +2,9 @@
 
 use super::{chance, members};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+};
 use crate::record::Kind;
 
 /// The table.
@@ -20,6 +22,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
         semantics: Semantics::QuorumWrite,
+        dependence: |_| Dependence::Blind,
         run: members::sadd,
         ..CommandSpec::DEFAULT
     },

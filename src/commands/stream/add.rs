@@ -4,7 +4,7 @@ use super::group::moved;
 use super::ids::{self, NewId};
 use super::{change, check_capability, reach};
 use crate::commands::args::Args;
-use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
+use crate::commands::{Asking, CommandError, Context, Dependence, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::rdb::stream::NODE_ENTRIES;
@@ -155,6 +155,15 @@ fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
     }
     change.put_encoded(&name::header(), header.encode());
     Ok(())
+}
+
+/// An explicit ID must be above the stream's last one. A trim removes no entry that it should keep.
+pub(super) fn dependence_of_xadd(argv: Argv<'_>) -> Dependence {
+    match Options::parse(argv, true) {
+        Ok(options) if !options.creates => Dependence::Conditional,
+        Ok(options) if !matches!(options.id, NewId::Generated) => Dependence::Reads,
+        _ => Dependence::Blind,
+    }
 }
 
 pub(super) fn reach_of_xadd(asking: Asking<'_>) -> Result<Reach, CommandError> {

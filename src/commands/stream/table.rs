@@ -79,6 +79,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         tips: VARIES,
         divergence: Some(BLOCKS),
+        dependence: add::dependence_of_xadd,
         run: add::xadd,
         ..WRITE
     },

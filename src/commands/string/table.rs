@@ -3,7 +3,8 @@
 use super::{change, read, set, several};
 use crate::commands::args::has_word;
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, Join, KeySpec, Plan, Semantics, Trait,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Semantics,
+    Trait,
 };
 
 /// The table.
@@ -55,6 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
         narrower_usage: |argv| (!has_word(argv, 3, "get")).then_some(&["OW", "update"]),
+        dependence: |argv| Dependence::of_set(argv.from(3)),
         run: set::set,
         ..CommandSpec::DEFAULT
     },
@@ -226,6 +228,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Increments an integer by one.",
         args: &[Arg::key("key")],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: change::incr,
         ..CommandSpec::DEFAULT
     },
@@ -239,6 +242,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Increments an integer by a number.",
         args: &[Arg::key("key"), Arg::new("increment", ArgKind::Integer)],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: change::incrby,
         ..CommandSpec::DEFAULT
     },
@@ -252,6 +256,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Decrements an integer by one.",
         args: &[Arg::key("key")],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: change::decr,
         ..CommandSpec::DEFAULT
     },
@@ -265,6 +270,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Decrements an integer by a number.",
         args: &[Arg::key("key"), Arg::new("decrement", ArgKind::Integer)],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: change::decrby,
         ..CommandSpec::DEFAULT
     },
@@ -330,6 +336,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
         plan: Plan::PerKey(Join::Ok),
+        dependence: |_| Dependence::Blind,
         run: several::mset,
         ..CommandSpec::DEFAULT
     },
@@ -355,6 +362,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         .many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: several::msetnx,
         ..CommandSpec::DEFAULT
     },
@@ -394,6 +402,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::ReadModifyWrite,
         traits: &[Trait::Pairs],
+        dependence: Dependence::of_msetex,
         run: several::msetex,
         ..CommandSpec::DEFAULT
     },
@@ -408,6 +417,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Deletes a string if it has this value. It comes from Valkey.",
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: set::delifeq,
         ..CommandSpec::DEFAULT
     },
@@ -421,6 +431,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Sets a string if the key does not exist.",
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Conditional,
         run: set::setnx,
         ..CommandSpec::DEFAULT
     },
@@ -440,6 +451,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
+        dependence: |_| Dependence::Blind,
         run: set::setex,
         ..CommandSpec::DEFAULT
     },
@@ -459,6 +471,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
+        dependence: |_| Dependence::Blind,
         run: set::psetex,
         ..CommandSpec::DEFAULT
     },

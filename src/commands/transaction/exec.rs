@@ -8,6 +8,7 @@ use crate::commands::dispatch::{self, Dispatch, Ended, copy_ahead, run};
 use crate::commands::elsewhere::{Before, Elsewhere};
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
+use crate::commands::unread::{NO_OWNER, must_refuse};
 use crate::commands::{CommandError, Trait, scripting, sort};
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::status::stats::WorkerStats;
@@ -94,6 +95,12 @@ fn run_unit<E: Elsewhere>(
         drop(locked);
         session.queue = Some(queue);
         return Ended::Again;
+    }
+    let unread = dispatch.elsewhere.as_deref().map_or(&[][..], E::unread);
+    if must_refuse((node, session), (&planned, &session.watched), unread) {
+        session.watched.clear();
+        Reply::new(out, session.protocol).error(NO_OWNER);
+        return Ended::Replied;
     }
     if !unchanged(&mut locked, session) {
         session.watched.clear();
@@ -226,10 +233,10 @@ pub(crate) fn resolve(argv: Argv<'_>) -> Option<&'static Command> {
 type Planned<'q> = Vec<(&'static Command, Argv<'q>)>;
 
 /// The commands, each with the database that it will be run in: SELECT may be queued too.
-pub(super) fn in_databases<'q>(
+pub(in crate::commands) fn in_databases<'q>(
     node: &Node,
     first: Database,
-    planned: &Planned<'q>,
+    planned: &[(&'static Command, Argv<'q>)],
 ) -> impl Iterator<Item = (Database, &'static Command, Argv<'q>)> {
     let databases = node.config.load().client.databases;
     planned
@@ -295,7 +302,7 @@ fn run_all<'a, E: Elsewhere>(
     instant: &mut Instant,
     after: After<'_, E>,
 ) -> Ended {
-    let reply = Reply::new(out, session.protocol);
+    let (reply, first) = (Reply::new(out, session.protocol), session.database);
     let mut context = Context {
         keys: locked,
         session,
@@ -328,11 +335,18 @@ fn run_all<'a, E: Elsewhere>(
     (context.session.in_exec, context.session.in_unit) = (in_exec, false);
     if let Some(elsewhere) = after.elsewhere {
         let Context { keys, session, .. } = &mut context;
-        let wrote = keys.stage.has_acted(after.writes);
-        let mut read = planned
-            .iter()
-            .flat_map(|(command, argv)| command.keys(*argv));
-        elsewhere.ran(session, keys, &mut read, wrote);
+        if keys.stage.has_acted(after.writes) {
+            let mut named = planned
+                .iter()
+                .flat_map(|(command, argv)| command.keys(*argv));
+            elsewhere.ran(session, keys, &mut named, true);
+        } else {
+            let mut read =
+                in_databases(node, first, planned).flat_map(|(database, command, argv)| {
+                    dispatch::named(node, command, argv, database)
+                });
+            elsewhere.ran_reads(session, keys, &mut read);
+        }
     }
     if close { Ended::Close } else { Ended::Replied }
 }

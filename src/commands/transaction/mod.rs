@@ -15,6 +15,7 @@ use crate::session::{KEPT_BYTES_MAX, Queue, Session, Watched};
 use crate::types::Database;
 
 pub(super) use exec::exec;
+pub(in crate::commands) use exec::in_databases;
 pub(crate) use exec::resolve;
 pub use exec::{answer_at_once, queued};
 

@@ -2,7 +2,9 @@
 
 use super::{add, members, pop};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
-use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
+use crate::commands::{
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+};
 use crate::record::Kind;
 
 /// The table.
@@ -43,6 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        dependence: Dependence::of_zadd,
         run: add::zadd,
         ..CommandSpec::DEFAULT
     },
@@ -64,6 +67,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
 
         semantics: Semantics::ReadModifyWrite,
+        dependence: |_| Dependence::Blind,
         run: add::zincrby,
         ..CommandSpec::DEFAULT
     },

@@ -81,8 +81,30 @@ impl Node {
                 "cut off: write quorum is unreachable for {of} of {all} partitions"
             ));
         }
-        Ok(())
+        match ownerless_in_minority(&view, answers) {
+            0 => Ok(()),
+            of => Err(format!(
+                "cut off: no owner is reachable for {of} of {all} partitions"
+            )),
+        }
     }
+}
+
+/// Partitions without a reachable owner, if this node reaches fewer than half of the members. Otherwise no other node
+/// would serve clients better, and a few failures must not take a whole cluster out of service.
+fn ownerless_in_minority(view: &View, answers: impl Fn(&Known) -> bool) -> usize {
+    let is_up = |node: &NodeIndex| *node == NodeIndex::ME || view.node(*node).is_some_and(&answers);
+    let members = (0..)
+        .map(NodeIndex)
+        .zip(&view.nodes)
+        .filter(|(_, known)| known.member && !known.gone);
+    if 2 * members.clone().filter(|(node, _)| is_up(node)).count() >= members.count() {
+        return 0;
+    }
+    view.routes
+        .iter()
+        .filter(|route| !route.owners.iter().any(is_up))
+        .count()
 }
 
 /// Does this node coordinate writes? One that takes none does so only where no other owner can.
@@ -206,6 +228,13 @@ mod tests {
         assert!(others_are_warm(&view));
         view.nodes[1].warms = true;
         assert!(!others_are_warm(&view));
+    }
+
+    #[test]
+    fn a_partition_without_an_owner_counts_only_in_a_minority() {
+        let view = three(&[2]);
+        assert_eq!(ownerless_in_minority(&view, |_| false), 1);
+        assert_eq!(ownerless_in_minority(&view, |it| it.id == NodeId(2)), 0);
     }
 
     #[test]

@@ -4,8 +4,10 @@
 //! that what others have acknowledged is in view (`docs/internals/seats.md`). Where this node holds a claim only
 //! answers that promise its epoch count; where it holds none it reads whom it can.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::node::Place;
@@ -16,17 +18,48 @@ use crate::replication::codec::ReadItem;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::in_flight::Standing;
 use crate::replication::read_repair::collections::Ahead;
-use crate::types::{Database, NodeId, PartitionId};
+use crate::types::{Database, NodeId, PartitionId, Token};
+
+/// The keys of a command for which an owner has answered. The reads fill it, and the command's next run checks it.
+#[derive(Clone, Debug, Default)]
+pub(in crate::replication) struct Heard(Arc<Mutex<BTreeSet<(Database, Token)>>>);
+
+impl Heard {
+    pub(in crate::replication) fn contains(&self, database: Database, place: Place) -> bool {
+        self.0.lock().contains(&(database, place.token))
+    }
+}
+
+impl PartialEq for Heard {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Heard {}
 
 /// Under which epochs the partitions of a command have been read: good for as long as these are promised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consulted {
     epochs: SmallVec<[(PartitionId, Epoch); 1]>,
+    heard: Option<Heard>,
     /// The command's place in the queue of a transaction's locks. It keeps the place until it has run.
     pub(in crate::replication) ticket: Option<Arc<Ticket>>,
 }
 
 impl Consulted {
+    /// The state for another round of reads. It keeps only which keys an owner has answered for.
+    pub(in crate::replication) fn next(&self) -> Self {
+        Self {
+            heard: self.heard.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub(in crate::replication) fn heard(&mut self) -> Heard {
+        self.heard.get_or_insert_default().clone()
+    }
+
     /// A partition has been asked about.
     pub(in crate::replication) fn add(&mut self, partition: PartitionId, promised: Epoch) {
         if !self.covers(partition, promised) {
@@ -62,6 +95,8 @@ pub(crate) struct Asked {
     pub(in crate::replication) unlinked: SmallVec<[NodeIndex; 2]>,
     /// Answers that are still wanted.
     pub(in crate::replication) wanted: u8,
+    /// Set if this node's copy says nothing about the key.
+    pub(in crate::replication) heard: Option<Heard>,
     /// What they must promise.
     pub(in crate::replication) epoch: Option<Epoch>,
     /// Copies that had heard of more than ours.
@@ -93,7 +128,14 @@ impl Asked {
         self.unlinked
             .retain(|to| plane.node.view.load().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
-            match plane.take_compared(to, number, last || self.wanted == 0) {
+            let standing = plane.take_compared(to, number, last || self.wanted == 0);
+            if let (Standing::Answered(told), Some(heard)) = (&standing, &self.heard) {
+                if !told.heard {
+                    continue;
+                }
+                heard.0.lock().insert((self.database, self.place.token));
+            }
+            match standing {
                 Standing::Waiting => self.sent.push((to, number)),
                 Standing::Answered(told) if self.epoch.is_none() || told.promised == self.epoch => {
                     self.wanted = self.wanted.saturating_sub(1);

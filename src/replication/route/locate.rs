@@ -10,6 +10,7 @@ use crate::commands::{
 };
 use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::replication::Plane;
+use crate::replication::transaction::is_seated;
 use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::PartitionId;
@@ -125,8 +126,14 @@ impl Hook<'_> {
         // Here the seats confirm every key, or the read runs again. Another node could not start it again.
         let is_local_read =
             !command.write && places.to == Some(NodeIndex::ME) && placement == Placement::Declared;
-        // An unseated coordinator would have to read each undeclared key from other replicas first.
-        let is_unseated = |at: &PartitionId| plane.view.is_unseated(*at);
+        // An unseated coordinator would have to read each undeclared key from other replicas first. So would a fallback,
+        // and a node that has stalled and may have lost its seat.
+        let is_unseated = |at: &PartitionId| {
+            !is_seated(&plane.view, *at)
+                && plane.view.unseated
+                && plane.seat(*at) == Some(NodeIndex::ME)
+                || plane.node.pulses.has_stood_still(plane.pass_us)
+        };
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);
         // For the same reason, a tracking client's script runs elsewhere only if it reads just its declared keys.

@@ -18,6 +18,7 @@ use crate::replication::quorum::read::Read;
 use crate::replication::quorum::write::{Copies, Wanted};
 use crate::resp::OwnedArgv;
 use crate::session::{Reads, Session};
+use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
 
 const NO_SEAT: CommandError = CommandError::text(
@@ -80,21 +81,32 @@ impl Hook<'_> {
         read: &mut dyn Iterator<Item = &[u8]>,
         wrote: bool,
     ) {
+        if !wrote {
+            let database = keys.database;
+            return self.await_reads(session, keys, read.map(|key| (database, key)));
+        }
         let quorum = quorum_of(session);
         let policies = self.plane.node.keyspace.policies.load();
-        if wrote {
-            let (mut w, mut dw) = (None, None);
-            if !policies.is_empty() {
-                // Of several keys the strictest counts, be it one that no policy speaks of.
-                for key in read {
-                    w = w.max(Some(self.w_of(None, key)));
-                    dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
-                }
+        let (mut w, mut dw) = (None, None);
+        if !policies.is_empty() {
+            // The strictest key counts, even if it has no policy.
+            for key in read {
+                w = w.max(Some(self.w_of(None, key)));
+                dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
             }
-            drop(policies);
-            self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
-            return;
         }
+        drop(policies);
+        self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
+    }
+
+    /// The same for a command that has only read.
+    #[inline]
+    pub(super) fn await_reads<'k>(
+        &mut self,
+        session: &Session,
+        keys: &mut Locked<'_>,
+        read: impl Iterator<Item = (Database, &'k [u8])>,
+    ) {
         if self.local_only && !self.anyway {
             self.plane.node.note_unconfirmed_read();
         }
@@ -105,10 +117,12 @@ impl Hook<'_> {
             return;
         }
         let view = std::sync::Arc::clone(&self.plane.view);
-        let mut asked = read.map(|key| {
+        let (quorum, policies) = (quorum_of(session), self.plane.node.keyspace.policies.load());
+        let mut asked = read.map(|(database, key)| {
             let policy = policies.of(key);
             let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
             (
+                database,
                 key,
                 (r, quorum.reads.or(policy.reads) == Some(Reads::Available)),
             )
@@ -165,7 +179,7 @@ impl Hook<'_> {
         let r = r.min(self.plane.view.n);
         for key in read {
             let name = select(keys, key);
-            self.compare(keys, &mut std::iter::once((name, (r, false))));
+            self.compare(keys, &mut std::iter::once((key.database, name, (r, false))));
         }
     }
 
@@ -173,7 +187,7 @@ impl Hook<'_> {
     pub(super) fn compare(
         &mut self,
         keys: &mut Locked<'_>,
-        read: &mut dyn Iterator<Item = (&[u8], (u8, bool))>,
+        read: &mut dyn Iterator<Item = (Database, &[u8], (u8, bool))>,
     ) {
         if is_planted(Wrong::ReadsAskNobody) {
             return;
@@ -182,7 +196,8 @@ impl Hook<'_> {
         let mut waits = Read::default();
         let is_whole = !self.plane.node.wholeness.is_partial();
         let owns = |partition| view.route(partition).mine;
-        for (key, quorum @ (r, _)) in read {
+        for (database, key, quorum @ (r, _)) in read {
+            keys.database = database;
             let place = keys.place(key);
             if r < 2 && is_whole && owns(place.partition) {
                 if view.route(place.partition).seat != Some(NodeIndex::ME) {
@@ -196,7 +211,7 @@ impl Hook<'_> {
             let digest = digest.unwrap_or(0);
             let item = ReadItem {
                 place,
-                database: keys.database,
+                database,
                 key,
                 digest,
             };

@@ -10,7 +10,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
 use crate::protocol::seat::Standing;
 use crate::replication::pipeline::Waits;
-use crate::replication::quorum::read_before_write::{Asked, Consulted, wanted_epoch};
+use crate::replication::quorum::read_before_write::{Asked, Heard, wanted_epoch};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, NodeId};
 
@@ -39,6 +39,7 @@ impl Hook<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
+        self.unread.clear();
         if self.local_only || !self.may_be_locked(keys) {
             return Before::Run;
         }
@@ -71,6 +72,7 @@ impl Hook<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
+        self.unread.clear();
         if let Some(deadline_us) = self.deadline_us {
             // The write sees only what precedes this check, because the lock is held. Its timestamps precede the check
             // too, however long the thread is paused afterwards. A late write is refused when it is run again.
@@ -100,7 +102,7 @@ impl Hook<'_> {
             return Before::Run;
         }
         let view = Arc::clone(&self.plane.view);
-        let mut asked = Consulted::default();
+        let mut asked = consulted.next();
         let here = keys.database;
         // An earlier seat may have prepared a transaction on these keys.
         let keyspace = keys.keyspace();
@@ -111,17 +113,27 @@ impl Hook<'_> {
         for (database, key) in named {
             keys.database = database;
             let place = self.plane.node.keyspace.place(key);
-            let reads = match view.seats.standing(place.partition) {
-                Standing::Unseated { reads } => reads,
-                Standing::Seated { .. } if doubts => view.widest.saturating_sub(view.w) + 1,
-                _ => continue,
+            let (reads, needs_owner) = match view.seats.standing(place.partition) {
+                Standing::Unseated { reads } => (reads, self.needs_owner(keys, (place, key))),
+                Standing::Elsewhere { .. } => (1, self.needs_owner(keys, (place, key))),
+                Standing::Seated { .. } if doubts => {
+                    (view.widest.saturating_sub(view.w) + 1, false)
+                }
+                Standing::Seated { .. } => continue,
             };
             let promised = view.seats.promised(place.partition);
-            if reads < 2 {
+            if reads < 2 && !needs_owner {
                 continue;
             }
+            let heard = needs_owner.then(|| asked.heard());
+            if heard
+                .as_ref()
+                .is_some_and(|it| !it.contains(database, place))
+            {
+                self.unread.push((database, key.into()));
+            }
             let is_read = consulted.covers(place.partition, promised);
-            if is_read || self.consult(keys, (place, key), reads) {
+            if is_read || self.consult(keys, (place, key), reads, heard) {
                 asked.add(place.partition, promised);
                 waits |= !is_read;
             }
@@ -131,11 +143,30 @@ impl Hook<'_> {
             self.consulted = asked;
             return Before::Again;
         }
+        self.unread.sort_unstable();
         Before::Run
     }
 
+    /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
+    fn needs_owner(&self, keys: &Locked<'_>, (place, key): (Place, &[u8])) -> bool {
+        let plane = &*self.plane;
+        let may_be_lost = || {
+            plane.node.wholeness.lacks(place.partition)
+                && keys.digest_at(place, key, &plane.actors) == Some(0)
+        };
+        keys.database != Database::INTERNAL
+            && (!plane.view.route(place.partition).mine || may_be_lost())
+            && !is_planted(Wrong::UnreadKeyIsMissing)
+    }
+
     /// Asks all owners that can be asked; false: there is none.
-    fn consult(&mut self, keys: &Locked<'_>, (place, key): (Place, &[u8]), reads: u8) -> bool {
+    fn consult(
+        &mut self,
+        keys: &Locked<'_>,
+        (place, key): (Place, &[u8]),
+        reads: u8,
+        heard: Option<Heard>,
+    ) -> bool {
         let me: NodeId = self.plane.node.id;
         let view = Arc::clone(&self.plane.view);
         // What does not decode, or is not ours to hold, compares as nothing: the others' copies come.
@@ -148,7 +179,8 @@ impl Hook<'_> {
             digest,
             sent: SmallVec::new(),
             unlinked: SmallVec::new(),
-            wanted: reads.saturating_sub(own),
+            wanted: reads.saturating_sub(own).max(1),
+            heard,
             epoch: wanted_epoch(&view.seats, me, place.partition),
             ahead: Vec::new(),
         };
@@ -160,7 +192,7 @@ impl Hook<'_> {
             }
         }
         let of_client = self.asks.1.and_then(|quorum| quorum.w);
-        if asked.sent.is_empty() && self.w_of(of_client, key) > 1 {
+        if asked.sent.is_empty() && (asked.heard.is_some() || self.w_of(of_client, key) > 1) {
             asked.unlinked.extend(others);
         }
         if asked.sent.is_empty() && asked.unlinked.is_empty() {

@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use super::{Subrequests, With, broadcast};
 use crate::commands::context::Nothing;
+use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
     Command, Executed, Job, KeySpec, Plan, Semantics, Trait, is_script, preload_script,
     report_calls, resolve, show,
 };
+use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
 use crate::server::transaction::execute;
 use crate::session::Watched;
@@ -141,13 +143,20 @@ pub(super) async fn run_job(
     let worker = Rc::clone(&sub.worker);
     // Each query makes the job start again. A script that never asks the same twice would go on for ever.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
+    let mut quorum = sub.session.quorum;
     loop {
         let finish;
-        (job, finish) = execute(&worker, job, sub.session.quorum)
-            .await
-            .ok_or(STOPPING)?;
+        (job, finish) = execute(&worker, job, quorum).await.ok_or(STOPPING)?;
         let (database, words) = match finish {
             Finish::Committed(executed) => return Ok(executed),
+            Finish::Failed(error)
+                if error == NO_OWNER
+                    && quorum.r != Some(R_NONE)
+                    && tolerates_unread(&worker.node, sub.session, &job.commands, &job.watched) =>
+            {
+                quorum.r = Some(R_NONE);
+                continue;
+            }
             Finish::Failed(error) => return Err(error),
             Finish::Asks(_) if worker.node.clock.now() > deadline => {
                 return Err(crate::replication::TOO_LATE.to_owned());

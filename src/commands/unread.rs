@@ -1,0 +1,75 @@
+//! Decides which commands may run on an *unread* key: one of which no owner could be read.
+//!
+//! Such a key looks missing, or holds only the latest writes. A write that relied on that would destroy the real value.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::dispatch::named;
+use super::transaction::in_databases;
+use super::{Command, Dependence, Placement, is_script, placement, resolve};
+use crate::node::Node;
+use crate::resp::{Argv, OwnedArgv};
+use crate::session::{Reads, Session, Watched};
+use crate::types::Database;
+
+pub(crate) const NO_OWNER: &str =
+    "CLUSTERDOWN no owner of this key can be read; nothing was written";
+
+/// Whether commands that are about to run in place must be refused.
+#[inline]
+pub(super) fn must_refuse(
+    asker: (&Node, &Session),
+    request: (&[(&'static Command, Argv<'_>)], &[Watched]),
+    unread: &[(Database, Box<[u8]>)],
+) -> bool {
+    let is_unread = |database, key: &[u8]| {
+        unread
+            .binary_search_by(|it| (it.0, &*it.1).cmp(&(database, key)))
+            .is_ok()
+    };
+    let is_refused = !unread.is_empty() && depends_on(asker, request, is_unread);
+    if is_refused {
+        asker.0.stats.peers.unreachable.fetch_add(1, Relaxed);
+    }
+    is_refused
+}
+
+/// Whether these commands of a session, or its WATCH, depend on the value of a key for which `is_unread` is true.
+#[cold]
+fn depends_on(
+    (node, session): (&Node, &Session),
+    (commands, watched): (&[(&'static Command, Argv<'_>)], &[Watched]),
+    is_unread: impl Fn(Database, &[u8]) -> bool,
+) -> bool {
+    let (chosen, policies) = (reads_of(session), node.keyspace.policies.load());
+    in_databases(node, session.database, commands)
+        .filter(|(_, command, argv)| (command.spec.dependence)(*argv) != Dependence::Blind)
+        .flat_map(|(database, command, argv)| named(node, command, argv, database))
+        .chain(watched.iter().map(|one| (one.database, &*one.key)))
+        .any(|(database, key)| {
+            is_unread(database, key) && chosen.or(policies.of(key).reads) != Some(Reads::Available)
+        })
+}
+
+/// Whether a transaction may run whichever of its keys are unread. A policy does not cover undeclared keys.
+pub(crate) fn tolerates_unread(
+    node: &Node,
+    session: &Session,
+    commands: &[OwnedArgv],
+    watched: &[Watched],
+) -> bool {
+    let commands = commands.iter().map(OwnedArgv::argv);
+    let commands: Vec<_> = commands
+        .filter_map(|argv| Some((resolve(argv)?, argv)))
+        .collect();
+    let has_undeclared = commands.iter().any(|(command, argv)| {
+        super::sort::names_others(command, *argv)
+            || is_script(command) && placement(node, command, *argv) != Placement::Declared
+    });
+    reads_of(session) == Some(Reads::Available)
+        || !has_undeclared && !depends_on((node, session), (&commands, watched), |_, _| true)
+}
+
+fn reads_of(session: &Session) -> Option<Reads> {
+    session.quorum_once.unwrap_or(session.quorum).reads
+}
