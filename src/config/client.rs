@@ -33,6 +33,8 @@ pub struct ClientConfig {
     pub max_clients: u32,
     /// A command that needs what a script holds gets BUSY once the script has run for this long.
     pub busy_reply_threshold_ms: u64,
+    /// Every command of a pipeline waits for the earlier ones.
+    pub has_strict_pipelines: bool,
     /// For AUTH; empty: none needed.
     pub password: String,
     /// The file that `password` is read from; empty: none.
@@ -70,6 +72,7 @@ impl Default for ClientConfig {
             databases: 16,
             max_clients: 10_000,
             busy_reply_threshold_ms: 1_000,
+            has_strict_pipelines: false,
             password: String::new(),
             password_file: String::new(),
             protected_mode: true,

@@ -1,6 +1,7 @@
-//! `Pass`: the pending replies of one pipeline of requests, and what each still waits for. Commands do not wait for
-//! one another. Their replies leave together, in order, once the last of them has its quorum.
+//! `Pass`: the pending replies of one pipeline of requests, and what each still waits for. Most commands do not wait
+//! for one another (`order`, `fence`). Their replies leave together, in order, once the last of them has its quorum.
 
+pub(super) mod fence;
 mod forwarded;
 mod order;
 pub(super) mod overtime;

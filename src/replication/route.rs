@@ -23,6 +23,7 @@ use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
 use super::codec::{PASSED_ON, UNIT, as_user, by_client};
 use super::data_plane::Plane;
+use super::pipeline::fence::{Fence, Role};
 use super::pipeline::{Asked, Pass, Span, Waits};
 use super::quorum::read_before_write::Consulted;
 use crate::commands::blocking::may_block;
@@ -69,6 +70,9 @@ pub struct Hook<'a> {
     /// The command has been sent to another node before, which did not run it.
     was_refused: bool,
     gate: LockGate,
+    fence: Fence,
+    /// `client.pipeline_order`, once a command has needed it.
+    is_strict: Option<bool>,
     /// For a forwarded command, the time after which it must not begin to write.
     deadline_us: Option<u64>,
     /// It was forwarded here as a brief write.
@@ -95,6 +99,8 @@ impl<'a> Hook<'a> {
             left_ms: u64::MAX,
             was_refused: false,
             gate: LockGate::default(),
+            fence: Fence::default(),
+            is_strict: None,
             deadline_us: None,
             came_brief: false,
         }
@@ -175,6 +181,26 @@ impl<'a> Hook<'a> {
         self.push(waits);
     }
 
+    /// Whether a request may begin before the earlier ones of its pipeline have ended.
+    #[inline]
+    fn passes_fence(&mut self, session: &Session, send: &Send<'_>) -> bool {
+        // A retry, a forwarded request or a part of one has passed already.
+        if self.forwarded || session.is_reported {
+            return true;
+        }
+        let role = match send.what {
+            What::Command(command, argv) => Role::of(command, argv),
+            What::Unit => Role::of_exec(session, send.write),
+        };
+        if self.pass.is_empty() {
+            self.fence = Fence::default();
+        } else if self.is_strict.is_none() {
+            self.is_strict = Some(self.plane.node.config.load().client.has_strict_pipelines);
+        }
+        self.fence
+            .admit(role, &self.partitions, self.is_strict == Some(true))
+    }
+
     fn settle_route(&mut self, session: &Session, places: &Places, send: &Send<'_>) -> Routed {
         self.partitions.clone_from(&places.partitions);
         let Some(to) = places.to else {
@@ -197,6 +223,9 @@ impl<'a> Hook<'a> {
         }
         if places.several {
             return Routed::Split;
+        }
+        if !self.passes_fence(session, send) {
+            return Routed::Again;
         }
         if to == NodeIndex::ME {
             let unable = write.then(|| self.unable(session, &send.what)).flatten();

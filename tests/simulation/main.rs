@@ -21,6 +21,7 @@ mod late_writes;
 mod merges;
 mod oracle;
 mod partial_failures;
+mod pipeline_order;
 mod pipelined_scripts;
 mod quorums;
 mod report;

@@ -235,6 +235,29 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.pipeline_order",
+        default: "\"relaxed\"",
+        allowed: "relaxed or strict",
+        doc: "Order of pipelined commands on different partitions. With relaxed, a push waits for earlier writes, and \
+              all commands wait for a conditional write. With strict, each waits for all earlier ones.",
+        mutable: true,
+        shared: true,
+        get: |c| {
+            if c.client.has_strict_pipelines {
+                "strict"
+            } else {
+                "relaxed"
+            }
+            .to_owned()
+        },
+        put: |c, text| {
+            let is_strict = text.eq_ignore_ascii_case("strict");
+            (is_strict || text.eq_ignore_ascii_case("relaxed"))
+                .then(|| c.client.has_strict_pipelines = is_strict)
+        },
+        ..PLAIN
+    },
+    Setting {
         name: "client.busy_reply_threshold_ms",
         aliases: &["busy-reply-threshold", "lua-time-limit"],
         default: "1000",

@@ -1,0 +1,127 @@
+//! Decides which commands of a pipeline wait for earlier ones in other partitions.
+//!
+//! Commands in different partitions run concurrently. That is wrong where one announces or guards another: a push
+//! announces its payload, and `SET NX` guards what follows. Writes of one partition reach their seat in order anyway.
+
+use crate::commands::{Command, Dependence, Group, is_script, queued};
+use crate::resp::Argv;
+use crate::session::Session;
+use crate::types::PartitionId;
+
+/// What a request is to the others of its pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replication) struct Role {
+    kind: Kind,
+    is_conditional: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Kind {
+    #[default]
+    Read,
+    Write,
+    /// Adds to a list, a sorted set or a stream, with the command of this number.
+    Push(u16),
+    /// A script or an EXEC, which may push.
+    Program,
+}
+
+impl Role {
+    #[inline]
+    pub(in crate::replication) fn of(command: &Command, argv: Argv<'_>) -> Self {
+        let kind = match command.spec.group {
+            _ if !command.write => Kind::Read,
+            Group::List | Group::SortedSet | Group::Stream if command.denyoom => {
+                Kind::Push(command.number)
+            }
+            _ if is_script(command) => Kind::Program,
+            _ => Kind::Write,
+        };
+        let is_conditional =
+            command.write && (command.spec.dependence)(argv) == Dependence::Conditional;
+        Self {
+            kind,
+            is_conditional,
+        }
+    }
+
+    pub(in crate::replication) fn of_exec(session: &Session, writes: bool) -> Self {
+        Self {
+            kind: if writes { Kind::Program } else { Kind::Read },
+            is_conditional: !session.watched.is_empty()
+                || queued(session).any(|(command, argv)| Self::of(command, argv).is_conditional),
+        }
+    }
+}
+
+/// The partitions of some requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Extent {
+    #[default]
+    None,
+    One(PartitionId),
+    Several,
+}
+
+impl Extent {
+    /// Whether a request in these partitions could overtake one of them.
+    fn is_apart_from(self, partitions: &[PartitionId]) -> bool {
+        match self {
+            Self::None => false,
+            Self::One(only) => partitions != [only],
+            Self::Several => true,
+        }
+    }
+
+    fn add(&mut self, partitions: &[PartitionId]) {
+        *self = match partitions {
+            [only] if !self.is_apart_from(partitions) => Self::One(*only),
+            _ => Self::Several,
+        };
+    }
+}
+
+/// The requests of a pipeline that have begun and not ended.
+#[derive(Debug, Default)]
+pub(in crate::replication) struct Fence {
+    has_reads: bool,
+    writes: Extent,
+    conditions: Extent,
+    /// The kind of the last write, and the writes before the run of that kind began.
+    run: (Kind, Extent),
+}
+
+impl Fence {
+    /// Notes a request that begins. False: it must wait until the others have ended.
+    #[inline]
+    pub(in crate::replication) fn admit(
+        &mut self,
+        role: Role,
+        partitions: &[PartitionId],
+        is_strict: bool,
+    ) -> bool {
+        // A run of one command is a bulk load, in which no push announces another.
+        let before_run = if self.run.0 == role.kind {
+            self.run.1
+        } else {
+            self.writes
+        };
+        if self.conditions.is_apart_from(partitions)
+            || matches!(role.kind, Kind::Push(_) | Kind::Program)
+                && before_run.is_apart_from(partitions)
+            || is_strict && (self.has_reads || self.writes.is_apart_from(partitions))
+        {
+            return false;
+        }
+        if role.kind == Kind::Read {
+            self.has_reads = true;
+        } else {
+            self.run = (role.kind, before_run);
+            self.writes.add(partitions);
+        }
+        if role.is_conditional {
+            self.conditions.add(partitions);
+        }
+        true
+    }
+}

@@ -1,0 +1,95 @@
+//! Which commands of a pipeline wait for earlier ones on other nodes.
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, script};
+
+use super::scenarios::{NOTICED_MS, key_of};
+
+/// Sends a pipeline to node 0. `FAR` is a key behind a slow link, and `NEAR` one of node 0. Returns whether another
+/// client sees `NEAR` before the first write can have reached `FAR`.
+async fn overtakes(cluster: &Cluster, pipeline: &str) -> bool {
+    let [near, far] = [0, 1].map(|seat| {
+        format!(
+            "{{{}}}{}",
+            key_of(cluster, |owners| owners[0] == seat),
+            simulated_ms()
+        )
+    });
+    let pipeline = pipeline.replace("NEAR", &near).replace("FAR", &far);
+    let commands: Vec<&str> = pipeline.split("; ").collect();
+    let observe = async {
+        cluster.wait_ms(20).await;
+        cluster.ask(2, &format!("EXISTS {near}")).await == "1"
+    };
+    cluster.slow(0, 1, 60);
+    let (replies, is_seen) = tokio::join!(cluster.ask_all(0, &commands), observe);
+    assert!(!replies.last().unwrap().starts_with('-'), "{replies:?}");
+    assert_eq!(cluster.ask(2, &format!("EXISTS {near}")).await, "1");
+    is_seen
+}
+
+#[test]
+fn a_push_waits_for_its_payload_and_everything_for_a_condition() {
+    script(3, |cluster| async move {
+        for ordered in [
+            "SET FAR 1; LPUSH NEAR x",
+            "HSET FAR f 1; ZADD NEAR 1 x",
+            "RPUSH FAR 1; XADD NEAR * f x",
+            "SET FAR 1; SET NEAR2 1; LPUSH NEAR x",
+            "SET FAR 1; LPUSH FAR2 x; LPUSH NEAR x",
+            "SET FAR 1 EX never; LPUSH NEAR x",
+            "SADD FAR 1; MULTI; LPUSH NEAR x; EXEC",
+            "MULTI; SET FAR 1; EXEC; LPUSH NEAR x",
+            "SET FAR 1; EVAL return(redis.call('lpush',KEYS[1],1)) 1 NEAR",
+            "SET FAR 1 NX; SET NEAR 1",
+            "MULTI; HSETNX FAR f 1; EXEC; INCR NEAR",
+        ] {
+            assert!(!overtakes(&cluster, ordered).await, "{ordered}");
+        }
+    });
+}
+
+#[test]
+fn other_commands_wait_only_in_strict_order() {
+    script(3, |cluster| async move {
+        for (order, is_concurrent) in [("relaxed", true), ("strict", false)] {
+            let set = format!("CONFIG SET client.pipeline_order {order}");
+            assert_eq!(cluster.ask(2, &set).await, "OK");
+            cluster.wait_ms(NOTICED_MS).await;
+            for pipeline in [
+                "SET FAR 1; SET NEAR 1",
+                "GET FAR; LPUSH NEAR x",
+                "LPUSH FAR x; LPUSH NEAR x",
+            ] {
+                assert_eq!(
+                    overtakes(&cluster, pipeline).await,
+                    is_concurrent,
+                    "{order}: {pipeline}"
+                );
+            }
+        }
+        assert!(
+            cluster
+                .ask(0, "CONFIG SET client.pipeline_order any")
+                .await
+                .starts_with("-ERR")
+        );
+    });
+}
+
+#[test]
+fn pairs_never_time_out_and_do_not_wait_under_one_hash_tag() {
+    script(3, |cluster| async move {
+        for (tag, took_ms) in [("", 1_000..10_000), ("{t}", 0..100)] {
+            let pairs =
+                (0..400).flat_map(|n| [format!("SET {tag}p{n} 1"), format!("LPUSH {tag}q {n}")]);
+            let (commands, began) = (pairs.collect::<Vec<_>>(), simulated_ms());
+            let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
+            let expected: Vec<_> = (1..=400)
+                .flat_map(|n| ["OK".to_owned(), n.to_string()])
+                .collect();
+            assert_eq!(cluster.ask_all(0, &commands).await, expected);
+            assert!(took_ms.contains(&(simulated_ms() - began)), "{tag}");
+        }
+    });
+}
