@@ -141,7 +141,11 @@ fn peek_other(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
 }
 
 /// Reads a simple record in place. For any other record, identifies the form without checking the remaining bytes.
-#[inline]
+#[inline(always)]
+#[allow(
+    clippy::inline_always,
+    reason = "most callers need only one or two fields"
+)]
 pub fn peek(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
     let Some((&[format, flags], rest)) = bytes.split_first_chunk::<2>() else {
         return Err(CodecError::Truncated);
@@ -196,6 +200,16 @@ pub fn peek(bytes: &[u8]) -> Result<Peek<'_>, CodecError> {
         value,
         counted: None,
     }))
+}
+
+/// The expiry time of a string or counter in the simple form. The rest of the record is not checked.
+#[inline]
+pub(crate) fn simple_expiry(bytes: &[u8]) -> Option<WallMs> {
+    let [FORMAT | COUNTING, flags, ..] = bytes else {
+        return None;
+    };
+    let (at, _) = take_u64(bytes.get(SIMPLE_HEAD..)?).ok()?;
+    (flags & SIMPLE != 0 && flags & EXPIRY != 0).then_some(WallMs(at))
 }
 
 #[inline]

@@ -58,6 +58,7 @@ impl History {
     }
 
     /// Whether the dot is live or superseded here.
+    #[inline]
     pub fn covers(&self, dot: Dot) -> bool {
         let place = self
             .spans
@@ -144,7 +145,7 @@ impl History {
     /// false.
     #[inline]
     fn extend_last(&mut self, actor: ActorIndex, from: Hlc, to: Hlc) -> bool {
-        let after = self.spans.partition_point(|span| span.actor <= actor);
+        let after = self.end_of(actor);
         let last = after.checked_sub(1).and_then(|at| self.spans.get_mut(at));
         let fits =
             |span: &&mut Span| span.actor == actor && span.from <= from && from <= above(span.to);
@@ -153,6 +154,17 @@ impl History {
         };
         last.to = last.to.max(to);
         true
+    }
+
+    /// The index after the actor's last interval. Most histories have one actor, and need no search.
+    #[inline]
+    fn end_of(&self, actor: ActorIndex) -> usize {
+        match self.spans.last() {
+            Some(last) if last.actor > actor => {
+                self.spans.partition_point(|span| span.actor <= actor)
+            }
+            _ => self.spans.len(),
+        }
     }
 
     /// Adds one dot alone.
@@ -296,7 +308,7 @@ impl History {
 
     /// The end of the actor's last interval.
     pub fn top(&self, actor: ActorIndex) -> Option<Hlc> {
-        let after = self.spans.partition_point(|span| span.actor <= actor);
+        let after = self.end_of(actor);
         let last = self.spans.get(after.checked_sub(1)?)?;
         (last.actor == actor).then_some(last.to)
     }

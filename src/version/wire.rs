@@ -74,18 +74,31 @@ impl<'a> Reader<'a> {
 
     fn long_varint(&mut self) -> Result<u64, WireError> {
         // A hybrid time has nine bytes. The first eight are read at once.
-        let word = self.rest.first_chunk().copied().map(u64::from_le_bytes);
-        let (mut value, first) = match word {
-            Some(word) if word & CONTINUED == CONTINUED => (gather(word), 8),
-            _ => (0, 0),
-        };
-        for place in first..VARINT_BYTES {
+        if let Some((word, [last @ 1..0x80, rest @ ..])) = self.rest.split_first_chunk::<8>()
+            && u64::from_le_bytes(*word) & CONTINUED == CONTINUED
+        {
+            self.rest = rest;
+            return Ok(gather(u64::from_le_bytes(*word)) | u64::from(*last) << 56);
+        }
+        self.medium_varint()
+    }
+
+    /// Like [`Self::varint`], but faster for numbers of two to eight bytes.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    pub(crate) fn medium_varint(&mut self) -> Result<u64, WireError> {
+        let mut value = 0;
+        for place in 0..VARINT_BYTES {
             let byte = *self.rest.get(place).ok_or(WireError::Truncated)?;
             value |= u64::from(byte & 0x7f) << (7 * place);
             if byte < 0x80 {
                 self.rest = self.rest.get(place + 1..).unwrap_or_default();
                 // The tenth byte can hold only one bit. A final zero byte is an overlong encoding.
-                let is_canonical = byte > 0 && (place < VARINT_BYTES - 1 || byte == 1);
+                let is_canonical =
+                    (byte > 0 || place == 0) && (place < VARINT_BYTES - 1 || byte == 1);
                 return is_canonical.then_some(value).ok_or(WireError::NotCanonical);
             }
         }
@@ -145,14 +158,20 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, value: u64) {
     }
 }
 
-/// Writes 16 bytes and cuts the excess, which needs no branch for each byte.
+/// Writes whole words and cuts the excess, which needs no branch for each byte.
 fn put_long_varint(out: &mut Vec<u8>, value: u64) {
-    let length = value.ilog2() as usize / 7 + 1;
-    let groups = u128::from(spread(value)) | u128::from(spread(value >> 56)) << 64;
-    let continued = (u128::from(CONTINUED) << 64 | u128::from(CONTINUED)) >> (8 * (17 - length));
-    let end = out.len() + length;
-    out.extend_from_slice(&(groups | continued).to_le_bytes());
-    out.truncate(end);
+    let (low, high) = (spread(value), (value >> 56) as u8);
+    if high == 0 {
+        let excess = (low | 0x100).leading_zeros() as usize / 8;
+        out.extend_from_slice(&(low | CONTINUED >> (8 * excess + 8)).to_le_bytes());
+        out.truncate(out.len() - excess);
+        return;
+    }
+    out.extend_from_slice(&(low | CONTINUED).to_le_bytes());
+    out.push(high);
+    if high >= 0x80 {
+        out.push(1);
+    }
 }
 
 /// The bit of each byte of a word that says that another byte follows.

@@ -110,7 +110,9 @@ impl Locked<'_> {
             let flushed = self.is_flushed_dot(simple.dot);
             match present {
                 // A counter whose value is flushed, and not what was added since.
-                _ if !flushed && simple.dots().any(|dot| self.is_flushed_dot(dot)) => {}
+                _ if !flushed
+                    && simple.counted.is_some()
+                    && simple.dots().any(|dot| self.is_flushed_dot(dot)) => {}
                 _ if flushed => return Ok(Absorbed::Known),
                 None if self.floor_covers(place, simple.dot) => return Ok(Absorbed::Known),
                 // The same of one whose value is dead here.

@@ -73,6 +73,30 @@ impl Hashes {
         }
     }
 
+    /// Like [`Self::toggle`], but does not decode the record if the caller knows its digest.
+    #[inline]
+    pub(in crate::node) fn toggle_known(
+        &mut self,
+        token: Token,
+        record: &[u8],
+        digest: Option<u64>,
+    ) {
+        let Some(digest) = digest else {
+            return self.toggle(token, record);
+        };
+        if let Some(kept) = self.of(token) {
+            debug_assert_eq!(digest, kept.digest(|actors| digest_of(record, actors)));
+            kept.tree
+                .toggle(token, contribution(kept.database, token, digest));
+        }
+    }
+
+    /// The digest of a collection, if the tree covers its key.
+    #[inline]
+    pub(in crate::node) fn digest(&mut self, token: Token, collection: &Collection) -> Option<u64> {
+        Some(self.of(token)?.digest(|actors| collection.digest(actors)))
+    }
+
     /// A collection comes, as it is now.
     pub fn enter(&mut self, token: Token, collection: &mut Collection) {
         if let Some(kept) = self.of(token) {

@@ -121,7 +121,7 @@ pub(super) fn head(simple: &Simple<'_>, counted: &Counted) -> (Head, usize) {
     head[2..6].copy_from_slice(&simple.dot.actor.0.to_le_bytes());
     head[6..14].copy_from_slice(&simple.dot.hlc.0.to_le_bytes());
     let mut used = SIMPLE_HEAD;
-    for field in fields.into_iter().flatten() {
+    for field in fields.iter().flatten() {
         head[used..used + 8].copy_from_slice(&field.to_le_bytes());
         used += 8;
     }
@@ -129,7 +129,7 @@ pub(super) fn head(simple: &Simple<'_>, counted: &Counted) -> (Head, usize) {
 }
 
 /// Reads the record in place.
-#[inline]
+#[inline(never)]
 pub(super) fn peek(flags: u8, rest: &[u8]) -> Result<Peek<'_>, CodecError> {
     if flags == 0 {
         return Ok(Peek::General);

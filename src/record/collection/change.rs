@@ -91,6 +91,13 @@ impl Collection {
                 };
                 let created = created.resolve(old.as_ref().map(|(_, old)| old.created), dot.hlc);
                 let stamps = Stamps { dot, created };
+                if let (Some(item), Some((_, old))) = (item, &old)
+                    && let Some(patch) = item.patch(*old, stamps, value.bytes())
+                {
+                    self.digest.replace(old.dot, dot.hlc);
+                    packed.apply(patch, value.bytes());
+                    return Ok(Stood::Value);
+                }
                 let stood = old.as_ref().map_or(Stood::Nothing, |_| Stood::Value);
                 let replaced = old.map(|(at, old)| {
                     self.digest.toggle(old.dot);

@@ -197,13 +197,17 @@ pub fn encode_changed<'n>(
         let unpacked;
         let element = if let Some(packed) = collection.packed(kind) {
             let item = packed.find(name);
-            if let Some(item) = item.filter(|_| kind == Kind::Hash)
+            if let Some(item) = item.filter(|_| matches!(kind, Kind::Hash | Kind::Set))
                 && let Some(stamps) = item.as_put()
             {
                 let put = PutElement {
                     name,
                     dot: stamps.dot,
-                    created: stamps.created,
+                    created: if kind == Kind::Hash {
+                        stamps.created
+                    } else {
+                        stamps.dot.hlc
+                    },
                     value: item.value,
                 };
                 put.encode(kind, out);

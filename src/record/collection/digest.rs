@@ -40,6 +40,15 @@ impl Digest {
         }
     }
 
+    /// Replaces a live dot by another one of the same actor.
+    #[inline]
+    pub(super) fn replace(&mut self, old: Dot, new: Hlc) {
+        if let Some(sum) = self.sums.iter_mut().find(|sum| sum.actor == old.actor) {
+            sum.times ^= mixed(old.hlc) ^ mixed(new);
+            (sum.first, sum.last) = (sum.first.min(new), sum.last.max(new));
+        }
+    }
+
     /// Adds the first dot of an actor.
     #[inline]
     fn begin(&mut self, dot: Dot) {

@@ -118,11 +118,19 @@ impl Packed {
     }
 
     /// The element of this name.
-    #[inline]
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
     pub(super) fn find(&self, name: &[u8]) -> Option<Item<'_>> {
         if self.kind() != Kind::List {
-            return self.iter().find(|item| item::same(item.name, name));
+            return self.iter().named(name);
         }
+        self.find_position(name)
+    }
+
+    fn find_position(&self, name: &[u8]) -> Option<Item<'_>> {
         let (digits, ..) = item::split_position(name)?;
         self.iter()
             .find(|item| item::same(item.name, digits) && *item.full_name() == *name)
@@ -175,7 +183,12 @@ impl Packed {
             Kind::List => self.partition_point(|item| *item.full_name() < *new.name),
             Kind::Hash => {
                 let place = (new.stamps.created, new.name);
-                self.partition_point(|item| (item.stamps().created, item.name) < place)
+                let before = |item: &Item<'_>| (item.stamps().created, item.name) < place;
+                // A new field is nearly always the youngest.
+                if self.iter().last().is_some_and(|last| before(&last)) {
+                    return self.size();
+                }
+                self.partition_point(before)
             }
             Kind::SortedSet => {
                 let place = (score_prefix(item::score_of(new.value)), new.name);
@@ -206,7 +219,7 @@ impl Packed {
         if self.bytes.len() - end == at.len() {
             self.bytes.copy_within(end.., at.start);
             self.bytes.truncate(end);
-        } else {
+        } else if at.start < end {
             self.bytes.extend_from_within(at.end..end);
             self.bytes.drain(at.start..end);
         }

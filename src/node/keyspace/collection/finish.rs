@@ -218,6 +218,9 @@ impl Settled<'_> {
         let mut record = std::mem::take(&mut stage.packed);
         record.clear();
         collection.encode_packed(self.deadline, &mut record);
+        // The common writes note the digest when they open a packed record. No digest is 0.
+        let old_digest = Some(collection.hashed()).filter(|digest| *digest != 0);
+        let new_digest = space.hashes.digest(self.place.token, &collection);
         // A tree that has shrunk goes back first, so that the write takes it out of the sums and indexes.
         space.collections.restore((self.number, collection));
         let write = Write {
@@ -236,6 +239,7 @@ impl Settled<'_> {
             space,
             stage,
             (content, entry::COLLECTION),
+            [old_digest, new_digest],
             |stage, _, change| {
                 stage.shaped(at, self.key, shape, change, self.last);
             },

@@ -71,8 +71,12 @@ impl Locked<'_> {
     /// Merges the most common delta: new values for a collection that is in memory, or for a missing key. False: it needs
     /// the general merge, and nothing was done.
     fn take_puts(&mut self, (place, key): (Place, &[u8]), puts: &Puts<'_>) -> bool {
-        let mut dots = puts.elements.iter().map(|put| put.dot);
-        if dots.any(|dot| self.floor_covers(place, dot) || self.is_flushed_dot(dot)) {
+        let covers = |floor: &Floor| {
+            !floor.is_empty() && puts.elements.iter().any(|put| floor.covers(put.dot))
+        };
+        if covers(&self.partition(place.partition).floor)
+            || self.keyspace.flushed_by(self.database, covers)
+        {
             return false;
         }
         let (database, me) = (self.database, self.keyspace.actor());
@@ -82,7 +86,8 @@ impl Locked<'_> {
         let space = partition.space_mut(database);
         let found = space.table.get(place.token, key);
         let mine = found.is_some_and(|found| found.is(MINE));
-        let lent = if found.map_or(is_complete, |found| found.is(ABSENT)) {
+        let is_new = found.map_or(is_complete, |found| found.is(ABSENT));
+        let lent = if is_new {
             let mut new = Box::new(Collection::new(History::default(), 0, *element_key));
             new.begin_packed(puts.kind);
             Some((None, new))
@@ -92,6 +97,9 @@ impl Locked<'_> {
         let Some((number, mut collection)) = lent else {
             return false;
         };
+        if number.is_none() && !is_new {
+            space.hashes.met(place.token, &mut collection);
+        }
         let ours = collection.clock().top(me);
         if !collection.take_puts(puts) {
             space.collections.restore((number, collection));

@@ -37,18 +37,26 @@ impl Write<'_> {
         content: Content<impl FnOnce(&mut [u8])>,
     ) {
         let space = partition.space_mut(self.database);
-        self.install(space, stage, (content, 0), |stage, entry, change| {
-            self.note(stage, entry, change);
-        });
+        self.install(
+            space,
+            stage,
+            (content, 0),
+            [None; 2],
+            |stage, entry, change| {
+                self.note(stage, entry, change);
+            },
+        );
     }
 
-    /// Puts the record into the table with these further state bits. `note` stages the write.
+    /// Puts the record into the table with these further state bits. `note` stages the write. The caller passes
+    /// the digests of the old and the new record if it knows them.
     #[inline]
     pub(in crate::node::keyspace) fn install(
         &self,
         space: &mut Space,
         stage: &mut Stage,
         (content, state): (Content<impl FnOnce(&mut [u8])>, u8),
+        [old_digest, new_digest]: [Option<u64>; 2],
         note: impl FnOnce(&mut Stage, &Entry, i8),
     ) {
         let token = self.place.token;
@@ -60,7 +68,12 @@ impl Write<'_> {
         if let Some(found) = space.table.get_mut(token, self.key, stage.logged) {
             let before = found.bytes();
             change -= i8::from(found.is(entry::COUNTED));
-            unindex(&mut space.expiring, found, token);
+            let keeps_expiry = self.live
+                && self.expiry.is_some()
+                && self.expiry == record::simple_expiry(found.record());
+            if !keeps_expiry {
+                unindex(&mut space.expiring, found, token);
+            }
             let was_dirty = found.is(entry::DIRTY);
             if is_tree(found) {
                 let beside = (
@@ -73,7 +86,7 @@ impl Write<'_> {
                     .waiting
                     .stream_changed(self.key, || 0, self.hlc.wall(), &mut stage.invited);
             } else {
-                space.hashes.toggle(token, found.record());
+                space.hashes.toggle_known(token, found.record(), old_digest);
             }
             self.used.write(found);
             // What is edited where it stands must have no other holder.
@@ -85,7 +98,7 @@ impl Write<'_> {
             if let Some(long) = long {
                 free(long);
             }
-            space.hashes.toggle(token, found.record());
+            space.hashes.toggle_known(token, found.record(), new_digest);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
             stage.table_bytes += found.bytes() as isize - before as isize;
@@ -97,7 +110,7 @@ impl Write<'_> {
         } else {
             let mut entry = Entry::holding(self.key, set, content);
             entry.set_used(self.used.first());
-            space.hashes.toggle(token, entry.record());
+            space.hashes.toggle_known(token, entry.record(), new_digest);
             stage.table_bytes += entry.bytes() as isize;
             if stage.logged {
                 stage.dirty_bytes += entry.bytes() as isize;

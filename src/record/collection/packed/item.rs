@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-use super::New;
+use super::{New, Packed};
 use crate::datatypes::position::Position;
 use crate::record::Kind;
 use crate::record::codec::{CodecError, general};
@@ -97,24 +97,34 @@ impl<'a> Item<'a> {
     }
 
     /// Reads the beginning of the trailer: the flags and the dot. A digest needs no more.
-    #[inline]
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
     fn decode_dot(&self, reader: &mut Reader<'_>) -> Result<(u8, Dot), CodecError> {
         let flags = if self.has_flags { reader.byte()? } else { 0 };
-        let hlc = add(self.base.hlc, reader.varint()?);
+        let hlc = add(self.base.hlc, reader.medium_varint()?);
         let actor = match flags & ACTOR {
             0 => self.base.actor,
-            _ => general::decode_actor(reader)?,
+            _ => {
+                ActorIndex(u32::try_from(reader.medium_varint()?).map_err(|_| CodecError::Unknown)?)
+            }
         };
         Ok((flags, Dot::new(actor, hlc)))
     }
 
-    #[inline]
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
     fn decode_trailer(&self) -> Result<Trailer<'a>, CodecError> {
         let (base, mut reader) = (self.base, Reader::new(self.trailer));
         let (flags, dot) = self.decode_dot(&mut reader)?;
         let (mut created, mut origin) = (dot.hlc, base.origin);
         if flags & CREATED != 0 {
-            created = add(base.hlc, reader.varint()?);
+            created = add(base.hlc, reader.medium_varint()?);
         }
         if flags & ORIGIN != 0 {
             origin = reader.fixed_u64()?;
@@ -129,7 +139,11 @@ impl<'a> Item<'a> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
     fn trailer(&self) -> Trailer<'a> {
         self.decode_trailer().expect(CHECKED)
     }
@@ -151,10 +165,42 @@ impl<'a> Item<'a> {
     }
 
     /// Its stamps, if it has one version without increments.
-    #[inline]
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
     pub(in crate::record::collection) fn as_put(&self) -> Option<Stamps> {
         let trailer = self.trailer();
         trailer.versions.is_empty().then_some(trailer.stamps)
+    }
+
+    /// The patch that turns this plain element, whose stamps are `old`, into one with another value and dot. `None`:
+    /// its length, its flags or its place in the order would change.
+    #[inline]
+    pub(in crate::record::collection) fn patch(
+        &self,
+        old: Stamps,
+        new: Stamps,
+        value: &[u8],
+    ) -> Option<Patch> {
+        let is_first = |stamps: Stamps| stamps.created == stamps.dot.hlc;
+        let keeps_flags = match self.base.kind {
+            Kind::Hash => old.created == new.created && is_first(old) == is_first(new),
+            Kind::Set => is_first(old) && is_first(new),
+            _ => false,
+        };
+        let hlc = subtract(new.dot.hlc, self.base.hlc);
+        let trailer = self.end - self.trailer.len();
+        let fits = keeps_flags
+            && old.dot.actor == new.dot.actor
+            && value.len() == self.value.len()
+            && varint_len(hlc) == varint_len(subtract(old.dot.hlc, self.base.hlc));
+        fits.then(|| Patch {
+            value_at: trailer - value.len(),
+            hlc_at: trailer + usize::from(self.has_flags),
+            hlc,
+        })
     }
 
     /// Calls `visit` with each live dot.
@@ -207,6 +253,32 @@ impl<'a> Item<'a> {
     }
 }
 
+/// An overwrite of an element's value and dot in place.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) struct Patch {
+    value_at: usize,
+    hlc_at: usize,
+    hlc: u64,
+}
+
+impl Packed {
+    /// Applies a patch with the value that it was made for.
+    #[inline]
+    #[allow(
+        clippy::indexing_slicing,
+        reason = "`Item::patch` has checked both lengths"
+    )]
+    pub(in crate::record::collection) fn apply(&mut self, patch: Patch, value: &[u8]) {
+        let (bytes, mut at, mut hlc) = (self.bytes.as_mut_slice(), patch.hlc_at, patch.hlc);
+        bytes[patch.value_at..][..value.len()].copy_from_slice(value);
+        while hlc >= 0x80 {
+            bytes[at] = hlc as u8 | 0x80;
+            (at, hlc) = (at + 1, hlc >> 7);
+        }
+        bytes[at] = hlc as u8;
+    }
+}
+
 const CHECKED: &str =
     "packed elements are encoded here, or checked when they are read from the disk";
 
@@ -229,6 +301,24 @@ impl<'a> Items<'a> {
     #[inline]
     pub(super) fn new(base: &'a Base, bytes: &'a [u8], next: usize) -> Self {
         Self { base, bytes, next }
+    }
+
+    /// The next element with this stored name. Short elements are skipped by their lengths alone.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    pub(super) fn named(mut self, name: &[u8]) -> Option<Item<'a>> {
+        while let Some([a, b, c, rest @ ..]) = self.bytes.get(self.next..)
+            && (a | b | c) < 0x80
+        {
+            if same(rest.get(..usize::from(*a))?, name) {
+                return self.next();
+            }
+            self.next += 3 + usize::from(*a) + usize::from(*b) + usize::from(c >> 1);
+        }
+        self.find(|item| same(item.name, name))
     }
 }
 
@@ -371,5 +461,48 @@ pub(super) fn add(base: Hlc, difference: u64) -> Hlc {
 
 #[inline]
 fn varint_len(value: u64) -> usize {
-    (value | 1).ilog2() as usize / 7 + 1
+    // Equal to `log / 7 + 1` for every logarithm up to 63.
+    ((value | 1).ilog2() as usize * 9 + 73) / 64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_leaves_the_same_bytes_as_encoding() {
+        let stamps = |actor, hlc, created| Stamps {
+            dot: Dot::new(ActorIndex(actor), Hlc(hlc)),
+            created: Hlc(created),
+        };
+        let times = [1, 999, 1_063, 1_064, 1 << 30, (1 << 30) + 1, u64::MAX >> 1];
+        let all = times
+            .into_iter()
+            .flat_map(|at| [stamps(0, at, at), stamps(0, at, 1), stamps(1, at, 1)]);
+        let writes: Vec<(Stamps, &str)> = all
+            .flat_map(|it| [(it, "x"), (it, "y"), (it, "zz")])
+            .collect();
+        for kind in [Kind::Hash, Kind::Set] {
+            let packed = |(middle, value): (Stamps, &str)| {
+                let mut packed = Packed::new(kind);
+                packed.append(New::plain(b"a", b"", stamps(0, 1_000, 1_000)));
+                packed.append(New::plain(b"b", value.as_bytes(), middle));
+                packed.append(New::plain(b"c", b"", stamps(0, 1_001, 1_001)));
+                packed
+            };
+            let mut patches = 0;
+            for old in &writes {
+                for new in &writes {
+                    let (mut patched, value) = (packed(*old), new.1.as_bytes());
+                    let patch = patched.find(b"b").unwrap().patch(old.0, new.0, value);
+                    if let Some(patch) = patch {
+                        patched.apply(patch, value);
+                        assert_eq!(patched, packed(*new), "{old:?} to {new:?}");
+                        patches += usize::from(old.0.dot != new.0.dot);
+                    }
+                }
+            }
+            assert!(patches > 0);
+        }
+    }
 }

@@ -76,7 +76,11 @@ impl Packed {
 }
 
 /// Reads up to the clock: kind, flags and deadline.
-#[inline]
+#[inline(always)]
+#[allow(
+    clippy::inline_always,
+    reason = "a call would return the result through memory"
+)]
 fn begin(reader: &mut Reader<'_>) -> Result<(Kind, u8, Option<WallMs>), CodecError> {
     let (format, kind, flags) = (reader.byte()?, reader.byte()?, reader.byte()?);
     if format != PACKED {

@@ -56,6 +56,9 @@ impl<'a> Locked<'a> {
         let record = found.map(Entry::record);
         record.map(record::peek).transpose()?;
         let mut live = record.and_then(|at| space.collections.lend_of(at, keyspace.element_key()));
+        if let Some((None, packed)) = &mut live {
+            space.hashes.met(place.token, packed);
+        }
         let is_there = live.is_some();
         let actors = || keyspace.actors.lock().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));

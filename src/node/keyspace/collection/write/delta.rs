@@ -34,6 +34,11 @@ impl Change<'_, '_> {
         }
         self.changed.sort_unstable();
         self.changed.dedup();
+        if self.single.is_empty() {
+            let names = self.changed.iter().map(|name| (self.kind, &**name));
+            delta::encode_changed(collection, &self.history, names, &mut bytes);
+            return bytes;
+        }
         let names = self.single.iter().map(|kind| (*kind, &[][..]));
         let mut names: SmallVec<[(Kind, &[u8]); 8]> = names.collect();
         names.extend(self.changed.iter().map(|name| (self.kind, &**name)));
