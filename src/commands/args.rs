@@ -28,8 +28,11 @@ impl<'a> Args<'a> {
     }
 
     /// The next argument, or a syntax error.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], CommandError> {
-        let argument = self.argv.get(self.next).ok_or(CommandError::Syntax)?;
+        let Some(argument) = self.argv.get(self.next) else {
+            return Err(CommandError::Syntax);
+        };
         self.next += 1;
         Ok(argument)
     }

@@ -94,7 +94,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.execute_placed(session, (argv, None), out)
     }
 
-    /// The same of one whose first argument's place may have been [foreseen](foresee()).
+    /// The same of one whose first key's place may have been [foreseen](foresee()).
     #[inline]
     pub fn execute_placed(
         &mut self,
@@ -327,8 +327,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
 /// Large arguments of a write are copied before its partitions are locked: nobody waits for that.
 #[inline]
 pub(super) fn copy_ahead(stage: &mut Stage, argv: Argv<'_>) {
-    if argv.span() > AHEAD_BYTES {
+    #[cold]
+    fn copy(stage: &mut Stage, argv: Argv<'_>) {
         stage.ahead.copy(argv.iter());
+    }
+    if argv.span() > AHEAD_BYTES {
+        copy(stage, argv);
     }
 }
 

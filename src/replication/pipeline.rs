@@ -337,6 +337,8 @@ impl Pass {
         let plain = settled.iter().all(|one| *one == Settled::Stands);
         if !plain {
             let old = std::mem::take(output);
+            // Most forwarded replies are a status or a number.
+            output.reserve(old.len() + 8 * items.len());
             let mut from = 0;
             for (item, settled) in items.into_iter().zip(settled) {
                 let Span {

@@ -202,7 +202,11 @@ impl<'a> Hook<'a> {
     }
 
     fn settle_route(&mut self, session: &Session, places: &Places, send: &Send<'_>) -> Routed {
-        self.partitions.clone_from(&places.partitions);
+        self.partitions.clear();
+        places
+            .partitions
+            .iter()
+            .for_each(|at| self.partitions.push(*at));
         let Some(to) = places.to else {
             return Routed::Here;
         };

@@ -23,7 +23,7 @@ pub fn reply_length(bytes: &[u8]) -> Option<usize> {
 
 /// The first line of a reply, without its end, and what follows it.
 pub fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let end = memchr::memmem::find(bytes, b"\r\n")?;
+    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     Some((bytes.get(..end)?, bytes.get(end + 2..)?))
 }
 

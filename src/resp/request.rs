@@ -176,14 +176,25 @@ impl RequestReader {
         let buffer = buffer.get(..MAX_REQUEST_BYTES).unwrap_or(buffer);
         let (mut position, mut remaining) = (self.position, self.remaining);
         while remaining > 0
-            && let Some([b'$', line @ ..]) = buffer.get(position..)
-            && let Some((length, line_bytes)) = short_line(line)
-            && let Ok(length) = limits.bulk_length(length)
-            && let Some([b'\r', b'\n', ..]) = line.get(line_bytes + length..)
+            && let Some(&[b'$', first, second, third, fourth]) = buffer.get(position..position + 5)
         {
-            let start = position + 1 + line_bytes;
-            request.ranges.push((start as u32, (start + length) as u32));
-            (position, remaining) = (start + length + 2, remaining - 1);
+            let digit = |byte: u8| usize::from(byte.wrapping_sub(b'0'));
+            let (high, low) = (digit(first), digit(second));
+            let (length, start) = if [second, third] == *b"\r\n" && high <= 9 {
+                (high, position + 4)
+            } else if [third, fourth] == *b"\r\n" && (1..=9).contains(&high) && low <= 9 {
+                (high * 10 + low, position + 5)
+            } else {
+                break;
+            };
+            let end = start + length;
+            if limits.bulk_length(length as i64).is_err()
+                || !matches!(buffer.get(end..end + 2), Some(b"\r\n"))
+            {
+                break;
+            }
+            request.ranges.push((start as u32, end as u32));
+            (position, remaining) = (end + 2, remaining - 1);
             self.scanned = 0;
         }
         (self.position, self.remaining) = (position, remaining);

@@ -41,24 +41,32 @@ pub fn foresee<'a>(
     let mut last: Option<(&[u8], Place)> = None;
     // Of the last key: what its first command names, and its commands.
     let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
+    let (mut last_name, mut command): (&[u8], Option<&Command>) = (&[], None);
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
-        let Some(key) = argv.get(1) else { continue };
-        if let Some((_, place)) = last.filter(|(last, _)| *last == key) {
-            *slot = Some(place);
-            following.extend(named.map(|_| argv));
+        let (Some(name), Some(key)) = (argv.get(0), argv.get(1)) else {
             continue;
+        };
+        if name != last_name {
+            (last_name, command) = (name, Registry::get().find(name));
         }
-        let command = argv.get(0).and_then(|name| Registry::get().find(name));
         let Some(command) = command.filter(|it| begins_with_key(it)) else {
             if let Some(script) = command.filter(|it| is_script(it) && argv.len() > 3)
                 && let Some(place) = script.keys(argv).next().map(|key| keyspace.place(key))
                 && runs_here(script, place.partition)
             {
                 keys.push((database, place));
-                (last, named) = (None, None);
+                (*slot, last, named) = (Some(place), None, None);
             }
             continue;
         };
+        if let Some((_, place)) = last.filter(|(last, _)| last.last() == key.last() && *last == key)
+        {
+            *slot = Some(place);
+            if named.is_some() {
+                following.push(argv);
+            }
+            continue;
+        }
         let partition = keyspace.partition_of(key);
         if runs_here(command, partition) {
             let token = keyspace.token_of(key);
@@ -67,7 +75,9 @@ pub fn foresee<'a>(
             (*slot, last) = (Some(place), Some((key, place)));
             named = command.spec.cells.first_named();
             following.clear();
-            following.extend(named.map(|_| argv));
+            if named.is_some() {
+                following.push(argv);
+            }
         }
     }
     if let (Some(named), Some((key, _)), Some(at)) = (named, last, keys.last())

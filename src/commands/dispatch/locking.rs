@@ -13,7 +13,7 @@ const BUSY: CommandError = CommandError::text(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
 
-/// Locks what a command needs. `place`: of its first argument, if that is known.
+/// Locks what a command needs. `place`: of its first argument or of a script's first key, if that is known.
 #[inline]
 pub(super) fn lock(
     node: &Node,
@@ -33,7 +33,9 @@ pub(super) fn lock(
         _ => {
             let mut all = command.keys(argv);
             match (all.next(), all.next()) {
-                (Some(key), None) => keys.try_lock_one(key, None),
+                (Some(key), None) => {
+                    keys.try_lock_one(key, place.filter(|_| scripting::is_script(command)))
+                }
                 _ => keys.try_lock_many(command.keys(argv)),
             }
         }

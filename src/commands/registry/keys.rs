@@ -40,11 +40,23 @@ impl<'a> Iterator for Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
+    #[inline]
+    fn range(argv: Argv<'a>, together: (usize, usize, usize)) -> Self {
+        Self {
+            argv,
+            destination: 0,
+            together,
+            stored: 0,
+            words: &[],
+            looked: (0, 0),
+        }
+    }
+
     /// The key at a place of its own, once.
     #[inline]
     fn named(&mut self, place: impl FnOnce(&mut Self) -> &mut usize) -> Option<&'a [u8]> {
         let at = std::mem::take(place(self));
-        self.argv.get(at).filter(|_| at > 0)
+        if at == 0 { None } else { self.argv.get(at) }
     }
 
     fn behind_word(&mut self) -> Option<&'a [u8]> {
@@ -68,6 +80,13 @@ impl Command {
     /// none: it ends in an error, wherever it runs.
     #[inline]
     pub fn keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
+        match self.only_key {
+            Some(at) => Keys::range(argv, (at, at + 1, 1)),
+            None => self.several_keys(argv),
+        }
+    }
+
+    fn several_keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
         let behind = match self.spec.keys {
             // The name, what is before the number, the number, one key.
             KeySpec::Counted { count, .. } => {
@@ -87,14 +106,7 @@ impl Command {
     #[inline]
     fn keys_before<'a>(&self, argv: Argv<'a>, behind: usize) -> Keys<'a> {
         let together = |first: usize, last: usize, step| (first, (last + 1).min(argv.len()), step);
-        let mut keys = Keys {
-            argv,
-            destination: 0,
-            together: together(1, 1, 1),
-            stored: 0,
-            words: &[],
-            looked: (0, 0),
-        };
+        let mut keys = Keys::range(argv, together(1, 1, 1));
         match self.spec.keys {
             KeySpec::Range {
                 first, last, step, ..

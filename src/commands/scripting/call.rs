@@ -22,7 +22,7 @@ use crate::commands::spec::KeySpec;
 use crate::commands::transaction::buffered::{self, Interrupt};
 use crate::commands::{CommandError, Context, sort, transaction};
 use crate::node::clients::script_cache::Name;
-use crate::node::{Locked, Node};
+use crate::node::{Locked, Node, Place};
 use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol};
 use crate::types::Database;
 
@@ -33,6 +33,8 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) watchdog: &'c Watchdog<'c>,
     /// Its declared keys.
     pub(super) named: Argv<'c>,
+    /// The first of them with its location, so that commands on it need not hash it again.
+    pub(super) first_key: Option<(&'c [u8], Place)>,
     /// The database that its client is in.
     pub(super) database: Database,
     /// What it says of itself; `EVAL_RO` only reads.
@@ -239,6 +241,11 @@ impl Calls<'_, '_> {
         let ended = if is_buffered {
             buffered::call(self.context, (command, argv), true).map(|(ended, _)| ended)
         } else {
+            if let Some((first, place)) = self.first_key
+                && let Some(key) = argv.get(1).filter(|key| *key == first)
+            {
+                self.context.keys.remember_place(key, place);
+            }
             Ok(dispatch::run(command, self.context, argv, &mut now))
         };
         if let Ok(Ended::Wait(wait)) = &ended {
@@ -322,7 +329,12 @@ impl Calls<'_, '_> {
     /// releases none, which keeps it atomic.
     fn cover(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let (node, keys) = (self.context.node, &self.context.keys);
-        let is_held = |key| keys.holds(node.keyspace.partition_of(key));
+        let is_held = |key: &[u8]| {
+            keys.holds(match self.first_key {
+                Some((first, place)) if first == key => place.partition,
+                _ => node.keyspace.partition_of(key),
+            })
+        };
         if keys.holds_all()
             || command.spec.keys != KeySpec::All
                 && !sort::names_others(command, argv)

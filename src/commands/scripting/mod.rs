@@ -276,6 +276,10 @@ fn run(
         name,
         watchdog: &watchdog,
         named: argv.from(3).first(keys),
+        first_key: argv
+            .get(3)
+            .filter(|_| keys > 0)
+            .map(|key| (key, context.keys.place(key))),
         database,
         flags,
         cold: None,

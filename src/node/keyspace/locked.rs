@@ -137,8 +137,7 @@ impl<'a> Locked<'a> {
     /// The same where it is known where the key lives.
     #[inline]
     pub fn lock_placed(&mut self, key: &[u8], place: Place) {
-        debug_assert_eq!(place, self.keyspace.place(key), "the place of another key");
-        self.last_place = Some((key.as_ptr(), key.len(), place));
+        self.remember_place(key, place);
         self.guards.clear();
         self.guards
             .push((place.partition, self.keyspace.lock(place.partition)));
@@ -258,6 +257,13 @@ impl<'a> Locked<'a> {
     pub fn forget_places(&mut self) {
         self.last_place = None;
         self.places.clear();
+    }
+
+    /// Supplies the result of the next [`Self::place`] for this slice.
+    #[inline]
+    pub(crate) fn remember_place(&mut self, key: &[u8], place: Place) {
+        debug_assert_eq!(place, self.keyspace.place(key), "the place of another key");
+        self.last_place = Some((key.as_ptr(), key.len(), place));
     }
 
     #[inline]

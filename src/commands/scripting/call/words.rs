@@ -25,7 +25,7 @@ pub(super) fn looked_up(argv: Argv<'_>) -> Result<&'static Command, CommandError
             "ERR Wrong number of args calling Redis command from script",
         ));
     }
-    if command.spec.has(Flag::Noscript) {
+    if command.has(Flag::Noscript) {
         return Err(CommandError::text(
             "ERR This Redis command is not allowed from script",
         ));

@@ -9,8 +9,7 @@ impl Locked<'_> {
     #[inline]
     pub(crate) fn try_lock_one(&mut self, key: &[u8], place: Option<Place>) -> Result<(), Busy> {
         let place = place.unwrap_or_else(|| self.keyspace.place(key));
-        debug_assert_eq!(place, self.keyspace.place(key), "the place of another key");
-        self.last_place = Some((key.as_ptr(), key.len(), place));
+        self.remember_place(key, place);
         self.guards.clear();
         let guard = self.keyspace.lock_unless_busy(place.partition)?;
         self.guards.push((place.partition, guard));
