@@ -156,12 +156,12 @@ impl MemberEntry {
         bytes.into()
     }
 
-    /// Where Redis clients reach the node with TLS; empty: nowhere.
+    /// The address of the node's TLS client port, or empty if it has none.
     pub(crate) fn tls_address(&self) -> String {
         self.announced_text(0)
     }
 
-    /// Where cluster clients reach the node; empty: nowhere.
+    /// The address of the node's cluster port, or empty if it has none.
     pub(crate) fn cluster_address(&self) -> String {
         self.announced_text(1)
     }

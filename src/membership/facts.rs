@@ -1,13 +1,12 @@
-//! What else the cluster agrees upon: named registers ("facts": settings of the cluster, policies) and
-//! layouts.
+//! The gossiped state other than members: *facts* (cluster settings and policies) and layouts.
 //!
-//! A fact is the last that was said, by (hlc, node). To delete one is to say nothing: a fact with an
-//! empty value, which stays, else an old copy would bring it back.
+//! A fact is a named last-writer-wins register, ordered by (hlc, node). A deleted fact stays with
+//! an empty value, so that an old copy cannot restore it.
 //!
-//! A layout is never merged with another. The greater number wins; of two with one number the one with
-//! the smaller hash, on every node, and the loser is reported so that its changes are staged again
-//! (when two are committed under one number). The last few numbers are kept, because two layouts are live
-//! during a change, and three for a member that has not heard of the end of the one before.
+//! Layouts are never combined. The greater number wins. Of two with the same number, every node
+//! keeps the one with the smaller hash, and the loser is reported so that its changes can be staged
+//! again. The last few layouts are kept: two are live during a change, and three on a member that
+//! has not seen the previous change end.
 
 use std::collections::BTreeMap;
 
@@ -19,34 +18,37 @@ use super::state::Outcome;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, NodeId};
 
-/// Policies that a cluster can ever have, those that were deleted included. Whoever says one more is told so there.
+/// The lifetime limit on a cluster's policies, including deleted ones. The command that would
+/// exceed it fails.
 pub const MAX_POLICIES: usize = Namespace::Policies.spec().limit;
 
-/// What is said of one member: its progress, that it is drained, read-only or impaired, and three staged changes.
+/// The facts per member: its progress, whether it is drained, read-only or impaired, and three
+/// staged changes.
 const MEMBER_FACTS: usize = 7;
 
-/// Facts of a cluster, deleted ones included: room for all that may be said. A node whose progress others did not take in
-/// would be waited for without end.
+/// The maximum number of facts, including deleted ones. It must cover every kind: if peers dropped
+/// a node's progress fact, a layout change would wait for it forever.
 pub const MAX_FACTS: usize = Namespace::room(&Namespace::ALL) + MEMBER_FACTS * MAX_MEMBERS;
 
-/// Bytes of a fact's name: `policy/` and a prefix that somebody types.
+/// The maximum length of a fact's name, such as `policy/` followed by a key prefix.
 pub const MAX_NAME_BYTES: usize = 1024;
 
-/// Bytes of a fact's value: settings are short; a hundred times what any needs.
+/// The maximum length of a fact's value, about a hundred times what a setting needs.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024;
 
 /// Bytes of an encoded layout: 4,096 partitions, a few owners each, at ten bytes an owner.
 pub const MAX_LAYOUT_BYTES: usize = 256 * 1024;
 
-/// Layouts that are kept: the two of a change, and the one before, which a member that lags still counts with.
+/// The number of layouts kept: the two of a change, and the previous one, which a lagging member
+/// may still use.
 pub const LAYOUTS_KEPT: usize = 3;
 
 /// A named register's content.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fact {
-    /// When it was said, and by whom. The greater wins.
+    /// The time and node of the write. The greater stamp wins.
     pub stamp: (Hlc, NodeId),
-    /// What was said; empty when it was deleted.
+    /// The value, or empty if the fact was deleted.
     pub value: Bytes,
 }
 
@@ -57,13 +59,13 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The value of a fact; `None` if it was never said, or deleted.
+    /// The value of a fact, or `None` if it is unset or deleted.
     pub fn get(&self, name: &[u8]) -> Option<&Bytes> {
         let value = &self.entries.get(name)?.value;
         (!value.is_empty()).then_some(value)
     }
 
-    /// The register as it is, also a deleted one.
+    /// A fact with its stamp, even if it is deleted.
     pub fn register(&self, name: &[u8]) -> Option<&Fact> {
         self.entries.get(name)
     }
@@ -85,8 +87,8 @@ impl Facts {
         self.entries.iter()
     }
 
-    /// Joins one register in: the greater stamp wins. (Should one stamp carry two values, the greater
-    /// value: a join must not depend on the order.)
+    /// Merges one fact. The greater stamp wins. With equal stamps the greater value wins, so that
+    /// the result does not depend on the order.
     pub fn merge_fact(&mut self, name: Bytes, fact: Fact) -> Outcome {
         if let Some(known) = self.entries.get_mut(&name) {
             if fact <= *known {
@@ -106,7 +108,7 @@ impl Facts {
 /// A layout as gossip sees it: a number, a hash of its content, and bytes that `ring` understands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Counts layouts of the cluster.
+    /// The layout's sequence number in the cluster.
     pub number: u64,
     /// A hash of the content, the same on every node.
     pub hash: [u8; 16],
@@ -114,7 +116,7 @@ pub struct Layout {
     pub bytes: Bytes,
 }
 
-/// The newest layouts, one to a number.
+/// The newest layouts, one per number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layouts {
     by_number: BTreeMap<u64, Layout>,
@@ -136,11 +138,12 @@ impl Layouts {
         self.by_number.values()
     }
 
-    /// Joins one layout in; `Disputed` when another layout has its number.
+    /// Merges one layout. Returns `Disputed` if a different layout has the same number.
     pub fn merge_layout(&mut self, layout: Layout) -> Outcome {
         let number = layout.number;
         if let Some(known) = self.by_number.get_mut(&number) {
-            // The bytes follow from the hash; they are compared only so that the join is one anyway.
+            // Equal hashes should mean equal bytes. Comparing both keeps the merge commutative
+            // regardless.
             let (kept, lost, changed) =
                 match (layout.hash, &layout.bytes).cmp(&(known.hash, &known.bytes)) {
                     std::cmp::Ordering::Equal => return Outcome::Unchanged,
@@ -163,7 +166,7 @@ impl Layouts {
         Outcome::Changed
     }
 
-    /// Lets the oldest layout go while there are more than are kept.
+    /// Removes the oldest layout if there are too many, and returns its number.
     pub(super) fn trim(&mut self) -> Option<u64> {
         if self.by_number.len() <= LAYOUTS_KEPT {
             return None;

@@ -1,20 +1,22 @@
-//! Membership: who belongs to the cluster, spread by gossip, and who seems to be down, judged alone.
+//! Membership: the gossiped list of members, and each node's local failure detector.
 //!
 //! ```text
 //!   bootstrap   nodes with the same arguments elect the founder
-//!   lifecycle   found, wait, join, serve; who commits the joins
+//!   lifecycle   creates or joins a cluster, and chooses the member that commits joins
 //!      │ admits
 //!   gossip      one random peer a second: summary → digest → delta → items
-//!      │ merges              message   what travels
-//!   state       members + facts + layouts: a join-semilattice, key by key
-//!                            persist   what is durable before it is used
-//!   detector    up, suspect, down: this node's own opinion; steers routing, never membership
+//!      │ merges              message   the wire format
+//!   state       members + facts (cluster settings) + layouts: a join-semilattice, key by key
+//!                            persist   the disk format; state is saved before it is used
+//!   detector    up, suspect, down: a local verdict that affects routing, never membership
 //! ```
 //!
-//! Three machines that know nothing of each other: the node's shell carries effects of one to inputs of
-//! another. What is always true: state only ever grows in its semilattice, so every order of every
-//! message, lost, late or twice, ends in the same state (paper, section 4.8). An outage changes no
-//! membership: no input of the detector reaches the state.
+//! Gossip, lifecycle and detector are independent state machines. The control task passes the
+//! effects of one to another as inputs.
+//!
+//! The state only grows in its semilattice, so nodes converge even if messages are lost, delayed,
+//! reordered or repeated (the Dynamo paper, section 4.8). The detector never changes the state, so
+//! an outage does not change membership.
 
 pub(crate) mod bootstrap;
 mod capability;
