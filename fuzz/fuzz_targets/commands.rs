@@ -7,7 +7,7 @@
 //! then with one too many, one too few, or one of another kind. A string that was answered may come
 //! back as an argument: so contexts and DUMP's payloads find their way into PUTCTX and RESTORE.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,6 @@ use dynamo::node::{Locked, Node, Stage};
 use dynamo::resp::{Argv, Limits, Progress, Request, RequestReader};
 use dynamo::session::{ClientHandle, ReplyMode, Session};
 use dynamo::types::Database;
-use libfuzzer_sys::fuzz_target;
 
 const COMMANDS_MAX: usize = 200;
 
@@ -286,7 +285,7 @@ impl Bench {
                 bytes += space
                     .collections
                     .iter()
-                    .map(|collection| collection.bytes())
+                    .map(dynamo::record::Collection::bytes)
                     .sum::<usize>();
                 keys[usize::from(database.0)] += space.keys;
             }
@@ -328,7 +327,7 @@ fn plain(choices: &mut Choices<'_>, last_bulk: &[u8]) -> Vec<u8> {
 /// Arguments as the command's documentation has them.
 fn documented(args: &[Arg], choices: &mut Choices<'_>, last: &[u8], out: &mut Vec<Vec<u8>>) {
     for arg in args {
-        if arg.optional && choices.next() % 3 == 0 {
+        if arg.optional && choices.next().is_multiple_of(3) {
             continue;
         }
         let times = if arg.multiple {
@@ -399,7 +398,10 @@ fn send(bench: &mut Bench, client: usize, stream: &[u8]) {
     }
 }
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(input: &[u8]) {
     let Some((&choice, rest)) = input.split_first() else {
         return;
     };
@@ -424,4 +426,4 @@ fuzz_target!(|input: &[u8]| {
         }
     }
     bench.check_sums();
-});
+}

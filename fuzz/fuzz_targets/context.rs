@@ -4,7 +4,7 @@
 //! A first byte below 128: the rest is a token as it came. From 128 on: the rest is the body of a
 //! token that an insider signs, so that the parser behind the tag is reached too.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::hash::Hasher as _;
 
@@ -12,7 +12,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dynamo::types::{ActorIndex, Database};
 use dynamo::version::{ActorTable, ContextKey, decode_context, encode_context};
-use libfuzzer_sys::fuzz_target;
 use siphasher::sip::SipHasher24;
 
 const SECRET: [u8; 16] = [7; 16];
@@ -24,7 +23,10 @@ fn tag(domain: &[u8], body: &[u8]) -> [u8; 8] {
     hasher.finish().to_le_bytes()
 }
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(input: &[u8]) {
     let Some((&choice, rest)) = input.split_first() else {
         return;
     };
@@ -47,4 +49,4 @@ fuzz_target!(|input: &[u8]| {
             assert_eq!(again.as_bytes(), token);
         }
     }
-});
+}

@@ -4,7 +4,7 @@
 //! The first byte chooses what the rest of the input is: a whole segment; what follows a good header;
 //! or a payload inside a good group, which no checksum guards.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use dynamo::store::disk::Disk;
 use dynamo::store::disk::simulated::SimDisk;
@@ -12,12 +12,11 @@ use dynamo::store::log::{
     Entries, Log, LogConfig, LogError, Reason, replay, report, segment_name, set_aside,
 };
 use dynamo::types::WallMs;
-use libfuzzer_sys::fuzz_target;
 
 /// A log whose only segment is what the input says.
 fn disk_of(choice: u8, bytes: &[u8], config: LogConfig) -> SimDisk {
     let disk = SimDisk::new();
-    if choice % 3 == 0 {
+    if choice.is_multiple_of(3) {
         disk.put(&segment_name(1), bytes);
         return disk;
     }
@@ -32,7 +31,10 @@ fn disk_of(choice: u8, bytes: &[u8], config: LogConfig) -> SimDisk {
     disk
 }
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(input: &[u8]) {
     let Some((&choice, bytes)) = input.split_first() else {
         return;
     };
@@ -68,4 +70,4 @@ fuzz_target!(|input: &[u8]| {
     if recovery.last_sequence < u64::MAX - 1 {
         log.append_group(WallMs(2), 0, &[]).expect("and goes on");
     }
-});
+}

@@ -4,7 +4,7 @@
 //!
 //! The first byte chooses what the rest of the input is.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use dynamo::peer::{
     Acceptor, Class, Dialer, FRAME_BYTES_MAX, FrameKind, FrameReader, HEADER_BYTES, HELLO_BYTES,
@@ -12,7 +12,6 @@ use dynamo::peer::{
 };
 use dynamo::types::{Actor, ClusterId, Hlc, NodeId};
 use hmac::{Hmac, KeyInit, Mac};
-use libfuzzer_sys::fuzz_target;
 use sha2::Sha256;
 
 const SECRET: &[u8] = b"correct horse";
@@ -35,7 +34,10 @@ fn nonce(byte: u8) -> Nonce {
     }
 }
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(input: &[u8]) {
     let Some((&choice, bytes)) = input.split_first() else {
         return;
     };
@@ -61,7 +63,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
     }
-});
+}
 
 /// Frames in pieces, as a connection brings them; and one whose checksum is made right.
 fn frames(bytes: &[u8]) {

@@ -1,14 +1,16 @@
 //! The record decoder before a damaged disk or a broken peer: no bytes may make it panic, what it
 //! accepts has one spelling, and what it accepts merges with itself to itself.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use dynamo::record::codec::{Peek, decode, encode, encode_simple, peek};
 use dynamo::record::merge;
 use dynamo::version::Floor;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(bytes: &[u8]) {
     let peeked = peek(bytes);
     let Ok(record) = decode(bytes) else {
         assert!(!matches!(peeked, Ok(Peek::Simple(_))));
@@ -24,4 +26,4 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let merged = merge(record.clone(), Floor::NONE, record.clone(), Floor::NONE);
     assert_eq!(merged, record);
-});
+}

@@ -4,12 +4,11 @@
 //! The first byte of an input chooses the limits, the second the length of the pieces; the rest is
 //! what the client sends.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use dynamo::resp::{
     Limits, OwnedArgv, Progress, ProtocolError, Request, RequestReader, looks_like_http,
 };
-use libfuzzer_sys::fuzz_target;
 
 type Outcome = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
@@ -44,7 +43,10 @@ fn read(stream: &[u8], piece: usize, limits: &Limits) -> Outcome {
     }
 }
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(input: &[u8]) {
     let [choice, piece, stream @ ..] = input else {
         return;
     };
@@ -56,4 +58,4 @@ fuzz_target!(|input: &[u8]| {
     let whole = read(stream, stream.len().max(1), &limits);
     let pieces = read(stream, usize::from(*piece).max(1), &limits);
     assert_eq!(whole, pieces);
-});
+}

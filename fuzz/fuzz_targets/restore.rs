@@ -4,12 +4,11 @@
 //! The input is a payload without its footer, so that the fuzzer need not find a checksum; it is
 //! also tried as it is, with Valkey's version, and as the records of an RDB file.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::io::Read as _;
 
 use dynamo::rdb::{self, Restored, crc64, restore};
-use libfuzzer_sys::fuzz_target;
 
 fn dump(value: &Restored) -> Vec<u8> {
     match value {
@@ -31,7 +30,10 @@ fn seal(body: &[u8], version: u16) -> Vec<u8> {
     payload
 }
 
-fuzz_target!(|body: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| check(input));
+
+pub(crate) fn check(body: &[u8]) {
     let _ = restore(body);
     let _ = restore(&seal(body, 80));
     for header in [b"REDIS0014", b"VALKEY080"] {
@@ -46,4 +48,4 @@ fuzz_target!(|body: &[u8]| {
             _ => assert_eq!(value, again),
         }
     }
-});
+}
