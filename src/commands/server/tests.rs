@@ -240,27 +240,30 @@ fn more_clients_get_more_descriptors_or_are_refused() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     let most = maximum.unwrap_or(u64::MAX);
-    if most < 7_000 {
-        return; // This system has none to give.
-    }
+    // The node keeps 1,000 descriptors for itself.
+    let needed = most.min(7_000);
+    let clients = needed - 1_000;
     let few = Rlimit {
-        current: Some(5_000),
+        current: Some(needed - 1),
         maximum,
     };
     setrlimit(Resource::Nofile, few).expect("a limit may be lowered");
     let mut bench = Bench::new();
-    assert_eq!(bench.run("CONFIG SET maxclients 6000"), "+OK");
+    assert_eq!(
+        bench.run(&format!("CONFIG SET maxclients {clients}")),
+        "+OK"
+    );
     let now = getrlimit(Resource::Nofile).current;
-    assert!(now.is_none_or(|now| now >= 7_000), "{now:?}");
+    assert!(now.is_none_or(|now| now >= needed), "{now:?}");
     if most < 1_001_000 {
         let refused = format!(
             "-ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is not able \
              to handle the specified number of clients, try with {}",
-            most - 1_000
+            (most - 1_000).max(most / 2)
         );
         bench.check(&[
             ("CONFIG SET maxclients 1000000", &refused),
-            ("CONFIG GET maxclients", "[maxclients, 6000]"),
+            ("CONFIG GET maxclients", &format!("[maxclients, {clients}]")),
         ]);
     }
 }
