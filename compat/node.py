@@ -16,9 +16,10 @@ from pathlib import Path
 
 START_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 20
-PORT_RANGE = (10_000, 20_000)
+PORT_RANGE = (10_000, 12_000)
 COMPANION_PORTS = (0, 2_000, 10_000)
 LOG_TAIL_LINES = 60
+RESERVED = []
 
 
 class NodeFailed(Exception):
@@ -28,10 +29,24 @@ class NodeFailed(Exception):
 def free_port(count=1):
     """A port for a node; for several, the first of as many in a row."""
     for _ in range(200):
-        port = random.randint(*PORT_RANGE)
+        port = random.randint(PORT_RANGE[0], PORT_RANGE[1] - count)
+        if not all(reserve(port + n) for n in range(count)):
+            continue
         if all(is_free(port + n + offset) for n in range(count) for offset in COMPANION_PORTS):
             return port
     raise NodeFailed("no free port found")
+
+
+def reserve(port):
+    """Keeps other tests off a TCP port until this process ends. See tests/system/common/ports.rs."""
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        reservation.bind(("127.0.0.1", port))
+    except OSError:
+        reservation.close()
+        return False
+    RESERVED.append(reservation)
+    return True
 
 
 def is_free(port):

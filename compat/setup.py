@@ -24,6 +24,8 @@ DEFAULT_DIR = HERE.parent / "target" / "compat"
 
 # Debian replaces a package's revision with each security fix, so the upstream version is the pin.
 REDIS_VERSION = "7.0.15"
+REDIS_SERIES = "7.0"
+CONDA_REDIS = "redis-server=7.0.12"
 DEBIAN_PACKAGES = ["redis-server", "redis-tools"]
 # Which package holds a shared library that the unpacked programs may miss.
 LIBRARY_PACKAGES = {
@@ -180,12 +182,19 @@ def missing_libraries(into):
     return missing
 
 
+def make_redis(root: Path) -> None:
+    """Takes Redis from the first source that has the version which the suites compare with."""
+    reasons = []
+    for source in (make_debian, use_installed_programs, make_conda_redis):
+        try:
+            return source(root)
+        except Unavailable as reason:
+            reasons.append(str(reason))
+    raise Unavailable("; ".join(reasons))
+
+
 def make_debian(root):
-    try:
-        apt = Apt(root)
-    except Unavailable as reason:
-        use_installed_programs(root, reason)
-        return
+    apt = Apt(root)
     into = root / "debian"
     shutil.rmtree(into, ignore_errors=True)
     into.mkdir()
@@ -235,11 +244,12 @@ def make_sidekiq(root):
         raise Unavailable(f"expected Sidekiq {SIDEKIQ_VERSION}, got `{found}`")
 
 
-def use_installed_programs(root, reason):
+def use_installed_programs(root):
     installed = {program: shutil.which(program) for program in PROGRAMS}
     if not all(installed.values()):
-        raise Unavailable(f"{reason}; nor are {', '.join(PROGRAMS)} installed") from reason
-    say(f"{reason}; using this machine's own {', '.join(PROGRAMS)}, whatever their version")
+        raise Unavailable(f"{', '.join(PROGRAMS)} are not all on PATH")
+    if f"v={REDIS_SERIES}." not in run([installed["redis-server"], "--version"]):
+        raise Unavailable(f"the redis-server on PATH is not version {REDIS_SERIES}")
     for program, path in installed.items():
         wrap(root, program, path)
 
@@ -293,6 +303,12 @@ def conda_install(root: Path, name: str, packages: list[str]) -> Path:
     return prefix
 
 
+def make_conda_redis(root: Path) -> None:
+    programs = conda_install(root, "redis-7", [CONDA_REDIS]) / "bin"
+    for program in PROGRAMS:
+        wrap(root, program, programs / program)
+
+
 def make_current_servers(root: Path) -> None:
     # Both packages have a program named redis-server, so each gets its own prefix.
     redis = conda_install(root, "redis", [CURRENT_REDIS]) / "bin"
@@ -339,7 +355,7 @@ def parts(root):
     # The pinned Sidekiq and Ruby are those of Debian 12.
     is_bookworm = Path("/etc/debian_version").is_file() and text("/etc/debian_version").startswith("12.")
     return [
-        Part(root, "debian", debian, make_debian),
+        Part(root, "debian", debian, make_redis),
         Part(root, "python", clients, make_clients),
         Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
         Part(root, "current", [CURRENT_REDIS, CURRENT_VALKEY, str(root)], make_current_servers, optional=True),

@@ -1,27 +1,17 @@
 """Starting and stopping the servers under comparison."""
 
 import os
-import random
 import shutil
-import socket
 import subprocess
+import sys
 import tempfile
 import time
 
 from resp import Connection
 
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-def free_port():
-    """A port below the ephemeral range, with room for the peer port 10000 above it."""
-    while True:
-        port = random.randrange(11000, 22000)
-        with socket.socket() as client, socket.socket() as peer:
-            try:
-                client.bind(("127.0.0.1", port))
-                peer.bind(("127.0.0.1", port + 10000))
-                return port
-            except OSError:
-                continue
+from node import free_port  # noqa: E402
 
 
 class Server:

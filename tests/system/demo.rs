@@ -1,9 +1,10 @@
 //! Runs the `dynamo demo` sessions of `docs/getting-started.md` and `examples/demo.md`, and checks their claims.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+
+use crate::common::needs::require;
+use crate::common::ports::free_ports;
 
 /// The story in the block that begins so: what is typed at the prompt.
 fn story(begins: &str) -> String {
@@ -22,19 +23,6 @@ fn story(begins: &str) -> String {
         .collect();
     assert!(typed.len() > 5, "{block}");
     typed.join("\n")
-}
-
-/// A port with so many free ones behind it, and free peer ports 10000 above; no two tests get the same.
-fn free_ports(count: u16) -> u16 {
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let from = (std::process::id() % 100) as u16;
-    loop {
-        let first = 19_000 + (from + TAKEN.fetch_add(1, Ordering::Relaxed)) % 100 * 10;
-        if (0..count).all(|node| is_free(first + node) && is_free(first + node + 10_000)) {
-            return first;
-        }
-    }
 }
 
 /// What the demo says to a script. Panics unless it ends well.
@@ -251,6 +239,7 @@ for ending, code in [(b"\x04", 0), (b"\x03", 130), (None, 130)]:
 
 #[test]
 fn the_prompt_edits_recalls_and_restores_the_terminal() {
+    require!(Program("python3"));
     let done = Command::new("python3")
         .args(["-c", ON_A_TERMINAL, env!("CARGO_BIN_EXE_dynamo")])
         .args(["demo", "--nodes", "1", "--memory"])

@@ -1,8 +1,7 @@
 //! `--bootstrap-expect`: nodes with the same arguments form one cluster.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use dynamo::node::Identity;
@@ -20,30 +19,14 @@ fn until(what: &str, servers: &[&Server], holds: impl Fn(&Server) -> bool) {
     }
 }
 
-/// Ports from 2100, which no other test takes while a node is down. Peer ports are 1000 higher, and HTTP ports 2000.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = (std::process::id() % 80) as u16 * 10;
-    let next = || 2_100 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 800;
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let fits = |port: &u16| (0..3).all(|n| is_free(port + n * 1_000));
-    std::iter::repeat_with(next).find(fits).unwrap()
-}
-
 /// Nodes without names, of which the first three are the seeds of all.
 fn launches(directory: &Path, count: usize) -> Vec<Launch> {
-    let launch = |n: usize| {
-        let mut launch = Launch::fjall(&directory.join(n.to_string()), "everysec");
-        launch.port = free_port();
-        launch
-    };
+    let launch = |n: usize| Launch::fjall(&directory.join(n.to_string()), "everysec");
     let launches: Vec<Launch> = (0..count).map(launch).collect();
-    let seed = |launch: &Launch| format!("127.0.0.1:{}", launch.port + 1_000);
+    let seed = |launch: &Launch| format!("127.0.0.1:{}", launch.port + 10_000);
     let seeds: Vec<String> = launches[..3].iter().map(seed).collect();
     let complete = |launch: Launch| {
-        let peer_port = format!("peer.port={}", launch.port + 1_000);
         launch
-            .set(&peer_port)
             .set("http.enabled=true")
             .set("node.workers=1")
             .set("cluster.partitions=64")

@@ -3,17 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::hosts::Hosts;
-use crate::common::server::{Launch, Server};
+use crate::common::server::{Launch, Server, free_port};
 use crate::common::wire::{Reply, Wire, encode};
 
 /// How long a cluster may take to do what it does by itself; a busy machine takes its time.
@@ -39,25 +36,10 @@ pub(crate) struct Cluster {
     nodes: Vec<One>,
     directory: PathBuf,
     hosts: Option<Hosts>,
-    /// One cluster at a time has the machine: what is measured is not the neighbour.
-    _turn: MutexGuard<'static, ()>,
     pub(crate) engine: Engine,
     /// What nodes are told that start from now on.
     settings: Vec<String>,
     cuts: BTreeSet<(usize, usize)>,
-}
-
-/// Client ports from 17000, peer ports 1500 above; each test process begins elsewhere.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let from = (std::process::id() % 1_400) as u16;
-    loop {
-        let port = 17_000 + (from + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_500;
-        let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if is_free(port) && is_free(port + 1_500) {
-            return port;
-        }
-    }
 }
 
 /// How a node is started, but for its seeds.
@@ -71,7 +53,6 @@ fn launch_of(directory: &Path, engine: Engine, (n, port): (usize, u16), workers:
     launch
         .set(&format!("node.name=n{}", n + 1))
         .set(&format!("node.workers={workers}"))
-        .set(&format!("peer.port={}", port + 1_500))
         .flag("--allow-faults")
 }
 
@@ -108,9 +89,6 @@ impl Cluster {
         hosts: Option<Hosts>,
         settings: &[&str],
     ) -> Self {
-        static TURN: Mutex<()> = Mutex::new(());
-        // Another test's failure is none of ours.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let host = |n: usize| {
             let hosts = hosts.as_ref();
             hosts.map_or_else(|| "127.0.0.1".to_owned(), |hosts| hosts.address(n))
@@ -124,7 +102,7 @@ impl Cluster {
             let seeds = (0..count).filter(|seed| seeded && *seed != n);
             let launch = settings.iter().fold(launch, |launch, one| launch.set(one));
             let launch = seeds.fold(launch, |launch, seed| {
-                let address = format!("{}:{}", host(seed), ports[seed] + 1_500);
+                let address = format!("{}:{}", host(seed), ports[seed] + 10_000);
                 launch.flag("--seed").flag(address)
             });
             let mut launch = if n == 0 {
@@ -164,7 +142,6 @@ impl Cluster {
             nodes,
             directory: directory.to_owned(),
             hosts,
-            _turn: turn,
             engine,
             settings: Vec::new(),
             cuts: BTreeSet::new(),
@@ -179,7 +156,7 @@ impl Cluster {
         let launch = launch_of(&self.directory, self.engine, (n, port), 2);
         let settings = self.settings.iter();
         let launch = settings.fold(launch, |launch, setting| launch.set(setting));
-        let seeds = self.nodes.iter().map(|one| one.launch.port + 1_500);
+        let seeds = self.nodes.iter().map(|one| one.launch.port + 10_000);
         let launch = seeds.fold(launch, |launch, port| {
             launch.flag("--seed").flag(format!("127.0.0.1:{port}"))
         });
@@ -206,7 +183,7 @@ impl Cluster {
 
     /// From its next start every node has another peer port: none is where the others remember it.
     pub(crate) fn move_peers(&mut self) {
-        let ports: Vec<u16> = (0..self.len()).map(|_| free_port() + 1_500).collect();
+        let ports: Vec<u16> = (0..self.len()).map(|_| free_port() + 10_000).collect();
         let seeds = ports.iter().map(|port| format!("127.0.0.1:{port}"));
         let seeds = seeds.collect::<Vec<_>>().join(",");
         for (n, port) in ports.iter().enumerate() {

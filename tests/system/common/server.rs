@@ -2,14 +2,14 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+pub(crate) use super::ports::free_port;
 use super::wire::{Reply, Wire};
 
 /// How long a start may take; generous, since a debug build replays a log on a busy machine.
@@ -260,20 +260,6 @@ pub(crate) fn binary() -> PathBuf {
         || PathBuf::from(env!("CARGO_BIN_EXE_dynamo")),
         PathBuf::from,
     )
-}
-
-/// A port below the ephemeral range whose http port, 2000 above, and peer port, 10000 above, are
-/// free too.
-pub(crate) fn free_port() -> u16 {
-    loop {
-        let port = 11_000 + (RandomState::new().hash_one(()) % 11_000) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok()
-            && TcpListener::bind(("127.0.0.1", port + 2_000)).is_ok()
-            && TcpListener::bind(("127.0.0.1", port + 10_000)).is_ok()
-        {
-            return port;
-        }
-    }
 }
 
 /// Status and body of a page.

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, FromRedisValue, RedisResult};
 
-use super::{root, run, set_up};
+use super::{root, run};
+use crate::common::needs::require;
 use crate::common::server::{Launch, Server, binary};
 
 const LIBRARY: &str = include_str!("../../../examples/cart.lua");
@@ -112,7 +113,7 @@ fn three_nodes(directory: &Path) -> [Server; 3] {
 
 #[test]
 fn a_removed_item_stays_removed_in_python_node_and_rust() {
-    set_up();
+    require!(Part("python"), Part("node"));
     let directory = tempfile::tempdir().unwrap();
     let nodes = three_nodes(directory.path());
     let [alone, second, third] = &nodes;

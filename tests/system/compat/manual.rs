@@ -23,7 +23,9 @@ use std::time::{Duration, Instant};
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::{consecutive_ports, root, run, set_up};
+use super::{root, run};
+use crate::common::needs::require;
+use crate::common::ports::free_ports;
 use crate::common::server::{Launch, binary, free_port};
 
 const REDIS_PROMPT: &str = "127.0.0.1:6379> ";
@@ -212,7 +214,7 @@ fn run_in_shell(script: &str) -> Result<String, String> {
 
 #[test]
 fn shell_blocks_work_when_pasted() {
-    set_up();
+    require!(Program("bash"), Program("openssl"), Part("debian"));
     let mut outputs = BTreeMap::new();
     for page in pages() {
         let script = blocks(&page, "sh", "").concat();
@@ -242,7 +244,7 @@ fn shell_blocks_work_when_pasted() {
 fn redis_cli_sessions_give_the_replies_shown() {
     // redis-cli handles `clear` itself, so its output marks the end of a reply without a request to the node.
     const CLEARED: &[u8] = b"\x1b[H\x1b[2J";
-    set_up();
+    require!(Part("debian"));
     let mut commands = 0;
     for page in pages() {
         let (data, mut server) = (tempfile::tempdir().unwrap(), None);
@@ -291,7 +293,7 @@ fn demo_sessions_give_the_replies_shown() {
         }
         let script: Vec<_> = expected.iter().map(|(command, _)| *command).collect();
         let output = run(Command::new(binary())
-            .args(["demo", "--port", &consecutive_ports(5).to_string()])
+            .args(["demo", "--port", &free_ports(5).to_string()])
             .args(["--exec", &script.join("\n")]));
         let replies = exchanges(&output, DEMO_PROMPT);
         assert_eq!(replies.len(), expected.len(), "{page}");
@@ -353,7 +355,7 @@ fn the_info_page_has_every_field_of_the_dynamo_section() {
 
 #[test]
 fn wrong_examples_are_caught() {
-    set_up();
+    require!(Program("bash"), Part("debian"));
     assert!(run_in_shell("redis-cli INCRBY a many\necho done\n").is_err());
     assert!(run_in_shell("redis-cli -p 7001 SET k v\necho done\n").is_err());
     let matches =

@@ -1,18 +1,19 @@
 //! Runs `compat/`: redis-cli, redis-benchmark, redis-py, ioredis, node-redis, valkey-glide and
 //! applications on them, all unmodified, against the binary that cargo just built; and random commands
-//! against a real redis-server. The first run installs them into `target/compat`.
+//! against a real redis-server. Each test installs what it needs into `target/compat`.
 
 mod carts;
 mod console;
 mod manual;
 mod tls;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::common::needs::{Need, require};
+use crate::common::ports::free_ports;
 use crate::common::report::skip;
-use crate::common::server::{Launch, free_port};
+use crate::common::server::Launch;
 
 /// Enough for every command of the generator many times over, and over in a minute.
 const COMMANDS: &str = "30000";
@@ -28,7 +29,8 @@ const CLUSTER_COMMANDS: &str = "8000";
 
 #[test]
 fn real_clients_and_applications_pass() {
-    set_up();
+    require!(Part("debian"), Part("python"), Part("node"));
+    try_to_install(&["glide"]);
     run_suites("run.py", "");
 }
 
@@ -36,7 +38,7 @@ fn real_clients_and_applications_pass() {
 /// is compared. A difference is printed with the commands that show it.
 #[test]
 fn random_commands_are_answered_as_redis_answers_them() {
-    set_up();
+    require!(Part("debian"));
     let fresh = std::env::var("DIFFERENTIAL_SEED");
     let mut draws = vec![vec!["--commands", COMMANDS, "--seed", SEED]];
     if let Ok(seed) = &fresh {
@@ -62,7 +64,7 @@ fn random_commands_are_answered_as_redis_answers_them() {
 /// multi-key commands, transactions and scripts on keys without hash tags.
 #[test]
 fn three_nodes_answer_random_commands_as_redis_does() {
-    set_up();
+    require!(Part("debian"));
     // WAIT counts replicas, and the Redis of the comparison has none.
     for draw in ["--without=WAIT", "--transactions"] {
         run(Command::new("python3")
@@ -76,12 +78,18 @@ fn three_nodes_answer_random_commands_as_redis_does() {
     }
 }
 
-/// Job queues and concurrent transactions on three nodes, and the checked histories and faults on five too.
+/// Job queues and concurrent transactions on three nodes.
 /// `compat/run_cluster.py` runs every suite on one, three and five nodes, which takes too long for CI.
 #[test]
 fn applications_and_transactions_are_correct_on_clusters() {
-    set_up();
+    require!(Part("debian"), Part("python"), Part("node"));
+    try_to_install(&["current", "glide", "sidekiq"]);
     run_suites("run_cluster.py", "--nodes 3");
+}
+
+#[test]
+fn transactions_are_correct_on_five_nodes() {
+    require!(Part("python"));
     run_suites(
         "run_cluster.py",
         "--nodes 5 --suite serializability --suite transaction_faults",
@@ -91,12 +99,12 @@ fn applications_and_transactions_are_correct_on_clusters() {
 /// The programs of `examples/` print what their page says.
 #[test]
 fn examples_print_what_their_page_says() {
-    set_up();
+    require!(Part("python"));
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::memory(directory.path()).start();
     let port = server.port.to_string();
     let binary = crate::common::server::binary();
-    let own = consecutive_ports(5).to_string();
+    let own = free_ports(5).to_string();
     let page = std::fs::read_to_string(root().join("examples/README.md")).unwrap();
     for (program, arguments) in [
         ("leaderboard", vec![port.as_str()]),
@@ -119,7 +127,7 @@ fn examples_print_what_their_page_says() {
 /// Several connections that wait for one another's elements, and read what Redis would let them read.
 #[test]
 fn those_who_wait_are_served_as_redis_serves_them() {
-    set_up();
+    require!(Part("debian"));
     for engine in ["memory", "fjall"] {
         run(Command::new("python3")
             .arg(compat().join("differential").join("waiting.py"))
@@ -153,7 +161,8 @@ fn client_side_caching_is_that_of_redis() {
 /// three.
 #[test]
 fn caching_clients_and_valkey_benchmark_work_on_one_node() {
-    set_up();
+    require!(Part("python"));
+    try_to_install(&["current"]);
     let suites = "--nodes 1 --suite redis_py_caching --suite valkey_benchmark";
     run_suites("run_cluster.py", suites);
 }
@@ -195,14 +204,15 @@ fn keys_move_between_servers_and_databases_as_in_redis() {
 /// The package, the compose file, the chart, the dashboard and the alerts of `deploy/`.
 #[test]
 fn deployment_files_work() {
-    set_up();
+    require!(Part("deploy"));
     run_suites("deploy/run.py", "");
 }
 
 /// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
 #[test]
 fn data_moves_in_and_out_unchanged() {
-    set_up();
+    require!(Part("debian"));
+    try_to_install(&["current"]);
     let printed = run(Command::new("python3")
         .arg(compat().join("differential/migration.py"))
         .arg("--programs")
@@ -219,11 +229,13 @@ fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
 
 /// `flags` has the further arguments of the runs on one node and on three.
 fn compare_with(server: &str, program: &str, flags: [&[&str]; 2]) {
-    set_up();
+    let part = if server == "redis-server" {
+        "debian"
+    } else {
+        "current"
+    };
+    require!(Part(part));
     let oracle = root().join("target/compat/bin").join(server);
-    if !oracle.exists() {
-        return skip(&format!("{program}: {server} is not installed"));
-    }
     for (nodes, flags) in ["1", "3"].into_iter().zip(flags) {
         run(Command::new("python3")
             .arg(compat().join("differential").join(program))
@@ -234,13 +246,6 @@ fn compare_with(server: &str, program: &str, flags: [&[&str]; 2]) {
             .args(["--nodes", nodes])
             .args(flags));
     }
-}
-
-/// The first of `count` free ports in a row, for `dynamo demo`.
-fn consecutive_ports(count: u16) -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let fits = |first: &u16| (1..count).all(|n| is_free(first + n) && is_free(first + n + 10_000));
-    std::iter::repeat_with(free_port).find(fits).unwrap()
 }
 
 fn run_suites(runner: &str, options: &str) {
@@ -262,9 +267,11 @@ fn compat() -> PathBuf {
     root().join("compat")
 }
 
-/// What is installed already is left alone; who comes second waits for the first.
-fn set_up() {
-    run(Command::new("python3").arg(compat().join("setup.py")));
+/// Installs parts that only some of a runner's suites need. If that fails, the runner reports those suites as skipped.
+fn try_to_install(parts: &[&str]) {
+    for part in parts {
+        let _ = Need::Part(part).provide();
+    }
 }
 
 /// Runs a command to its end; what it printed is the reason when it fails.

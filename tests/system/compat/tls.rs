@@ -7,12 +7,18 @@ use std::time::Duration;
 
 use redis::{AsyncConnectionConfig, ClientTlsConfig, Commands as _, TlsCertificates};
 
-use super::{compat, set_up};
+use super::compat;
+use crate::common::needs::require;
 use crate::common::server::binary;
 
 #[test]
 fn real_clients_work_over_tls_on_three_nodes() {
-    set_up();
+    require!(
+        Program("openssl"),
+        Part("debian"),
+        Part("python"),
+        Part("node")
+    );
     let mut runner = Command::new("python3")
         .arg(compat().join("run_tls.py"))
         .args(["--hold", "--binary"])
