@@ -23,7 +23,7 @@ pub(crate) enum Need<'a> {
     Program(&'a str),
     /// A part of `compat/setup.py`. It is installed on first use.
     Part(&'a str),
-    /// A commit in the history of this clone.
+    /// A commit that `.ci/build-release` can build from the history of this clone.
     Commit(&'a str),
 }
 
@@ -34,6 +34,9 @@ impl Need<'_> {
             Self::Program(name) => find_program(name).map(drop),
             Self::Part(name) => install(name),
             Self::Commit(commit) => {
+                for program in ["bash", "flock", "tar"] {
+                    find_program(program)?;
+                }
                 let mut git = Command::new(find_program("git")?);
                 let advice = format!(
                     "needs commit {commit}: use a git clone, and run `git fetch --unshallow`"
@@ -46,6 +49,7 @@ impl Need<'_> {
 
 pub(crate) fn find_program(name: &str) -> Result<PathBuf, String> {
     let package = match name {
+        "flock" => "util-linux",
         "node" => "nodejs npm",
         "python3" => "python3 python3-venv",
         "xz" => "xz-utils",

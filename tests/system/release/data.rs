@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{FIRST_RELEASE, admin, pack, releases, run, unpack, words};
+use crate::common::needs::require;
 use crate::common::server::{Launch, Server, binary};
 use crate::common::wire::Wire;
 
@@ -117,6 +118,7 @@ const PREFIXES: [&str; 3] = ["tree:", "both:", "log:"];
 
 #[test]
 fn a_data_directory_of_each_release_opens_with_all_its_data() {
+    require!(Program("tar"), Program("xz"));
     for release in releases() {
         let directory = unpack(&release.join(ARCHIVE));
         let data = directory.path().join("data");
@@ -149,6 +151,7 @@ fn a_data_directory_of_each_release_opens_with_all_its_data() {
 
 #[test]
 fn a_backup_of_each_release_restores_all_its_data() {
+    require!(Program("tar"), Program("xz"));
     for release in releases() {
         let directory = unpack(&release.join(ARCHIVE));
         let backup = directory.path().join("backup");

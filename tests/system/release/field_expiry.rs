@@ -3,10 +3,12 @@
 use super::cluster::{Cluster, NODES};
 use super::users::until;
 use super::{FIRST_RELEASE, release_binary};
+use crate::common::needs::require;
 use crate::common::server::binary;
 
 #[test]
 fn no_field_gets_a_ttl_until_every_node_is_upgraded() {
+    require!(Commit(FIRST_RELEASE));
     let mut cluster = Cluster::start(&release_binary(FIRST_RELEASE), &[]);
     for node in 0..NODES {
         // An old seat does not know the command, and a new one names the old nodes.

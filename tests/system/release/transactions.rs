@@ -10,6 +10,7 @@ use std::{fs, io, thread};
 use super::cluster::{Cluster, NODES, wait_until};
 use super::data::{ask, info};
 use super::{FIRST_RELEASE, pack, releases, unpack, words};
+use crate::common::needs::require;
 use crate::common::server::binary;
 use crate::common::wire::{Reply, Wire};
 
@@ -21,6 +22,7 @@ const CLIENTS: usize = 24;
 
 #[test]
 fn the_open_transactions_of_each_release_end_whole_and_count_once() {
+    require!(Program("tar"), Program("xz"));
     for release in releases().iter().filter(|it| !it.ends_with(FIRST_RELEASE)) {
         recover(&binary(), release);
     }

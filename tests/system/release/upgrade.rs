@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 
 use super::cluster::{Cluster, NODES, wait_until};
 use super::{FIRST_RELEASE, RELEASE, admin, release_binary, run, words};
+use crate::common::needs::require;
 use crate::common::report::say;
 use crate::common::server::binary;
 use crate::common::wire::{Reply, Wire};
@@ -25,12 +26,12 @@ const SCRIPT: &str =
     "local r = {} for i, key in ipairs(KEYS) do r[i] = redis.call('INCR', key) end return r";
 
 #[test]
-fn a_cluster_of_the_first_release_may_refuse_without_an_error_or_a_lost_write() {
+fn a_cluster_of_the_first_release_is_upgraded_without_an_error_or_a_lost_write() {
     upgrade(FIRST_RELEASE, "0.1.0");
 }
 
 #[test]
-fn a_cluster_of_the_latest_release_may_refuse_without_an_error_or_a_lost_write() {
+fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
     upgrade(RELEASE, "0.2.0");
 }
 
@@ -49,6 +50,7 @@ fn expect_versions(cluster: &Cluster, upgraded: usize, old: &str) {
 }
 
 fn upgrade(commit: &str, version: &str) {
+    require!(Commit(commit));
     let mut cluster = Cluster::start(&release_binary(commit), &[]);
     let load = Load {
         in_service: std::array::from_fn(|n| RwLock::new(Node::released(cluster.port(n), commit))),

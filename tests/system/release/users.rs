@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, NODES, wait_until};
 use super::{FIRST_RELEASE, release_binary};
+use crate::common::needs::require;
 use crate::common::server::binary;
 use crate::common::wire::Wire;
 
@@ -15,6 +16,7 @@ pub(crate) fn until(port: u16, command: &str, text: &str) {
 
 #[test]
 fn a_downgraded_node_admits_no_user_and_runs_no_script_for_one() {
+    require!(Commit(FIRST_RELEASE));
     let mut cluster = Cluster::start(&binary(), &[]);
     until(cluster.port(0), "ACL SETUSER u on >pw ~*own +@all", "OK");
     until(cluster.port(2), "AUTH u pw", "OK");
