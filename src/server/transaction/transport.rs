@@ -20,6 +20,9 @@ const HOPS_MAX: u8 = 2;
 /// For each hop, the sender waits this much and a round trip longer than the seat, so that it gets the seat's own account.
 const SLACK_MS: u64 = 200;
 
+/// A step with a longer wait than this may also wait for a seat that is busy with long work.
+const BRIEF_WAIT_MS: u64 = 500;
+
 const UNREACHABLE: &str =
     "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written";
 
@@ -90,6 +93,9 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
         answers.extend(seat::carry_out(worker, &terms, here, deadline_us).await);
     }
     if !asked.is_empty() {
+        if terms.wait_ms > BRIEF_WAIT_MS {
+            pass.allow_overtime();
+        }
         worker.settle(&mut pass, deadline).await;
     }
     for (partitions, reply) in asked.into_iter().zip(pass.take_answers()) {
