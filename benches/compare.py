@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares dynamo with Valkey and Kvrocks in one run, prints a table, and draws the README's chart.
 
-    benches/compare.py --binary target/release/dynamo --chart benches/chart.svg
+    benches/compare.py --binary target/dist/dynamo --chart benches/chart.svg
     benches/compare.py --binary NEW --baseline OLD --rows bullmq,transfer
 
 Both peers are in conda-forge, as valkey-server and kvrocks. Within 10 % of a target counts as met. The exit code is 1
@@ -317,7 +317,7 @@ def draw(results: Sequence[Result]) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--baseline", help="another build that takes turns too: rates must stay within 5 %% of it")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
     parser.add_argument("--chart", type=pathlib.Path, help="where to write the chart")

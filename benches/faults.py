@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures availability on real processes while links are long, disks are slow and partitions are partial.
 
-    sudo benches/faults.py --binary target/release/dynamo
+    sudo benches/faults.py --binary target/dist/dynamo
 
 All nodes have their default settings (N3 R2 W2) unless a row says otherwise. The exit code is 1 if a row misses its
 target. Needs root, `ip` and a C compiler.
@@ -230,7 +230,7 @@ ROWS: dict[str, Callable[[Bench], None]] = {
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
     parser.add_argument("--seconds", type=float, default=10.0, help="how long each fault is measured")
     options = parser.parse_args()

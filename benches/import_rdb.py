@@ -1,6 +1,6 @@
 """Times `dynamo admin import` and `export` on three nodes with default settings.
 
-    python3 benches/import_rdb.py --binary target/release/dynamo
+    python3 benches/import_rdb.py --binary target/dist/dynamo
 
 Of every 100 keys, 60 are strings of 100 bytes, 10 each are hashes, lists and sets, 9 are sorted sets and 1 is a stream.
 A collection has 8 elements of 16 bytes. One key in four has a TTL. `--follow` also times a burst of changes, and the
@@ -107,7 +107,7 @@ def follow(command: list[str], source: int, target: int, keys: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/dynamo")
+    parser.add_argument("--binary", type=Path, default=ROOT / "target/dist/dynamo")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--follow", action="store_true")
     options = parser.parse_args()

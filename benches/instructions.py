@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the instructions per operation of two builds, on one node and on three. Needs valgrind.
 
-    benches/instructions.py --binary target/release/dynamo
+    benches/instructions.py --binary target/dist/dynamo
 
 Unlike a rate, the count hardly depends on what else the machine does. It covers all threads of all nodes, but not the
 kernel. The exit code is 1 if an operation takes more than `--tolerance` per cent above the baseline.
@@ -98,7 +98,7 @@ def measure(options: argparse.Namespace, size: int, side: str) -> dict[str, floa
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--baseline", help="default: the last release, which is built once from git history")
     parser.add_argument("--rows", default=",".join(OPERATIONS), help="some of %(default)s")
     parser.add_argument("--nodes", type=int, choices=(1, 3), help="only this size")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how much one tenant that floods a node raises another tenant's p99.
 
-    benches/tenants.py --binary target/release/dynamo
+    benches/tenants.py --binary target/dist/dynamo
 
 The quiet tenant sends one GET every millisecond. The other sends pipelines of SETs on 50 connections as fast as they
 are answered, and ignores errors. Rounds alternate between no flood, a flood by a user with a rate limit, and a flood by
@@ -86,7 +86,7 @@ def measure(port: int, flooder: str, seconds: float) -> float:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--engine", default="fjall-everysec", help="memory, fjall-everysec, fjall-always or fjall-os")
     parser.add_argument("--limit", type=int, default=10_000, help="commands per second of the limited tenant")
     parser.add_argument("--rounds", type=int, default=5)

@@ -2,12 +2,12 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked && strip target/release/dynamo
+RUN cargo build --profile dist --locked && strip target/dist/dynamo
 
 FROM debian:bookworm-slim
 RUN useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin dynamo \
     && install -d -o dynamo -g dynamo /data
-COPY --from=build /src/target/release/dynamo /usr/local/bin/dynamo
+COPY --from=build /src/target/dist/dynamo /usr/local/bin/dynamo
 # Protected mode refuses remote clients until DYNAMO_CLIENT_PASSWORD is set. The peer port stays on loopback.
 ENV DYNAMO_NODE_DATA_DIR=/data
 ENV DYNAMO_CLIENT_BIND=*
