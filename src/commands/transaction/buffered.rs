@@ -173,7 +173,8 @@ impl Workspace {
         (node, stats): (&Node, &WorkerStats),
         jobs: impl Iterator<Item = &'j Job>,
     ) -> Result<Trial, Refusal> {
-        let (keyspace, mut stage) = Copies::keyspace(&node.keyspace, self.again.chance);
+        let (keyspace, mut stage) =
+            Copies::keyspace(&node.keyspace, self.replica.as_ref(), self.again.chance);
         let (now, budget_end) = (self.now(), node.clock.now() + RUN_BUDGET);
         let snapshots = Arc::clone(&self.snapshots);
         stage.draft().sources = Sources::new(snapshots, self.replica.clone(), self.again.chance);

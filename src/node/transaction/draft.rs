@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::elements::element_operations;
-use super::{Sources, own_actor, select};
+use super::{Replica, Sources, own_actor, select};
 use crate::env::rng::Sampler;
 use crate::node::{Founding, Keyspace, Locked, Stage};
 use crate::protocol::transaction::Key;
@@ -166,8 +166,12 @@ pub(crate) struct Copies<'l, 'a>(pub(crate) &'l mut Locked<'a>);
 
 impl Copies<'_, '_> {
     /// An empty keyspace of one partition for copies of keys of `real`, and a stage for it.
-    pub(crate) fn keyspace(real: &Keyspace, seed: u64) -> (Arc<Keyspace>, Stage) {
-        let mut actors = ActorTable::default();
+    pub(crate) fn keyspace(
+        real: &Keyspace,
+        replica: Option<&Replica>,
+        seed: u64,
+    ) -> (Arc<Keyspace>, Stage) {
+        let mut actors = replica.map_or_else(ActorTable::default, |replica| replica.actors.clone());
         let (actor, _) = actors.intern(DRAFT_ACTOR);
         let keyspace = Keyspace::new(Founding {
             partitions: 1,

@@ -3,10 +3,11 @@
 //! The replica may lag behind the seat, and it takes no transaction locks. So whatever a run reads here counts only if
 //! the seat, under the key's lock, reports [the same versions](Snapshot::has_same_versions).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::snapshot::{digest_of, local_content, snapshot_of};
+use super::snapshot::{digest_of, local_excerpt, snapshot_of};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Known;
@@ -14,20 +15,20 @@ use crate::node::replication::routing_table::View;
 use crate::node::{Keyspace, Locked, Node, Stage};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot};
-use crate::record::Kind;
 use crate::record::collection::{LEAST_CELLS, Lack, Lacking, MOST_CELLS};
+use crate::record::{Collection, Kind, Record};
 use crate::types::{Hlc, WallMs};
+use crate::version::ActorTable;
 
 /// The first range of a list or a sorted set has this many elements. Each further range doubles the copy.
 const FIRST_CELLS: usize = 4;
 
-/// A key as the local replica has it.
+/// A key's data, in the form that is cheapest to install. It names actors by [`Replica::actors`].
 #[derive(Debug)]
-pub(super) struct LocalCopy {
-    /// What a seat with the same versions answers to [`Parts::Digest`].
-    pub(super) snapshot: Snapshot,
-    /// The record or the excerpt, if that answer is a digest.
-    pub(super) content: Option<Content>,
+pub(super) enum LocalCopy {
+    Packed(Box<Collection>),
+    Record(Record),
+    Encoded(Content),
 }
 
 /// The keys that this node owns and has entirely in memory.
@@ -35,14 +36,20 @@ pub(super) struct LocalCopy {
 pub(crate) struct Replica {
     keyspace: Arc<Keyspace>,
     view: Arc<View>,
+    /// The actors that the node knew when the attempt began. Reads fail once it knows more.
+    pub(super) actors: ActorTable,
 }
 
 impl Replica {
     /// `None`: a member is too old to answer with digests.
     pub(crate) fn of(node: &Node) -> Option<Self> {
         let (keyspace, view) = (Arc::clone(&node.keyspace), node.view.load_full());
-        view.supports(Capability::LocalCopies)
-            .then_some(Self { keyspace, view })
+        let actors = keyspace.actors.lock().clone();
+        view.supports(Capability::LocalCopies).then_some(Self {
+            keyspace,
+            view,
+            actors,
+        })
     }
 
     /// Whether a read of the key is likely to succeed.
@@ -59,14 +66,21 @@ impl Replica {
         self.keyspace.clock.last()
     }
 
-    pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<LocalCopy> {
+    /// What a seat with the same versions answers to [`Parts::Digest`], and the data.
+    pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
-            let snapshot = snapshot_of(keys, &key.name, &Parts::Digest).ok()??;
-            let content = match snapshot.content {
-                Content::Digest { .. } => Some(local_content(keys, &key.name).ok()??),
-                _ => None,
+            let (name, place) = (&*key.name, keys.place(&key.name));
+            let snapshot = snapshot_of(keys, name, &Parts::Digest).ok()??;
+            let copy = if snapshot.content == Content::Missing {
+                LocalCopy::Encoded(Content::Missing)
+            } else if let Some(excerpt) = local_excerpt(keys, name).ok()? {
+                LocalCopy::Encoded(excerpt)
+            } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {
+                LocalCopy::Packed(Box::new(packed))
+            } else {
+                LocalCopy::Record(keys.record(name).ok()?)
             };
-            Some(LocalCopy { snapshot, content })
+            (self.keyspace.actors.lock().len() == self.actors.len()).then_some((snapshot, copy))
         })
     }
 

@@ -74,17 +74,18 @@ pub(super) fn digest_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
     collection.digest(keys.keyspace().actors.lock().entries())
 }
 
-/// The smallest copy of a collection, for an executor on this node. It can add elements without a round trip.
-pub(super) fn local_content(
+/// The smallest excerpt of a collection, for an executor on this node, which can add elements without a round trip.
+/// `None`: the key is copied whole.
+pub(super) fn local_excerpt(
     keys: &mut Locked<'_>,
     name: &[u8],
 ) -> Result<Option<Content>, Refusal> {
     let place = keys.place(name);
-    let kind = keys.tree_at(place, name).and_then(divisible_kind);
-    let front = kind
-        .filter(|kind| *kind == Kind::Stream)
-        .map(|kind| end(kind, false, STREAM_FRONT_CELLS));
-    content_of(keys, name, kind.map(|kind| (kind, Vec::from_iter(front))))
+    let Some(kind) = keys.tree_at(place, name).and_then(divisible_kind) else {
+        return Ok(None);
+    };
+    let front = (kind == Kind::Stream).then(|| end(kind, false, STREAM_FRONT_CELLS));
+    content_of(keys, name, Some((kind, Vec::from_iter(front))))
 }
 
 /// Encodes an excerpt, or else the whole record. `None`: more of the key must be loaded first.

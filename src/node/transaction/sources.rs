@@ -11,14 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::replica::Replica;
+use super::replica::{LocalCopy, Replica};
 use super::{select, snapshot};
+use crate::node::storage::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Snapshot};
 use crate::record::CodecError;
 use crate::record::collection::Lack;
 use crate::record::stream::Writer;
+use crate::types::Hlc;
 
 /// A copy that came from the local replica.
 #[derive(Debug)]
@@ -85,9 +87,20 @@ impl Sources {
             copies.keyspace().clock.observe(replica.latest());
             Some(copy)
         });
-        let (seen, content) =
-            copy.map_or((Snapshot::MISSING, None), |it| (it.snapshot, it.content));
-        self.put(copies, key, content.as_ref().unwrap_or(&seen.content));
+        let (seen, copy) =
+            copy.unwrap_or((Snapshot::MISSING, LocalCopy::Encoded(Content::Missing)));
+        let name = select(copies, key);
+        let place = copies.place(name);
+        match copy {
+            LocalCopy::Packed(packed) => copies.settle(
+                (place, name, None),
+                packed,
+                (Hlc(0), false),
+                Shape::Delta(&[]),
+            ),
+            LocalCopy::Record(record) => copies.put(place, name, &record, record.last(), false),
+            LocalCopy::Encoded(content) => self.put(copies, key, &content),
+        }
         let (digest, writer) = (
             seen.content.digest(),
             sent.unwrap_or(&seen.content).writer(),

@@ -29,7 +29,7 @@ pub(crate) trait Wire: Sized {
 
 /// A value with the version before it.
 pub(crate) fn encode(value: &impl Wire) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
+    let mut out = Vec::with_capacity(512);
     out.push(VERSION);
     value.put(&mut out);
     out
@@ -198,9 +198,14 @@ impl<T: Wire> Wire for Vec<T> {
         self.iter().for_each(|value| value.put(out));
     }
 
-    /// Reserves nothing ahead, because the length is not trusted.
+    /// Reserves only a few kilobytes ahead, because the length is not trusted.
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        (0..reader.varint()?).map(|_| T::take(reader)).collect()
+        let count = reader.varint()?;
+        let mut all = Self::with_capacity(count.min(4_096 / size_of::<T>().max(1) as u64) as usize);
+        for _ in 0..count {
+            all.push(T::take(reader)?);
+        }
+        Ok(all)
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) fn encode(record: &Record, out: &mut Vec<u8>) {
     } else {
         FORMAT
     };
+    // Enough for a counter or a tombstone, which would otherwise grow the buffer several times.
+    out.reserve(128);
     out.extend_from_slice(&[format, 0]);
     encode_history(record.history(), out);
     put_varint(out, record.cells().len() as u64);
@@ -360,7 +362,8 @@ fn take_version<'a>(reader: &mut Reader<'a>) -> Result<(Simple<'a>, Counts), Cod
 
 /// Decodes a list of notes, which must be non-empty and [sorted](Seen::order).
 fn decode_seen(reader: &mut Reader<'_>) -> Result<Box<[Seen]>, CodecError> {
-    let mut all: Vec<Seen> = Vec::new();
+    // Most lists are one receipt, and then become a box without a reallocation.
+    let mut all: Vec<Seen> = Vec::with_capacity(1);
     for _ in 0..reader.varint()? {
         let actor = decode_actor(reader)?;
         let seen = Seen {
