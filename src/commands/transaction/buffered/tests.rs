@@ -9,10 +9,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::commands::testing::{Bench, render};
 use crate::commands::{ReplayRoom, apply_effects};
-use crate::node::transaction::{Applier, history_of, own_actor, snapshot};
-use crate::protocol::transaction::ledger::{Intent, Participants};
+use crate::node::transaction::{Applier, Resolution, history_of, own_actor, snapshot};
 use crate::record::counter::{IntentId, Receipt};
-use crate::types::PartitionId;
 
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     let words = |words: &Vec<&str>| OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
@@ -89,21 +87,27 @@ fn apply(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> Appli
     );
 }
 
-/// The receipt of an intent that this node prepares now.
-fn receipt(bench: &Bench, is_permanent: bool) -> Receipt {
+/// The prompt apply of an intent that this node prepares now.
+fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
     let keyspace = &bench.node.keyspace;
-    let intent = IntentId::new(own_actor(keyspace), keyspace.tick(bench.node.clock.wall()));
-    Receipt {
-        intent,
-        is_permanent,
+    let prepared = keyspace.tick(bench.node.clock.wall());
+    let intent = IntentId::new(own_actor(keyspace), prepared);
+    Resolution {
+        receipt: Receipt {
+            intent,
+            is_permanent,
+        },
+        prepared,
+        began: keyspace.tick(bench.node.clock.wall()),
+        is_prompt: true,
     }
 }
 
 fn transact(bench: &mut Bench, commands: &[Vec<&str>], is_permanent: bool) -> Vec<String> {
-    let receipt = receipt(bench, is_permanent);
+    let resolution = resolution(bench, is_permanent);
     let jobs = [job(bench, commands)];
     let (mut complete, _) = draft(bench, &jobs);
-    apply(bench, &complete.effects, |_| Applier::on_time(receipt));
+    apply(bench, &complete.effects, |_| Applier::unchanged(resolution));
     let executed = complete.results.pop().unwrap().unwrap();
     executed.iter().map(|one| render(&one.reply).0).collect()
 }
@@ -351,32 +355,26 @@ fn prepare(
         .iter()
         .map(|one| history_of(&mut keys, &one.key).unwrap())
         .collect();
-    let intent = Intent {
-        locks: Vec::new(),
-        participants: Participants {
-            home: PartitionId(0),
-            all: Vec::new(),
-            is_sloppy: false,
-        },
-        now,
-        actor: own_actor(keyspace),
-        hlc: keyspace.tick(now),
-        needs_seat: true,
-        effects: Vec::new(),
-    };
-    let (id, same) = (IntentId::new(intent.actor, intent.hlc), effects.clone());
-    let receipt = move |is_permanent| Receipt {
-        intent: id,
-        is_permanent,
-    };
+    drop(keys);
+    let (first, same) = (resolution(bench, false), effects.clone());
     let apply_first = move |bench: &mut Bench| {
-        bench.node.keyspace.unconfirmed.insert(id);
-        apply(bench, &same, |_| Applier::on_time(receipt(false)));
+        bench.node.keyspace.unconfirmed.insert(first.receipt.intent);
+        apply(bench, &same, |_| Applier::unchanged(first));
     };
     (apply_first, move |bench: &mut Bench| {
         let node = Arc::clone(&bench.node);
+        let receipt = Receipt {
+            is_permanent: true,
+            ..first.receipt
+        };
+        let late = Resolution {
+            receipt,
+            began: node.keyspace.clock.last(),
+            is_prompt: false,
+            ..first
+        };
         apply(bench, &effects, |at| {
-            Applier::late(&node, &intent, &histories[at], receipt(true))
+            Applier::late(&node, &histories[at], late)
         });
     })
 }
