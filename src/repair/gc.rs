@@ -100,6 +100,8 @@ impl Exchanger {
             match durable.log_floors(&due.keep) {
                 Ok(group) => gc.kept.set(group),
                 Err(error) => {
+                    // The next period must not adopt floors that are not on disk.
+                    *rising = Rising::default();
                     return tracing::error!(%error, "failed to write GC watermarks to the commit log");
                 }
             }
