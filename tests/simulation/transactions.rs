@@ -226,6 +226,28 @@ fn healthy(nodes: u8, seed: u64) -> Result<(), String> {
     })
 }
 
+/// Plain commands read two keys in turn, while a transaction reaches one seat much later than the other.
+fn reads_during_a_slow_commit() -> Result<(), String> {
+    script(3, |cluster| async move {
+        let workload = Workload::new(&Rc::new(cluster), 0);
+        workload.cluster.slow(0, 2, 60);
+        let reads = async {
+            for node in [1, 2].repeat(60) {
+                workload
+                    .transact(node, Form::Single, vec![], vec![node.into()])
+                    .await;
+            }
+        };
+        let writes = async {
+            for _ in 0..3 {
+                workload.transact(0, Form::Exec, vec![1, 2], vec![]).await;
+            }
+        };
+        tokio::join!(writes, reads);
+        workload.verdict(0).await
+    })
+}
+
 /// Node 0 runs a transaction on all three keys. One node dies after `after_ms`, for each of these times.
 fn crashes(nodes: u8, victim: u8, returns: bool, times_ms: Vec<u64>) -> Result<[usize; 2], String> {
     script(nodes, move |cluster| async move {
@@ -293,6 +315,7 @@ fn concurrent_transactions_are_strictly_serializable() {
     for (nodes, seed) in [(3, 1), (3, 2), (5, 3)] {
         healthy(nodes, seed).unwrap();
     }
+    reads_during_a_slow_commit().unwrap();
 }
 
 #[test]
@@ -491,7 +514,6 @@ fn the_checker_catches_a_bug_in_each_step() {
         Wrong::UndeclaredKeysAreAssumed,
         Wrong::AnEffectIsMissed,
         Wrong::PrepareIsUnchecked,
-        Wrong::CommandsIgnoreLocks,
     ];
     for wrong in in_health {
         plant(Some(wrong));
@@ -503,6 +525,9 @@ fn the_checker_catches_a_bug_in_each_step() {
             "{wrong:?}: {found:?}"
         );
     }
+    plant(Some(Wrong::CommandsIgnoreLocks));
+    let found = reads_during_a_slow_commit().unwrap_err();
+    assert!(found.contains("cycle"), "{found}");
     plant(Some(Wrong::RecoveryAborts));
     let found = crashes(3, 0, false, (8..PROTOCOL_MS).collect()).unwrap_err();
     assert!(found.contains("not atomic"), "{found}");
