@@ -76,8 +76,9 @@ pub(super) fn flags(args: &ServerArgs) -> Vec<String> {
 pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<(Loaded, Option<String>)> {
     let file = args.file.as_deref().or(args.config.as_deref());
     let variables = environment()?.into_iter();
-    let (loaded, converted) = load_and_convert(file, variables, &flags(args))?;
-    acl::check_file(&loaded.config).map_err(anyhow::Error::msg)?;
+    let (mut loaded, converted) = load_and_convert(file, variables, &flags(args))?;
+    let warning = acl::check_file(&loaded.config).map_err(anyhow::Error::msg)?;
+    loaded.warnings.extend(warning);
     Ok((loaded, converted))
 }
 

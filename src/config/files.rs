@@ -37,6 +37,17 @@ impl Config {
         self.secrets().into_iter().filter_map(load).collect()
     }
 
+    /// Warns about spaces around a secret in a file, which an editor does not show.
+    pub(super) fn secret_warnings(&mut self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, secret, file) in self.secrets() {
+            if !file.is_empty() && secret.trim().len() < secret.len() {
+                warnings.push(format!("{name}_file: {file}: the spaces at the start or end of the line are part of the secret"));
+            }
+        }
+        warnings
+    }
+
     /// Reads all files again, and returns whether there are any. After an error, discard this configuration.
     pub(crate) fn reload_files(&mut self) -> Result<bool, String> {
         let mut has_files = self.uses_tls();
@@ -74,7 +85,7 @@ impl Config {
     }
 }
 
-/// Replaces `secret` with the contents of `file`, if there is one. A final line break is not part of the secret.
+/// Replaces `secret` with the contents of `file`, if there is one. The secret ends at the line break.
 fn read_secret(name: &str, secret: &mut String, file: &str) -> Result<(), String> {
     if file.is_empty() {
         return Ok(());
@@ -84,13 +95,13 @@ fn read_secret(name: &str, secret: &mut String, file: &str) -> Result<(), String
     let failed = |reason: &str| format!("{name}_file: {file}: {reason}");
     let text = encoding::normalized(&bytes).and_then(|bytes| String::from_utf8(bytes).ok());
     let text = text.ok_or_else(|| failed("must be UTF-8"))?;
-    let text = text.trim_end_matches(['\r', '\n']);
+    let (text, rest) = text.split_once(['\r', '\n']).unwrap_or((&text, ""));
+    if !rest.trim().is_empty() {
+        return Err(failed("must have only one line"));
+    }
     // An empty file must not turn authentication off. The second secret is empty outside a rotation.
     if text.is_empty() && name != "peer.other_secret" {
         return Err(failed("the file is empty"));
-    }
-    if text.contains(['\r', '\n']) {
-        return Err(failed("must have only one line"));
     }
     text.clone_into(secret);
     Ok(())
@@ -119,7 +130,8 @@ mod tests {
             "peer.other_secret_file=FILE",
             "peer.bind=192.0.2.1",
         ];
-        let config = with_file(b" hunter2 \r\n", &flags).unwrap();
+        let mut config = with_file(b" hunter2 \r\n  \r\n", &flags).unwrap();
+        assert_eq!(config.secret_warnings().len(), 3);
         let peer = &config.peer;
         for secret in [&config.client.password, &peer.secret, &peer.other_secret] {
             assert_eq!(secret, " hunter2 ");

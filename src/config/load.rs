@@ -87,6 +87,7 @@ pub(crate) fn load_and_convert(
     if !problems.is_empty() {
         return Err(LoadError(problems));
     }
+    warnings.extend(config.secret_warnings());
     warnings.extend(rules::warnings(&config));
     // The quorums apply only if this node creates a cluster, which is not known yet.
     warnings.extend(rules::quorum_problems(&config));

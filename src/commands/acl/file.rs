@@ -45,14 +45,18 @@ fn read(config: &Config) -> Result<Changes, String> {
     Ok(users)
 }
 
-/// Checks that the ACL file, if there is one, could give a new cluster its users.
-pub(crate) fn check_file(config: &Config) -> Result<(), String> {
+/// Checks that the ACL file, if there is one, could give a new cluster its users. Returns a warning, if any.
+pub(crate) fn check_file(config: &Config) -> Result<Option<String>, String> {
     let path = &config.client.acl_file;
     if path.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    let users = read(config)?.into_values().flatten().collect();
-    check_limits(users).map_err(|why| format!("{path}: {why}"))
+    let users: Vec<User> = read(config)?.into_values().flatten().collect();
+    let warning = users
+        .is_empty()
+        .then(|| format!("the ACL file {path} has no users"));
+    check_limits(users).map_err(|why| format!("{path}: {why}"))?;
+    Ok(warning)
 }
 
 /// Adds a deletion for each user that the file lacks. The default user stays as it is.
