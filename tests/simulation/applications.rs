@@ -97,6 +97,24 @@ fn the_consumer_group_catches_a_skipped_entry() {
 }
 
 #[test]
+fn the_cache_catches_an_eviction_at_one_owner() {
+    assert_caught(
+        Workload::Cache,
+        Wrong::SeatEvictsAlone,
+        "a cached key is whole or gone",
+    );
+}
+
+#[test]
+fn balances_catch_a_write_that_read_no_owner() {
+    assert_caught(
+        Workload::Balances,
+        Wrong::UnreadKeyIsMissing,
+        "an existing key is not taken for missing",
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_application_run_twice() {
     for seed in 0..6 {
         let [once, again] = [(); 2].map(|()| simulate_application(seed, None).trace);
