@@ -53,9 +53,9 @@ pub use keyspace::write::Deadline;
 pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;
 pub use repair::rebuild::Wholeness;
-pub use storage::barrier::Moment;
-pub use storage::batch::Stage;
-pub use storage::commit::{Committed, LOG_FAILED};
+pub use storage::wal::barrier::Moment;
+pub use storage::wal::batch::Stage;
+pub use storage::wal::commit::{Committed, LOG_FAILED};
 
 use crate::config::Config;
 use crate::env::Clock;

@@ -3,7 +3,7 @@
 //! A ready filter contains every key that is in the LSM tree and not in the memtable. So a key that is in neither the
 //! memtable nor the filter does not exist. Two things keep that true: an eviction adds its key under the partition's
 //! lock, and a filter of a partition that already has cold keys is ready only after a scan of the tree
-//! (`node/storage/filter_scan.rs`).
+//! (`node/storage/load/filter_scan.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -16,7 +16,7 @@ use super::lazy_free::free_collection;
 use super::partition::{Partition, Space};
 use super::write::unindex;
 use crate::env::rng::Sampler;
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
 use crate::record::collection::packed_deadline;

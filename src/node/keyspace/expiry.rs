@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use super::Keyspace;
 use super::events::EXPIRED;
 use super::partition::Space;
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
 use crate::record::{self, Peek, Record};

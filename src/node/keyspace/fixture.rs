@@ -9,7 +9,7 @@ use super::scan::DatabaseSummary;
 use super::write::Deadline;
 use super::{Founding, Keyspace};
 use crate::env::rng::Sampler;
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::record::{self, Collection};
 use crate::store::table::Entry;
 use crate::types::{Actor, Database, Hlc, WallMs};

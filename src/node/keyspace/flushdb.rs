@@ -15,7 +15,7 @@ use super::Place;
 use super::lazy_free::{free, free_collection};
 use super::partition::Space;
 use crate::node::sim_hooks::observer::{self, Happened};
-use crate::node::storage::commit::LOG_FAILED;
+use crate::node::storage::wal::commit::LOG_FAILED;
 use crate::node::{Locked, Node};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Slot, entry};

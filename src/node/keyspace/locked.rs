@@ -20,7 +20,7 @@ use super::merge_policy::MergeFailure;
 use super::partition::{Partition, Space};
 use super::prefetch::glance;
 use super::{Keyspace, Place};
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::record::{CodecError, Collection, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, WallMs};

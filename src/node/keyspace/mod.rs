@@ -49,7 +49,7 @@ use siphasher::sip::SipHasher13;
 use super::clients::tracking::Tracking;
 use super::repair::gc::Floors;
 use super::repair::hints::Handoff;
-use super::storage::barrier::Staged;
+use super::storage::wal::barrier::Staged;
 use super::transaction::{LedgerKeys, Unconfirmed};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};

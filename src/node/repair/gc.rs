@@ -16,7 +16,7 @@ use arc_swap::ArcSwapOption;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
-use crate::node::storage::barrier::Moment;
+use crate::node::storage::wal::barrier::Moment;
 use crate::protocol::gc;
 use crate::types::{ActorIndex, Hlc, PartitionId, WallMs};
 use crate::version::Floor;

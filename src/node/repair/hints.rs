@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use crate::node::keyspace::Place;
 use crate::node::replication::outbox::Missed;
 use crate::node::replication::routing_table::{NodeIndex, View};
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::protocol::hints::{
     self, Hint, HintBook, HintFaults, HintLimits, HintMetrics, Owners, Taken, encode_entry,
 };

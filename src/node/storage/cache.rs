@@ -7,7 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::Durable;
-use super::filter_scan::FilterScan;
+use super::load::filter_scan::FilterScan;
 use crate::env::clock::sleep;
 use crate::env::rng::Sampler;
 use crate::node::keyspace::Keyspace;

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{OpenError, rebuild_tree};
+use super::OpenError;
+use super::recovery::rebuild_tree;
 use crate::env::directory::create_durably;
 use crate::store::disk::{NodeDisk, RealDisk};
 use crate::store::lock::DirectoryLock;

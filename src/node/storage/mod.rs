@@ -13,43 +13,21 @@
 //! only after that. Once log or tree has failed, nothing is acknowledged until a restart. A full disk
 //! is not a failure: see `room`.
 
-mod append;
-pub(super) mod barrier;
-pub(super) mod batch;
 mod cache;
 mod cells;
-pub(super) mod commit;
-mod compactor;
-mod counts;
 mod data_dir;
-mod dirty;
-mod filter_scan;
-mod flusher;
-mod ingestion;
+mod disk_full;
+mod flush;
 mod limits;
-mod load_batch;
-mod loader;
-mod merkle_snapshot;
-mod meta;
-mod partial_load;
-mod point_read;
-mod range_read;
-mod rebuild_tree;
-mod recover;
-mod released;
-mod replay;
-mod retained;
+mod load;
+mod metadata;
+mod recovery;
 pub(crate) mod retire;
-mod room;
-mod salvage;
 #[cfg(feature = "simulation")]
 mod simulated;
-mod sweep;
-mod syncer;
 #[cfg(test)]
 mod tests;
-mod warm;
-mod watermarks;
+pub(super) mod wal;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -62,14 +40,14 @@ use tokio::sync::{Semaphore, watch};
 pub use cache::CacheHold;
 pub(super) use cells::{Gathered, Makings, unflushed};
 pub use data_dir::Storage;
-pub(crate) use load_batch::{LoadBatch, Searches};
-pub use rebuild_tree::{adopt, read_through, salvage};
-pub use recover::{DurableConfig, OpenError, open};
-pub use salvage::{Checked, Mended, check, mend, open_directory, open_patiently};
+pub(crate) use load::load_batch::{LoadBatch, Searches};
+pub use recovery::rebuild_tree::{adopt, read_through, salvage};
+pub use recovery::salvage::{Checked, Mended, check, mend, open_directory, open_patiently};
+pub use recovery::startup::{DurableConfig, OpenError, open};
 
-use self::compactor::Compactor;
-use self::counts::Counts;
-use self::loader::Loader;
+use self::flush::compactor::Compactor;
+use self::load::loader::Loader;
+use self::metadata::counts::Counts;
 use super::keyspace::Keyspace;
 use crate::config::Durability;
 use crate::env::Clock;
@@ -80,9 +58,9 @@ use crate::store::log::{Extent, Log};
 use crate::store::tree::Tree;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, WallMs};
-use batch::Change;
-use flusher::Applier;
-use watermarks::Known;
+use flush::flusher::Applier;
+use metadata::watermarks::Known;
+use wal::batch::Change;
 
 /// A longer group is written in pieces, between which others have their turn: in one piece it would keep
 /// them waiting for several milliseconds.
@@ -121,8 +99,8 @@ pub struct Durable {
     /// The next start is to read all of the tree, and will know it.
     noted: AtomicBool,
     disk_full: AtomicBool,
-    delegation: syncer::Delegation,
-    stall: room::Stall,
+    delegation: wal::syncer::Delegation,
+    stall: disk_full::Stall,
     reserve_bytes: u64,
     log_first: Duration,
     /// Bytes logged since free space was last looked at.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::Durable;
-use super::loader::Job;
+use super::load::loader::Job;
 use crate::env::clock::sleep;
 use crate::env::rng::{self, Sampler};
 use crate::env::task;

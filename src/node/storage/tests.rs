@@ -38,8 +38,8 @@ use crate::env::Clock;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::write::Deadline;
-use crate::node::storage::batch::Stage;
-use crate::node::storage::commit::Committed;
+use crate::node::storage::wal::batch::Stage;
+use crate::node::storage::wal::commit::Committed;
 use crate::store::tree::Tree;
 use crate::types::{Database, WallMs};
 

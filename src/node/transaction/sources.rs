@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::replica::{LocalCopy, Replica};
 use super::{select, snapshot};
-use crate::node::storage::batch::Shape;
+use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Snapshot};

@@ -12,7 +12,7 @@ use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::keyspace::write::{Write, drop_collection, is_tree, unindex};
-use crate::node::storage::batch::{Shape, Stage};
+use crate::node::storage::wal::batch::{Shape, Stage};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, WallMs};

@@ -20,7 +20,7 @@ use crate::datatypes::position::{self, Position};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
-use crate::node::storage::batch::Shape;
+use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::{Brief, Element, Stood, Value};
 use crate::record::counter::{Receipt, Receipts};
 use crate::record::{Collection, Kind};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{Locked, Refusal};
-use crate::node::storage::batch::Shape;
+use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Lack;
 use crate::record::{CodecError, Collection};
 use crate::types::{Hlc, WallMs};

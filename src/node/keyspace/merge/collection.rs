@@ -9,7 +9,7 @@ use super::{Absorbed, Incoming, NotAbsorbed, translate};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::Locked;
-use crate::node::storage::batch::Shape;
+use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
 use crate::record::collection::{Arrival, Puts};
 use crate::record::{self, Collection, Record};

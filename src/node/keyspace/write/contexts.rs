@@ -8,7 +8,7 @@ use super::dots;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::sim_hooks::injected_bugs;
-use crate::node::storage::batch::Shape;
+use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Arrival;
 use crate::record::{self, Kind, Payload, Record, SIBLINGS_MAX};
 use crate::store::log::EntryKind;

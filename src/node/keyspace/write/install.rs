@@ -7,7 +7,7 @@ use crate::node::keyspace::expiry::index::Deadlines;
 use crate::node::keyspace::lazy_free::{free, free_collection, is_long};
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
-use crate::node::storage::batch::Stage;
+use crate::node::storage::wal::batch::Stage;
 use crate::record::collection::packed_deadline;
 use crate::record::{self, Peek, Simple};
 use crate::store::table::{Content, Entry, entry};

@@ -3,7 +3,7 @@
 //! Hints in the tree: written once, and there after a start that has no log of them.
 
 use super::*;
-use crate::node::storage::meta;
+use crate::node::storage::metadata::meta;
 use crate::protocol::hints::Hint;
 use crate::record;
 use crate::types::NodeId;

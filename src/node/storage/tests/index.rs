@@ -75,7 +75,7 @@ fn what_is_saved_of_a_damaged_tree_trusts_no_index() {
     let store = Store::open(&config(directory.path()));
     store.score(0..LARGE, 1.0);
     assert_eq!(store.indexed(), (LARGE, 1));
-    crate::node::storage::rebuild_tree::disown_indexes(&*store.durable.tree)
+    crate::node::storage::recovery::rebuild_tree::disown_indexes(&*store.durable.tree)
         .expect("the tree takes it");
     assert_eq!(store.indexed(), (LARGE, 0));
     store.stop();

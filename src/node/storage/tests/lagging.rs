@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::node::storage::compactor::REST_PERCENT;
+use crate::node::storage::flush::compactor::REST_PERCENT;
 use crate::store::disk::simulated::SimDisk;
 use crate::store::tree::{Change, Pair, Pairs, Tree, TreeError, TreeSizes, Visit};
 

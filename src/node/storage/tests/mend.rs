@@ -136,7 +136,7 @@ fn a_tree_that_cannot_be_read_for_a_moment_stays() {
     store.drain();
     store.stop();
     let mut tries = 0;
-    let opened = crate::node::storage::salvage::open_or_replace(path, || {
+    let opened = crate::node::storage::recovery::salvage::open_or_replace(path, || {
         tries += 1;
         if tries == 1 {
             let away = TreeError::Unreadable("the volume is away".into());

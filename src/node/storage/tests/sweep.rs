@@ -8,7 +8,7 @@ use super::order::Worker;
 use super::*;
 use crate::node::keyspace::expiry::{Ended, reap_due};
 use crate::node::keyspace::partition::Known;
-use crate::node::storage::meta;
+use crate::node::storage::metadata::meta;
 use crate::store::key::partition_range;
 use crate::version::Floor;
 

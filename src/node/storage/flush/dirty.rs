@@ -1,0 +1,155 @@
+//! Collects the dirty records of a partition, in the key order of the LSM tree.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::flusher::Absent;
+use crate::node::keyspace::partition::Space;
+use crate::node::storage::Durable;
+use crate::node::storage::cells::{cell_change, head_change, index_change};
+use crate::record::collection::{Changed, Indexed, packed_deadline};
+use crate::record::{self, Peek, Simple};
+use crate::store::key::{append_record_key, append_record_value};
+use crate::store::table::entry;
+use crate::store::tree::Change;
+use crate::types::PartitionId;
+
+/// What was taken out of a partition. Large records are not copied yet, nor cells written down: for that nobody needs
+/// the partition's lock.
+#[derive(Default)]
+pub(in crate::node::storage) struct Taken {
+    pub(in crate::node::storage) changes: Vec<Change>,
+    /// Which changes are to have these records, and of which keys.
+    shared: Vec<(usize, Box<[u8]>, Bytes)>,
+    cells: Vec<TakenCells>,
+    given_up: Option<u64>,
+}
+
+/// What has changed of one collection.
+struct TakenCells {
+    name: Vec<u8>,
+    generation: u64,
+    changed: Vec<Changed>,
+    indexed: Vec<Indexed>,
+}
+
+impl Durable {
+    /// What is dirty in one partition, in the order of the tree.
+    pub(in crate::node::storage) fn collect(
+        &self,
+        id: PartitionId,
+        epoch: u8,
+        absent: &mut Vec<Absent>,
+        sweep: &mut bool,
+        collected: &mut i64,
+    ) -> Vec<Change> {
+        let taken = self.take_dirty(id, epoch, absent, sweep, collected);
+        let given_up = taken.given_up;
+        let mut changes = taken.written_down(&self.name_key);
+        // Tokens ascend already; only equal ones, which nobody can aim for, need more.
+        changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        self.take_given_up(id, given_up, &mut changes);
+        changes
+    }
+
+    /// The part of it that holds the partition's lock.
+    pub(in crate::node::storage) fn take_dirty(
+        &self,
+        id: PartitionId,
+        epoch: u8,
+        absent: &mut Vec<Absent>,
+        sweep: &mut bool,
+        collected: &mut i64,
+    ) -> Taken {
+        let mut taken = Taken::default();
+        let Taken {
+            changes,
+            shared,
+            cells,
+            given_up,
+        } = &mut taken;
+        let mut partition = self.keyspace.lock(id);
+        *given_up = partition.given_up;
+        for (database, space) in partition.spaces_mut() {
+            *sweep |= std::mem::take(&mut space.stale);
+            let Space {
+                table, collections, ..
+            } = space;
+            table.collect_dirty(epoch, |token, found| {
+                let key = found.key();
+                let mut name = Vec::with_capacity(13 + key.len());
+                append_record_key(&mut name, (id, database, token), key, &self.name_key);
+                *collected += found.bytes() as i64;
+                *sweep |= found.is(entry::HAS_CELLS);
+                if found.is(entry::ABSENT) {
+                    absent.push((id, database, token, key.into()));
+                    changes.push((name, None));
+                } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
+                    let Some(collection) = collections.get_mut(number) else {
+                        return;
+                    };
+                    *collected += collection.take_dirty() as i64;
+                    *sweep |=
+                        collection.indexed().is_some() || collection.field_deadlines().is_some();
+                    self.applier.cells.store(true, Ordering::Relaxed);
+                    let mut indexed = collection.take_indexed();
+                    indexed.extend(collection.take_deadline_entries());
+                    changes.push(head_change(collection, &name, key));
+                    cells.push(TakenCells {
+                        name,
+                        generation: collection.generation(),
+                        changed: collection.take_changed(),
+                        indexed,
+                    });
+                } else {
+                    *sweep |= !lives_for_ever(found.record());
+                    if let Some(record) = found.shared() {
+                        shared.push((changes.len(), key.into(), record.clone()));
+                        return changes.push((name, None));
+                    }
+                    let mut value = Vec::with_capacity(found.record().len());
+                    append_record_value(&mut value, key, found.record());
+                    changes.push((name, Some(value)));
+                }
+            });
+        }
+        drop(partition);
+        taken
+    }
+}
+
+impl Taken {
+    /// All of it as the tree is to have it, in no order.
+    pub(in crate::node::storage) fn written_down(self, name_key: &[u8; 16]) -> Vec<Change> {
+        let Self {
+            mut changes,
+            shared,
+            cells,
+            ..
+        } = self;
+        for (place, key, record) in shared {
+            let mut value = Vec::with_capacity(key.len() + record.len() + 8);
+            append_record_value(&mut value, &key, &record);
+            if let Some((_, change)) = changes.get_mut(place) {
+                *change = Some(value);
+            }
+        }
+        for taken in cells {
+            let of = (&*taken.name, taken.generation);
+            let (changed, indexed) = (taken.changed.into_iter(), taken.indexed.into_iter());
+            changes.extend(changed.map(|cell| cell_change(of, &cell, name_key)));
+            changes.extend(indexed.map(|entry| index_change(of, &entry, name_key)));
+        }
+        changes
+    }
+}
+
+/// Neither deleted nor expiring: nothing for the sweep.
+pub(super) fn lives_for_ever(record: &[u8]) -> bool {
+    match record::peek(record) {
+        Ok(Peek::Simple(Simple { expiry, value, .. })) => expiry.is_none() && value.is_some(),
+        Ok(Peek::Packed) => packed_deadline(record).is_none(),
+        _ => false,
+    }
+}

@@ -1,0 +1,279 @@
+//! The flusher: moves dirty records from memory to the LSM tree. The one thread that writes to the tree. It seals the
+//! log's segment, collects what is dirty in the table partition by partition (which is the tree's order), ingests it,
+//! and only when that is durable lets the segments go.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
+
+use super::compactor::{BUSY_PERCENT, REST_PERCENT};
+use super::sweep::Walk;
+use crate::node::storage::Durable;
+use crate::store::tree::TreeSizes;
+use crate::types::{Database, PartitionId, Token, WallMs};
+
+/// So many bytes of log make an ingestion worth its fsync and its run in the tree: some half a
+/// million small records.
+const INGEST_BYTES: u64 = 64 << 20;
+
+/// And it does not wait longer than this.
+const INGEST_AFTER: Duration = Duration::from_secs(10);
+
+/// Beyond so many unmerged runs in the tree the applier waits for compaction, if memory allows. The tree
+/// has a hard bound of its own, at which writers wait.
+const UNMERGED_MAX: u64 = 24;
+
+/// How long SAVE and shutdown wait for a tree that can take no more runs.
+const MERGE_WAIT: Duration = Duration::from_secs(5);
+
+const STEP: Duration = Duration::from_millis(100);
+
+/// A node at rest has had no records to ingest for so long.
+const REST_AFTER: Duration = Duration::from_mins(1);
+
+/// After a rewrite the tree needs some ticks to let go of the old files, each with a flush between.
+const SETTLING_TICKS: u32 = 4;
+
+type Waiter = oneshot::Sender<Result<(), String>>;
+
+/// The applier's own state.
+pub(in crate::node::storage) struct Applier {
+    /// Bytes appended to the log since the last ingestion began.
+    pub(super) pending: AtomicU64,
+    /// Those of the ingestion under way.
+    pub(super) ingesting: AtomicU64,
+    waiters: Mutex<Vec<Waiter>>,
+    /// Waiters for the ingestion under way.
+    served: Mutex<Vec<Waiter>>,
+    signal: Condvar,
+    pub(in crate::node::storage) drains: AtomicU64,
+    pub(in crate::node::storage) last_drain: AtomicU64,
+    /// The ingestion under way; 0 between two.
+    pub(in crate::node::storage) epoch: AtomicU8,
+    /// Something in the tree may be dead or expire: the sweep walks it.
+    pub(in crate::node::storage) sweep: AtomicBool,
+    /// The tree has had cells of collections.
+    pub(in crate::node::storage) cells: AtomicBool,
+    pub(in crate::node::storage) walk: Mutex<Walk>,
+    /// Held while a step of the sweep changes what the tree has.
+    pub(in crate::node::storage) sweeping: Mutex<()>,
+    /// See `given_up`: which partitions, and which time.
+    pub(in crate::node::storage) emptied: Mutex<Vec<(PartitionId, u64)>>,
+}
+
+/// A collected entry that said "absent": to be taken out of the table once the tree agrees.
+pub(in crate::node::storage) type Absent = (PartitionId, Database, Token, Box<[u8]>);
+
+impl Applier {
+    pub(in crate::node::storage) fn new(sweep: bool, cells: bool) -> Self {
+        Self {
+            pending: AtomicU64::new(0),
+            ingesting: AtomicU64::new(0),
+            waiters: Mutex::default(),
+            served: Mutex::default(),
+            signal: Condvar::new(),
+            drains: AtomicU64::new(0),
+            last_drain: AtomicU64::new(0),
+            epoch: AtomicU8::new(0),
+            sweep: AtomicBool::new(sweep),
+            cells: AtomicBool::new(cells),
+            walk: Mutex::default(),
+            sweeping: Mutex::default(),
+            emptied: Mutex::default(),
+        }
+    }
+
+    /// A group of so many bytes was appended.
+    #[inline]
+    pub(in crate::node::storage) fn note(&self, bytes: usize) {
+        let before = self.pending.fetch_add(bytes as u64, Ordering::Relaxed);
+        if before < INGEST_BYTES && before + bytes as u64 >= INGEST_BYTES {
+            self.signal.notify_one();
+        }
+    }
+
+    pub(in crate::node::storage) async fn drain(&self) -> Result<(), String> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.lock().push(sender);
+        self.signal.notify_one();
+        receiver
+            .await
+            .unwrap_or_else(|_| Err("ERR the flusher has stopped".to_owned()))
+    }
+
+    pub(in crate::node::storage) fn drain_soon(&self) {
+        let (sender, _nobody) = oneshot::channel();
+        self.waiters.lock().push(sender);
+        self.signal.notify_one();
+    }
+
+    /// The next ingestion is for all present waiters. False: there are none.
+    pub(in crate::node::storage) fn serve_waiters(&self) -> bool {
+        let waiters = std::mem::take(&mut *self.waiters.lock());
+        let is_asked = !waiters.is_empty();
+        *self.served.lock() = waiters;
+        is_asked
+    }
+
+    /// Answers the waiters for the ingestion under way.
+    pub(in crate::node::storage) fn answer(&self, result: &Result<(), String>) {
+        for waiter in self.served.lock().drain(..) {
+            // A waiter that is gone needs no answer.
+            let _ = waiter.send(result.clone().map_err(|reason| format!("ERR {reason}")));
+        }
+    }
+
+    /// Answers those and all later waiters with an error.
+    pub(in crate::node::storage) fn answer_all(&self, reason: &str) {
+        let mut later = std::mem::take(&mut *self.waiters.lock());
+        self.served.lock().append(&mut later);
+        self.answer(&Err(reason.to_owned()));
+    }
+
+    pub(in crate::node::storage) fn wake(&self) {
+        self.signal.notify_all();
+    }
+
+    /// What could not be done is tried again when somebody asks for it, or in a second.
+    fn pause(&self) {
+        let mut waiters = self.waiters.lock();
+        if waiters.is_empty() {
+            self.signal.wait_for(&mut waiters, Duration::from_secs(1));
+        }
+    }
+
+    pub(in crate::node::storage) fn drains(&self) -> u64 {
+        self.drains.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::node::storage) fn last_drain(&self) -> WallMs {
+        WallMs(self.last_drain.load(Ordering::Relaxed))
+    }
+
+    /// The tree holds records that a flush has killed: walk it from the start.
+    pub(in crate::node::storage) fn sweep_all(&self) {
+        let mut walk = self.walk.lock();
+        walk.restart();
+        self.sweep.store(true, Ordering::Release);
+    }
+
+    /// The tree has got something that dies one day. Is there anything at all?
+    pub(super) fn note_mortals(&self, any: bool) -> bool {
+        let mut walk = self.walk.lock();
+        if any {
+            walk.want_again();
+            self.sweep.store(true, Ordering::Release);
+        }
+        self.sweep.load(Ordering::Acquire)
+    }
+
+    /// Bytes of log that wait for the next ingestion.
+    pub(super) fn pending(&self) -> u64 {
+        self.pending.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of log that the tree does not have.
+    pub(in crate::node::storage) fn undrained(&self) -> u64 {
+        // Moved from the first to the second: read the other way round, some could be missed.
+        let pending = self.pending.load(Ordering::Acquire);
+        pending + self.ingesting.load(Ordering::Acquire)
+    }
+}
+
+impl Durable {
+    /// Runs until the node stops.
+    pub(in crate::node::storage) fn apply_for_ever(self: &Arc<Self>) {
+        let mut last = self.clock.now();
+        let mut rests_from = last + REST_AFTER;
+        while !self.stopping.load(Ordering::Acquire) {
+            let applier = &self.applier;
+            let is_due = applier.pending() >= INGEST_BYTES && self.tree_has_room();
+            let mut waiters = applier.waiters.lock();
+            if waiters.is_empty() && !is_due {
+                applier.signal.wait_for(&mut waiters, STEP);
+            }
+            drop(waiters);
+            let is_asked = applier.serve_waiters();
+            let now = self.clock.now();
+            // Writers may be held up long before the log is that long.
+            let full = applier.pending() >= INGEST_BYTES || self.is_behind();
+            if self.has_dirty_records() {
+                rests_from = now + REST_AFTER;
+            }
+            let due = full || (self.is_dirty() && now.duration_since(last) >= INGEST_AFTER);
+            if (due && self.tree_has_room()) || is_asked {
+                last = now;
+                let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
+                if result.is_ok() && !is_asked {
+                    self.compact_past(BUSY_PERCENT);
+                    // Under steady load there is no idle step, and only ticks delete merged tables.
+                    self.tend_tree();
+                } else if result.is_ok() {
+                    self.settle();
+                    self.let_go();
+                }
+                let has_failed = result.is_err();
+                applier.answer(&result.map(|_| ()));
+                if has_failed {
+                    applier.pause();
+                }
+            } else {
+                self.tend_tree();
+                // The sweep's deletes add runs too.
+                if self.tree.is_ready() && !self.stall.holds_log() {
+                    self.sweep_step();
+                }
+                if now >= rests_from {
+                    self.compact_past(REST_PERCENT);
+                    rests_from = now + REST_AFTER;
+                }
+            }
+        }
+    }
+
+    /// Waits a limited time until the tree can take an ingestion.
+    fn wait_for_tree(&self) -> Result<(), String> {
+        for _ in 0..MERGE_WAIT.as_millis() / STEP.as_millis() {
+            // The ingestion reports a failure or a full disk.
+            if self.tree.is_ready() || self.failure().is_some() || !self.has_room_for(0) {
+                return Ok(());
+            }
+            self.tend_tree();
+            std::thread::sleep(STEP);
+        }
+        Err(
+            "the tree is waiting for compaction or for disk space; the data is safe in the log"
+                .to_owned(),
+        )
+    }
+
+    /// Ticks until the files of a rewritten tree are gone.
+    fn let_go(&self) {
+        const PAUSE: Duration = Duration::from_millis(20);
+        for _ in 0..SETTLING_TICKS {
+            self.tend_tree();
+            let mut waiters = self.applier.waiters.lock();
+            self.applier.signal.wait_for(&mut waiters, PAUSE);
+        }
+    }
+
+    /// Does the table have what the tree lacks? Forgotten keys are in no group of the log.
+    pub(in crate::node::storage) fn is_dirty(&self) -> bool {
+        self.has_dirty_records() || self.applier.pending() > 0
+    }
+
+    /// The clock's leases keep the log busy on a node at rest; records do not come by themselves.
+    fn has_dirty_records(&self) -> bool {
+        self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Compaction may lag; memory may not run out for its sake.
+    fn tree_has_room(&self) -> bool {
+        let keeps_up = |sizes: TreeSizes| sizes.unmerged_tables < UNMERGED_MAX;
+        let can_start = self.tree.is_ready() && self.has_room_for(0) && !self.stall.holds_log();
+        can_start && (self.is_behind() || self.tree.sizes().is_ok_and(keeps_up))
+    }
+}

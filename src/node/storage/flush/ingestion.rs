@@ -1,0 +1,238 @@
+//! One ingestion: seal the log's segment, write the dirty records to the tree, and delete the segment.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::flusher::Absent;
+use super::retained::Retained;
+use crate::node::storage::disk_full::NO_ROOM;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::{Durable, Writer};
+use crate::store::disk::is_out_of_room;
+use crate::store::log::Synced;
+use crate::store::table::entry;
+use crate::store::tree::Change;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, PartitionId};
+
+/// Between two checks whether the collected records are in the log.
+const LOGGED_PAUSE: Duration = Duration::from_millis(2);
+
+/// A flush under way.
+pub(in crate::node::storage) struct Flush {
+    /// The last log segment that it covers, and the clock when that was sealed.
+    sealed: (u64, Hlc),
+    /// The counts, FLUSHDB markers and floors of that moment.
+    metadata: [Vec<u8>; 3],
+    epoch: u8,
+    absent: Vec<Absent>,
+    /// It holds records that the sweep must visit.
+    sweep: bool,
+    /// The dirty bytes that it has collected.
+    collected: i64,
+}
+
+impl Durable {
+    /// Flushes the dirty records, and gives the number of entries. The simulator takes the same steps.
+    pub(in crate::node::storage) fn ingest_dirty(&self) -> Result<u64, String> {
+        let mut flush = self.begin_flush()?;
+        let partitions = self.keyspace.partition_ids();
+        let changes = partitions.flat_map(|id| self.collect_into(&mut flush, id));
+        // Once the segment is sealed, any error fails the node.
+        let ingested = self.ingest_logged(changes);
+        let ended = ingested.and_then(|count| self.end_flush(flush).map(|()| count));
+        ended.inspect_err(|reason| self.fail_unless_stopping(reason))
+    }
+
+    /// Seals the log's segment.
+    pub(in crate::node::storage) fn begin_flush(&self) -> Result<Flush, String> {
+        if let Some(reason) = self.failure() {
+            return Err(reason.to_owned());
+        }
+        if !self.has_room_for(0) || !self.tree.is_ready() {
+            return Err(NO_ROOM.to_owned());
+        }
+        let applier = &self.applier;
+        let taken = applier.pending();
+        // Markers and counts are of one moment: what is flushed later a start finds in the log.
+        let capture = |writer: &Writer| {
+            let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
+            ([writer.counts.encode(), flushed], writer.known.clone())
+        };
+        let (segment, ([counts, flushed], known)) = self.rotate(capture)?;
+        applier.ingesting.store(taken, Ordering::Release);
+        applier.pending.fetch_sub(taken, Ordering::Release);
+        let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
+        let flush = Flush {
+            sealed: (segment, self.keyspace.clock.last()),
+            metadata: [counts, flushed, floors],
+            epoch: next_epoch(applier.drains()),
+            absent: Vec::new(),
+            sweep: false,
+            collected: 0,
+        };
+        applier.epoch.store(flush.epoch, Ordering::Release);
+        if is_planted(Wrong::SegmentGoesEarly) {
+            self.put_meta(flush.sealed, flush.metadata.clone(), true)?;
+            let unlinked = self.unlink_through(segment);
+            unlinked.map_err(|error| error.to_string())?;
+        }
+        Ok(flush)
+    }
+
+    /// Takes the dirty records of one partition, in the order of the tree.
+    pub(in crate::node::storage) fn collect_into(
+        &self,
+        flush: &mut Flush,
+        id: PartitionId,
+    ) -> Vec<Change> {
+        let Flush {
+            epoch,
+            absent,
+            sweep,
+            collected,
+            ..
+        } = flush;
+        self.collect(id, *epoch, absent, sweep, collected)
+    }
+
+    /// Writes the collected records to the tree, which keeps them only once the log has them.
+    pub(in crate::node::storage) fn ingest_logged(
+        &self,
+        changes: impl Iterator<Item = Change>,
+    ) -> Result<u64, String> {
+        let log_first = std::iter::from_fn(|| Some(self.given_up_for(&self.log_first().err()?)));
+        let ingested = self.ingest(changes.chain(log_first))?;
+        self.compactor.note(ingested);
+        Ok(ingested)
+    }
+
+    /// Records in the tree how far it covers the log, and deletes those segments.
+    pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
+        let (applier, (sealed, _)) = (&self.applier, flush.sealed);
+        // A FLUSHDB may have asked for it meanwhile; the sweep itself has stood still.
+        let sweep = applier.note_mortals(flush.sweep);
+        self.put_meta(flush.sealed, flush.metadata, sweep)?;
+        self.keyspace.floors.set_flushed(self.kept_floors());
+        applier.epoch.store(0, Ordering::Release);
+        // How far the log is synced is noted every second, by whoever syncs it.
+        loop {
+            let recorded = self.high_water.lock().record(Synced::default(), sealed);
+            match recorded {
+                Err(error) if is_out_of_room(&error) => self.wait_for_room()?,
+                recorded => break recorded.map_err(|error| error.to_string())?,
+            }
+        }
+        self.unlink_through(sealed)
+            .map_err(|error| error.to_string())?;
+        self.keyspace
+            .sums
+            .dirty_bytes
+            .fetch_sub(flush.collected, Ordering::Relaxed);
+        self.forget_absent(flush.absent);
+        self.given_up_is_gone();
+        applier.ingesting.store(0, Ordering::Release);
+        applier.drains.fetch_add(1, Ordering::Relaxed);
+        applier.last_drain.store(self.now().0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Ingests the changes, and starts over if the disk fills up meanwhile.
+    fn ingest(&self, mut changes: impl Iterator<Item = Change>) -> Result<u64, String> {
+        let mut retained = Retained::default();
+        self.retry_while_full(|| {
+            let mut later = Retained::default();
+            let rest = changes.by_ref().inspect(|change| later.push(change));
+            let ingested = self.tree.ingest(&mut retained.iter().chain(rest));
+            retained.append(later);
+            ingested
+        })
+    }
+
+    /// What was collected was written while the log went on: before the tree keeps it the log does. Else the tree
+    /// would have, after a loss of power, one key of a transaction and not the other.
+    fn log_first(&self) -> Result<(), String> {
+        let collected = self.keyspace.moment();
+        // Milliseconds, unless a worker runs a long command or the disk is slow.
+        for _ in 0..self.log_first.as_millis() / LOGGED_PAUSE.as_millis() {
+            if collected.is_settled() || self.stopping.load(Ordering::Acquire) {
+                break;
+            }
+            std::thread::sleep(LOGGED_PAUSE);
+        }
+        self.sync_all()
+    }
+
+    /// A change that no tree takes, for an ingestion that must not end well: nothing of it is kept.
+    pub(super) fn given_up_for(&self, reason: &str) -> Change {
+        self.fail_unless_stopping(reason);
+        (Vec::new(), None)
+    }
+
+    fn put_meta(
+        &self,
+        (sealed, last): (u64, Hlc),
+        [counts, flushed, floors]: [Vec<u8>; 3],
+        sweep: bool,
+    ) -> Result<(), String> {
+        let keyspace = &self.keyspace;
+        let actors = meta::encode_actors(&keyspace.actors.lock());
+        let ceiling = meta::encode_u64(keyspace.clock.ceiling().0);
+        let mut all = vec![
+            (meta::COUNTS.to_vec(), Some(counts)),
+            (meta::ACTORS.to_vec(), Some(actors)),
+            (meta::CEILING.to_vec(), Some(ceiling)),
+            (meta::FLOORS.to_vec(), Some(floors)),
+            (meta::FLUSHED.to_vec(), Some(flushed)),
+            (
+                meta::POLICIES.to_vec(),
+                Some(meta::encode_policies(&keyspace.policies.load())),
+            ),
+            (
+                meta::SWEEP.to_vec(),
+                Some(meta::encode_u64(u64::from(sweep))),
+            ),
+            (
+                meta::CELLS.to_vec(),
+                Some(meta::encode_u64(u64::from(
+                    self.applier.cells.load(Ordering::Relaxed),
+                ))),
+            ),
+            (meta::LAST.to_vec(), Some(meta::encode_u64(last.0))),
+            (meta::APPLIED.to_vec(), Some(meta::encode_u64(sealed))),
+        ];
+        // Their entries go with the segments: what is kept now stands here.
+        if let Some(missed) = keyspace.handoff.changed_missed() {
+            let missed = meta::encode_handoff(&missed);
+            all.push((meta::HANDOFF.to_vec(), Some(missed)));
+        }
+        keyspace.handoff.changed_hints(|place, hints| {
+            let hints = (!hints.is_empty()).then(|| meta::encode_handoff(&hints));
+            all.push((meta::hint_name(place), hints));
+        });
+        self.retry_while_full(|| self.tree.put_meta_all(&all))
+    }
+
+    /// The tree no longer has these keys: a table that holds everything need not remember that.
+    fn forget_absent(&self, absent: Vec<Absent>) {
+        for (id, database, token, key) in absent {
+            let mut partition = self.keyspace.lock(id);
+            if !partition.complete {
+                // Whoever is reading the tree's older state must not take it for the present.
+                partition.evictions += 1;
+            }
+            let table = &mut partition.space_mut(database).table;
+            let still = table
+                .get(token, &key)
+                .is_some_and(|found| found.is(entry::ABSENT) && !found.is(entry::DIRTY));
+            if still && let Some(gone) = table.remove(token, &key) {
+                self.keyspace.add_sums(-(gone.bytes() as isize), 0);
+            }
+        }
+    }
+}
+
+/// Epochs go from 1 to 255 and around; 0 means that no ingestion is under way.
+fn next_epoch(drains: u64) -> u8 {
+    (drains % 255) as u8 + 1
+}

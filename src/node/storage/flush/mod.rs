@@ -1,0 +1,9 @@
+//! Background writes to the LSM tree: flushing dirty records, removing garbage and compacting.
+
+pub(super) mod compactor;
+pub(super) mod dirty;
+pub(super) mod flusher;
+pub(super) mod ingestion;
+pub(super) mod released;
+pub(super) mod retained;
+pub(super) mod sweep;

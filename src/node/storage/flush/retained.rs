@@ -1,0 +1,73 @@
+//! A copy of the changes of the ingestion under way. Collecting a change clears its dirty mark, so an ingestion that
+//! finds the disk full can be repeated only from this copy.
+
+use crate::store::tree::Change;
+
+/// Changes are packed into blocks of this size, to avoid two allocations for each.
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// Changes in the order in which they were pushed.
+#[derive(Default)]
+pub(in crate::node::storage) struct Retained {
+    blocks: Vec<Block>,
+}
+
+struct Block {
+    bytes: Vec<u8>,
+    /// The lengths of each key and its value. A delete has no value.
+    lengths: Vec<(usize, Option<usize>)>,
+}
+
+impl Retained {
+    pub(in crate::node::storage) fn push(&mut self, (key, value): &Change) {
+        let bytes = value.as_deref().unwrap_or_default();
+        let length = key.len() + bytes.len();
+        let fits = |block: &Block| block.bytes.capacity() - block.bytes.len() >= length;
+        if !self.blocks.last().is_some_and(fits) {
+            self.blocks.push(Block {
+                bytes: Vec::with_capacity(length.max(BLOCK_BYTES)),
+                lengths: Vec::new(),
+            });
+        }
+        if let Some(block) = self.blocks.last_mut() {
+            block.bytes.extend_from_slice(key);
+            block.bytes.extend_from_slice(bytes);
+            let value_length = value.as_ref().map(Vec::len);
+            block.lengths.push((key.len(), value_length));
+        }
+    }
+
+    pub(in crate::node::storage) fn iter(&self) -> impl Iterator<Item = Change> {
+        self.blocks.iter().flat_map(|block| {
+            let mut rest = block.bytes.as_slice();
+            let mut take = move |length: usize| {
+                let (taken, left) = rest.split_at(length);
+                rest = left;
+                taken.to_vec()
+            };
+            let lengths = block.lengths.iter();
+            lengths.map(move |(key, value)| (take(*key), value.map(&mut take)))
+        })
+    }
+
+    pub(in crate::node::storage) fn append(&mut self, mut later: Self) {
+        self.blocks.append(&mut later.blocks);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_come_back_as_they_were_pushed() {
+        let lengths = [Some(0), None, Some(BLOCK_BYTES), Some(7), None, Some(9)];
+        let change = |(key, length): (u8, Option<usize>)| (vec![key], length.map(|n| vec![key; n]));
+        let changes: Vec<Change> = (0..).zip(lengths).map(change).collect();
+        let (mut retained, mut later) = (Retained::default(), Retained::default());
+        changes[..4].iter().for_each(|one| retained.push(one));
+        changes[4..].iter().for_each(|one| later.push(one));
+        retained.append(later);
+        assert!(retained.iter().eq(changes));
+    }
+}

@@ -1,0 +1,103 @@
+//! Builds the filter of a partition's cold keys from the LSM tree.
+//!
+//! A partition has no filter after a start, and deleted keys stay in a filter. Both cause lookups that find nothing.
+//! Once those have cost as much as a scan, the partition is queued here.
+
+use std::ops::ControlFlow;
+
+use crate::node::keyspace::cold_filter::ColdFilter;
+use crate::node::storage::Durable;
+use crate::node::storage::cells::unflushed;
+use crate::store::key::{parse_record_key, parse_record_value, partition_range, token_range};
+use crate::store::tree::TreeError;
+use crate::types::{Database, PartitionId, Token};
+
+/// One step reads this many entries or bytes. Evictions wait for it.
+const STEP_ENTRIES: usize = 2_048;
+const STEP_BYTES: usize = 4 << 20;
+
+/// A scan in progress.
+pub(in crate::node::storage) struct FilterScan {
+    partition: PartitionId,
+    from: Vec<u8>,
+}
+
+/// The keys that one step has read, and where the next step begins.
+type Step = (Vec<(Database, Token)>, Option<Vec<u8>>);
+
+impl Durable {
+    /// Continues the scan, or begins the next one. False: none is due. Blocks.
+    pub(in crate::node::storage) fn scan_filter(&self, scan: &mut Option<FilterScan>) -> bool {
+        if let Some(running) = scan.take() {
+            *scan = self.continue_scan(&running);
+            return true;
+        }
+        let Some(id) = self.loader.loads.scans.lock().pop_front() else {
+            return false;
+        };
+        *scan = self.begin_scan(id);
+        true
+    }
+
+    fn begin_scan(&self, id: PartitionId) -> Option<FilterScan> {
+        let mut partition = self.keyspace.lock(id);
+        if partition.complete {
+            return None;
+        }
+        let keys = partition.keys();
+        partition.cold.begin_scan(keys, self.filter_budget());
+        partition.cold.is_scanning().then(|| FilterScan {
+            partition: id,
+            from: partition_range(id).0,
+        })
+    }
+
+    fn continue_scan(&self, scan: &FilterScan) -> Option<FilterScan> {
+        let step = self.read_step(scan);
+        let mut partition = self.keyspace.lock(scan.partition);
+        // The partition may have been released meanwhile.
+        if !partition.cold.is_scanning() {
+            return None;
+        }
+        let Ok((found, next)) = step else {
+            // Commands report the keys that they cannot read.
+            partition.cold = ColdFilter::default();
+            return None;
+        };
+        let (keys, budget) = (partition.keys(), self.filter_budget());
+        for key in found {
+            partition.cold.add(key, keys, budget);
+        }
+        if next.is_none() {
+            partition.cold.end_scan();
+        }
+        next.map(|from| FilterScan { from, ..*scan })
+    }
+
+    fn read_step(&self, scan: &FilterScan) -> Result<Step, TreeError> {
+        let end = partition_range(scan.partition).1;
+        let (mut found, mut next) = (Vec::new(), None);
+        let (mut entries, mut bytes) = (0, 0);
+        self.tree
+            .visit(&scan.from, Some(&end), &mut |name, value| {
+                (entries, bytes) = (entries + 1, bytes + value.len());
+                let Some(at) = parse_record_key(name) else {
+                    return ControlFlow::Continue(());
+                };
+                if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
+                    // The filter holds tokens, so the rest of this token can be skipped, such as a collection's elements.
+                    found.push((at.database, at.token));
+                    next = Some(token_range(scan.partition, at.database, at.token, at.token).1);
+                    return ControlFlow::Break(());
+                }
+                let is_flushed =
+                    |(_, record)| unflushed(&self.keyspace, at.database, record).is_none();
+                if at.rest.is_empty() && !parse_record_value(at.name, value).is_some_and(is_flushed)
+                {
+                    found.push((at.database, at.token));
+                }
+                ControlFlow::Continue(())
+            })?;
+        Ok((found, next))
+    }
+}

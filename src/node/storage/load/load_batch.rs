@@ -1,0 +1,191 @@
+//! Cold keys that are loaded together.
+//!
+//! When a command has to wait for a key, the keys of the commands behind it are loaded with that key. The commands then
+//! run in one pass and share a commit group. Those other keys are only a hint: each command still checks its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::node::Node;
+use crate::node::keyspace::partition::{Cells, Known};
+use crate::node::keyspace::{Keyspace, Place};
+use crate::node::storage::Durable;
+use crate::record::Kind;
+use crate::types::{Database, PartitionId, Token};
+
+/// A batch is full at this many keys and elements. Other clients' loads wait behind it.
+const ITEMS_MAX: usize = 256;
+
+/// The same work is searched for cold keys this many more times.
+const REPEATS_MAX: u8 = 3;
+
+/// A key, in the order of the LSM tree.
+type Name = (PartitionId, Database, Token, Box<[u8]>);
+
+/// What a batch needs of one key.
+#[derive(Debug, Default)]
+pub(in crate::node::storage) struct Need {
+    /// A command waits for it, and has left what it lacks in `Space::wanted`.
+    pub(super) is_required: bool,
+    /// The elements that later commands name, if it is a large collection.
+    pub(in crate::node::storage) cells: Cells,
+}
+
+impl Need {
+    pub(super) const REQUIRED: Self = Self {
+        is_required: true,
+        cells: Cells::new(),
+    };
+}
+
+/// Limits how often a queue of waiting work is searched for cold keys. A key may be evicted again before its turn, which
+/// is worth another search. But work that always waits, or a cache that is too small, must not cause one each time.
+#[derive(Debug, Default)]
+pub(crate) struct Searches {
+    /// The position in the queue where the last first search has ended.
+    end: u64,
+    repeats: u8,
+}
+
+impl Searches {
+    /// Runs `search` for the work that waits at `position`, if that is due. It gives the position where it has stopped.
+    pub(crate) fn run(&mut self, position: u64, search: impl FnOnce() -> u64) {
+        if position >= self.end {
+            (self.end, self.repeats) = (search(), 0);
+        } else if self.repeats < REPEATS_MAX {
+            self.repeats += 1;
+            search();
+        }
+    }
+}
+
+/// The keys of one load.
+#[derive(Debug)]
+pub(crate) struct LoadBatch<'k> {
+    keyspace: &'k Keyspace,
+    keys: BTreeMap<Name, Need>,
+    items: usize,
+}
+
+impl<'k> LoadBatch<'k> {
+    pub(crate) fn new(keyspace: &'k Keyspace) -> Self {
+        Self {
+            keyspace,
+            keys: BTreeMap::new(),
+            items: 0,
+        }
+    }
+
+    /// The number of keys and elements that [`Self::add`] has added.
+    pub(crate) fn items(&self) -> usize {
+        self.items
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.items >= ITEMS_MAX
+    }
+
+    /// Adds a key that is needed soon, unless it is in memory or the batch is full. Of a large collection, only the
+    /// head and these elements are read. The caller holds no partition's lock.
+    pub(crate) fn add<'c>(
+        &mut self,
+        (database, key): (Database, &[u8]),
+        cells: impl IntoIterator<Item = (Kind, &'c [u8])>,
+    ) {
+        if self.is_full() {
+            return;
+        }
+        let place = self.keyspace.place(key);
+        let partition = self.keyspace.lock(place.partition);
+        let partly = match partition.look(database, place.token, key) {
+            Known::Cold => None,
+            Known::Partly(collection) if !collection.is_doubtful() => Some(collection),
+            _ => return,
+        };
+        let cells = cells.into_iter();
+        let lacking = cells.filter(|(kind, name)| !partly.is_some_and(|it| it.knows(*kind, name)));
+        let mut lacking: Cells = lacking.map(|(kind, name)| (kind, name.into())).collect();
+        if partly.is_some() && lacking.is_empty() {
+            return;
+        }
+        drop(partition);
+        self.items += lacking.len().max(1);
+        self.need(place, database, key).cells.append(&mut lacking);
+    }
+
+    /// Adds a key that a command waits for.
+    fn require(&mut self, database: Database, key: &[u8]) {
+        let place = self.keyspace.place(key);
+        self.need(place, database, key).is_required = true;
+    }
+
+    fn need(&mut self, place: Place, database: Database, key: &[u8]) -> &mut Need {
+        let name = (place.partition, database, place.token, key.into());
+        self.keys.entry(name).or_default()
+    }
+
+    pub(super) fn into_keys(self) -> impl Iterator<Item = (Place, Database, Box<[u8]>, Need)> {
+        let keys = self.keys.into_iter();
+        keys.map(|((partition, database, token, key), need)| {
+            (Place { partition, token }, database, key, need)
+        })
+    }
+}
+
+impl Durable {
+    /// Loads a cold key.
+    pub async fn load(&self, database: Database, key: &[u8]) {
+        let mut batch = LoadBatch::new(&self.keyspace);
+        batch.require(database, key);
+        self.loader.load_batch(&self.keyspace, batch).await;
+    }
+
+    /// Loads several keys together.
+    pub async fn load_each(&self, keys: &BTreeSet<(Database, Box<[u8]>)>) {
+        let mut batch = LoadBatch::new(&self.keyspace);
+        for (database, key) in keys {
+            batch.require(*database, key);
+        }
+        self.loader.load_batch(&self.keyspace, batch).await;
+    }
+
+    /// Begins to load a key, and does not wait.
+    pub fn load_soon(&self, database: Database, key: &[u8]) {
+        self.loader.begin(&self.keyspace, database, key);
+    }
+
+    /// Runs a job that reads the tree, on a thread where it may block.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        self.loader.run(job).await
+    }
+}
+
+impl Node {
+    /// [`Self::load`], together with the keys of a batch.
+    pub(crate) async fn load_with(&self, database: Database, key: &[u8], mut batch: LoadBatch<'_>) {
+        if let Some(durable) = &self.durable {
+            batch.require(database, key);
+            durable.loader.load_batch(&self.keyspace, batch).await;
+        }
+        self.sift(database, key).await;
+    }
+
+    /// Loads the first cold keys among these, as many as fit one batch. Gives the number of keys that it has checked.
+    pub(crate) async fn load_ahead<'a>(
+        &self,
+        keys: impl Iterator<Item = (Database, &'a [u8])>,
+    ) -> usize {
+        let Some(durable) = self.durable.as_ref().filter(|_| self.may_be_cold()) else {
+            return keys.count();
+        };
+        let (mut batch, mut checked) = (LoadBatch::new(&self.keyspace), 0);
+        for key in keys.take(ITEMS_MAX) {
+            batch.add(key, []);
+            checked += 1;
+        }
+        durable.loader.load_batch(&self.keyspace, batch).await;
+        checked
+    }
+}

@@ -1,0 +1,410 @@
+//! Loads keys from disk on background threads.
+//!
+//! Cold keys: read from the tree on threads of their own, one read per key however many wait.
+//!
+//! A pinned placeholder in the table stands for the key while it is read. Every command on the key
+//! waits for it, so nobody can write, ingest and evict the key behind the reader's back
+//! (counterexample G6).
+//!
+//! A key that the tree cannot give has a record for a while that nobody can read: what concerns it is
+//! refused, and what stands behind that goes on. Large collections come in part (`more`): whoever needs more
+//! of one waits as for a key that is not here, and others go on with what is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::load_batch::{LoadBatch, Need};
+use super::partial_load::Coming;
+use super::point_read::{Reading, take_placeholder, unreadable};
+use crate::env::task;
+use crate::node::keyspace::collection::slab::serial;
+use crate::node::keyspace::partition::{Cells, Known, Partition, Space};
+use crate::node::keyspace::{Keyspace, Place};
+use crate::record::collection::Lack;
+use crate::record::{self, CodecError};
+use crate::store::table::{Entry, entry};
+use crate::store::tree::Tree;
+use crate::types::{Database, PartitionId};
+
+/// Threads that read. Two keep a disk with little queue busy; reads of hot blocks are short.
+const THREADS: usize = 2;
+
+/// Jobs that may wait; beyond, whoever asks waits to ask.
+const QUEUE: usize = 4_096;
+
+/// A batch is split into jobs of this many keys, which the threads share.
+const JOB_KEYS: usize = 16;
+
+/// Once a batch has loaded this much, it skips the keys that no command waits for yet.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// Seconds after which the tree is asked again for a key that it could not give.
+const UNREADABLE_S: u32 = 1;
+
+pub(in crate::node::storage) type Job = Box<dyn FnOnce() + Send>;
+
+/// A key that is being read.
+#[derive(Default)]
+pub(in crate::node::storage) struct Waiting {
+    /// The number of the reading that counts. An earlier one has lost its placeholder, and what it brings may be old.
+    pub(super) reading: u64,
+    pub(in crate::node::storage) waiters: Vec<oneshot::Sender<()>>,
+}
+
+/// A key that could not be read, and the second at which it was tried.
+type Unreadable = (u32, Place, Database, Vec<u8>);
+
+/// Between two tries to read more of a collection whose cells cannot be read, until it has left the table.
+pub(super) const FLAWED_PAUSE: Duration = Duration::from_millis(10);
+
+/// What loads have in common.
+#[derive(Default)]
+pub(in crate::node::storage) struct Loads {
+    /// Who waits for which key. Locked behind its partition.
+    pub(in crate::node::storage) waiting: Mutex<BTreeMap<(Database, Vec<u8>), Waiting>>,
+    pub(in crate::node::storage) unreadable: Mutex<VecDeque<Unreadable>>,
+    /// Collections that are here in part, and whose other cells could not be read.
+    pub(super) flawed: Mutex<Vec<Flawed>>,
+    /// Partitions whose filter of cold keys is due to be built.
+    pub(super) scans: Mutex<VecDeque<PartitionId>>,
+    /// Jobs run as tasks of a simulated machine.
+    #[cfg(feature = "simulation")]
+    pub(in crate::node::storage) is_simulated: std::sync::atomic::AtomicBool,
+}
+
+/// A key that is in the table and should not be.
+pub(in crate::node::storage) type Flawed = (Place, Database, Vec<u8>);
+
+/// What is to be read of a key.
+pub(in crate::node::storage) enum Extent {
+    /// All of it.
+    Whole,
+    /// Of a large collection no more than these cells, and the number under which it comes.
+    Cells(Cells, u64),
+    /// More of one that came in part: which, and what.
+    More(Coming, Lack),
+}
+
+impl Extent {
+    /// What the last command has lacked of a key, and what a batch adds to that. `None`: nothing, or it is being read.
+    fn take(
+        partition: &mut Partition,
+        (place, database, key): Named<'_>,
+        mut need: Need,
+    ) -> Option<Self> {
+        let mut wanted = partition.space_mut(database).wanted.remove(key);
+        match &mut wanted {
+            Some(Lack::Cells(cells)) => cells.append(&mut need.cells),
+            None if !need.is_required => wanted = Some(Lack::Cells(need.cells)),
+            _ => {}
+        }
+        Some(match (partition.look(database, place.token, key), wanted) {
+            (Known::Partly(part), wanted) => Self::More(Coming::of(part), wanted?),
+            (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
+            (Known::Cold, None | Some(Lack::All)) => Self::Whole,
+            // It has left the table since: stretches are asked for once the head is here.
+            (Known::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
+            (Known::Here(_) | Known::Absent | Known::Loading, _) => return None,
+        })
+    }
+}
+
+/// A key, and where it lives.
+pub(in crate::node::storage) type Named<'k> = (Place, Database, &'k [u8]);
+
+/// The readers, and who waits for which key.
+pub(in crate::node::storage) struct Loader {
+    jobs: mpsc::SyncSender<Job>,
+    pub(in crate::node::storage) loads: Arc<Loads>,
+    tree: Arc<dyn Tree>,
+    name_key: [u8; 16],
+    /// How many have begun.
+    readings: AtomicU64,
+}
+
+impl Loader {
+    pub(in crate::node::storage) fn start(
+        tree: Arc<dyn Tree>,
+        name_key: [u8; 16],
+        threads: bool,
+    ) -> std::io::Result<Self> {
+        let (jobs, queue) = mpsc::sync_channel::<Job>(QUEUE);
+        let queue = Arc::new(Mutex::new(queue));
+        for number in 0..if threads { THREADS } else { 0 } {
+            let queue = Arc::clone(&queue);
+            task::thread(&format!("reader-{number}"), move || {
+                loop {
+                    let job = queue.lock().recv();
+                    match job {
+                        Ok(job) => job(),
+                        Err(mpsc::RecvError) => return,
+                    }
+                }
+            })?;
+        }
+        Ok(Self {
+            jobs,
+            loads: Arc::default(),
+            tree,
+            name_key,
+            readings: AtomicU64::new(0),
+        })
+    }
+
+    /// Waits until the keys of a batch have been read.
+    pub(in crate::node::storage) async fn load_batch(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        batch: LoadBatch<'_>,
+    ) {
+        let (mut receivers, mut readings) = (Vec::new(), Vec::new());
+        let loaded = Arc::default();
+        for (place, database, key, need) in batch.into_keys() {
+            if let Some((receiver, reading)) = self.join(keyspace, (place, database, &key), need) {
+                receivers.push(receiver);
+                readings.extend(reading);
+            }
+            if readings.len() == JOB_KEYS {
+                let job = self.job(std::mem::take(&mut readings), Arc::clone(&loaded));
+                self.submit(job).await;
+            }
+        }
+        if !readings.is_empty() {
+            self.submit(self.job(readings, loaded)).await;
+        }
+        // The last key comes first, so that this task is not woken for each of them.
+        for receiver in receivers.into_iter().rev() {
+            // An error: the readers have stopped, and so has the node.
+            let _ = receiver.await;
+        }
+    }
+
+    /// Joins the waiters for a key. The first of them has a job to submit. `None`: there is nothing to wait for.
+    pub(in crate::node::storage) fn join_or_begin(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        database: Database,
+        key: &[u8],
+    ) -> Option<(oneshot::Receiver<()>, Option<Job>)> {
+        let of = (keyspace.place(key), database, key);
+        let (receiver, reading) = self.join(keyspace, of, Need::REQUIRED)?;
+        let job = reading.map(|reading| self.job(vec![reading], Arc::default()));
+        Some((receiver, job))
+    }
+
+    fn join(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        of @ (place, database, key): Named<'_>,
+        need: Need,
+    ) -> Option<(oneshot::Receiver<()>, Option<Reading>)> {
+        let mut partition = keyspace.lock(place.partition);
+        let is_required = need.is_required;
+        let extent = Extent::take(&mut partition, of, need);
+        let known = partition.look(database, place.token, key);
+        if matches!(known, Known::Here(_) | Known::Absent) {
+            return None;
+        }
+        let (name, is_cold) = ((database, key.to_vec()), matches!(known, Known::Cold));
+        let mut waiting = self.loads.waiting.lock();
+        // What is being read now may not be all that is wanted: each waiter checks again.
+        let (one, reading) = match extent.filter(|_| is_cold || !waiting.contains_key(&name)) {
+            Some(extent) => {
+                let one = waiting.entry(name).or_default();
+                let mut reading = self.reading(keyspace, &mut partition, (of, one), extent);
+                reading.is_required = is_required;
+                (one, Some(reading))
+            }
+            None => (waiting.get_mut(&name)?, None),
+        };
+        let (sender, receiver) = oneshot::channel();
+        one.waiters.push(sender);
+        Some((receiver, reading))
+    }
+
+    /// Begins to load a key, and gives up when the readers are busy.
+    pub(in crate::node::storage) fn begin(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        database: Database,
+        key: &[u8],
+    ) {
+        if let Some((_, Some(job))) = self.join_or_begin(keyspace, database, key) {
+            // One for which there is no room lets go of whoever waits for it.
+            let _ = self.try_submit(job);
+        }
+    }
+
+    /// The same of a key that is not here at all, for the sweep. Of a large collection it reads only the header.
+    pub(in crate::node::storage) fn load_detached(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        database: Database,
+        key: &[u8],
+    ) {
+        let place = keyspace.place(key);
+        let mut partition = keyspace.lock(place.partition);
+        if !matches!(partition.look(database, place.token, key), Known::Cold) {
+            return;
+        }
+        let mut waiting = self.loads.waiting.lock();
+        let one = waiting.entry((database, key.to_vec())).or_default();
+        let reading = self.reading(
+            keyspace,
+            &mut partition,
+            ((place, database, key), one),
+            Extent::Cells(Vec::new(), serial()),
+        );
+        drop(waiting);
+        drop(partition);
+        // A job for which there is no room takes its placeholder along.
+        let _ = self.try_submit(self.job(vec![reading], Arc::default()));
+    }
+
+    /// Reads what is wanted of a key here and now, under the lock of its partition. Blocks.
+    pub(in crate::node::storage) fn read_in_place(
+        &self,
+        keyspace: &Keyspace,
+        partition: &mut Partition,
+        of: Named<'_>,
+    ) -> Result<(), CodecError> {
+        let (place, database, key) = of;
+        // A reader that is at it waits for this lock, and will find that it is late.
+        if take_placeholder(partition.space_mut(database), place.token, key) {
+            return Ok(());
+        }
+        let Some(extent) = Extent::take(partition, of, Need::REQUIRED) else {
+            return Ok(());
+        };
+        let read = self
+            .loads
+            .read(keyspace, (&*self.tree, &self.name_key), of, extent);
+        read.put(keyspace, partition.space_mut(database), of)
+    }
+
+    /// Collections that are here in part, and whose other cells could not be read.
+    pub(super) fn take_flawed(&self) -> Vec<Flawed> {
+        std::mem::take(&mut self.loads.flawed.lock())
+    }
+
+    /// They cannot leave the table yet.
+    pub(super) fn keep_flawed(&self, mut flawed: Vec<Flawed>) {
+        self.loads.flawed.lock().append(&mut flawed);
+    }
+
+    /// A key that is not in the table is refused for a while.
+    pub(super) fn refuse(&self, keyspace: &Keyspace, space: &mut Space, (at, of, key): Flawed) {
+        let entry = unreadable(&key);
+        keyspace.add_sums(entry.bytes() as isize, 0);
+        space.table.insert(at.token, entry);
+        let now = keyspace.use_clock.load(Relaxed);
+        self.loads.unreadable.lock().push_back((now, at, of, key));
+    }
+
+    /// Forgets which keys could not be read a while ago: whoever wants one has the tree asked again.
+    pub(in crate::node::storage) fn ask_again(&self, keyspace: &Keyspace) {
+        let now = keyspace.use_clock.load(Relaxed);
+        loop {
+            let (place, database, key) = {
+                let mut unreadable = self.loads.unreadable.lock();
+                let is_due = |(at, ..): &Unreadable| now.wrapping_sub(*at) > UNREADABLE_S;
+                match unreadable.pop_front_if(|one| is_due(one)) {
+                    Some((_, place, database, key)) => (place, database, key),
+                    None => return,
+                }
+            };
+            let mut partition = keyspace.lock(place.partition);
+            let table = &mut partition.space_mut(database).table;
+            let found = table.get(place.token, &key);
+            if found.is_some_and(|found| found.record() == record::UNREADABLE)
+                && let Some(gone) = table.remove(place.token, &key)
+            {
+                keyspace.add_sums(-(gone.bytes() as isize), 0);
+                partition.drop_filter();
+                keyspace.may_be_cold.store(true, Release);
+            }
+        }
+    }
+
+    /// Runs a job on a reader's thread.
+    pub(in crate::node::storage) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Box::new(move || {
+            // Whoever asked may have gone.
+            let _ = sender.send(job());
+        }))
+        .await;
+        receiver.await.ok()
+    }
+
+    fn try_submit(&self, job: Job) -> Result<(), mpsc::TrySendError<Job>> {
+        #[cfg(feature = "simulation")]
+        if self.loads.is_simulated.load(Relaxed) {
+            crate::node::storage::simulated::run_later(job);
+            return Ok(());
+        }
+        self.jobs.try_send(job)
+    }
+
+    async fn submit(&self, mut job: Job) {
+        loop {
+            match self.try_submit(job) {
+                Ok(()) => return,
+                // A node without threads: whoever drives it reads.
+                Err(mpsc::TrySendError::Disconnected(back)) => return back(),
+                Err(mpsc::TrySendError::Full(back)) => {
+                    job = back;
+                    crate::env::clock::sleep(Duration::from_millis(1)).await;
+                }
+            }
+        }
+    }
+
+    /// A reading that counts from now on, with its placeholder if the key is not here at all.
+    fn reading(
+        &self,
+        keyspace: &Arc<Keyspace>,
+        partition: &mut Partition,
+        ((place, database, key), waiting): (Named<'_>, &mut Waiting),
+        extent: Extent,
+    ) -> Reading {
+        let is_here = matches!(extent, Extent::More(..));
+        if !is_here {
+            let table = &mut partition.space_mut(database).table;
+            table.insert(place.token, Entry::marker(key, entry::LOADING));
+        }
+        waiting.reading = self.readings.fetch_add(1, Relaxed);
+        Reading {
+            keyspace: Arc::downgrade(keyspace),
+            loads: Arc::clone(&self.loads),
+            number: waiting.reading,
+            place,
+            database,
+            key: key.to_vec(),
+            ended: is_here,
+            is_required: true,
+            extent,
+        }
+    }
+
+    /// A job that reads these keys. `loaded` counts the bytes of their batch.
+    fn job(&self, readings: Vec<Reading>, loaded: Arc<AtomicUsize>) -> Job {
+        let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
+        Box::new(move || {
+            for reading in readings {
+                if reading.is_required || loaded.load(Relaxed) < BATCH_BYTES {
+                    loaded.fetch_add(reading.read(&*tree, &name_key), Relaxed);
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,328 @@
+//! Reads one key from the LSM tree and installs it in memory.
+
+use std::collections::btree_map::Entry::Occupied;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+use super::loader::{Extent, FLAWED_PAUSE, Loads, Named};
+use super::partial_load::{Coming, More};
+use crate::node::keyspace::collection::slab::pack;
+use crate::node::keyspace::partition::{Known, Space};
+use crate::node::keyspace::{Keyspace, Place};
+use crate::node::sim_hooks::observer::{self, Change, Happened};
+use crate::node::storage::cells::{self, Found, Makings, unflushed};
+use crate::record::{self, CodecError, Collection, Record};
+use crate::store::key::append_record_key;
+use crate::store::table::{Entry, entry};
+use crate::store::tree::Tree;
+use crate::types::{Database, Token};
+use crate::version::Floor;
+
+/// A key that is to be read. Whoever asked may go before a reader has taken the job: then the placeholder
+/// goes with it, and others who wait look for themselves.
+pub(in crate::node::storage) struct Reading {
+    pub(in crate::node::storage) keyspace: Weak<Keyspace>,
+    pub(in crate::node::storage) loads: Arc<Loads>,
+    pub(in crate::node::storage) number: u64,
+    pub(in crate::node::storage) place: Place,
+    pub(in crate::node::storage) database: Database,
+    pub(in crate::node::storage) key: Vec<u8>,
+    pub(in crate::node::storage) extent: Extent,
+    /// There is no placeholder, or none any more: one that stands there by now is another's.
+    pub(in crate::node::storage) ended: bool,
+    /// False: it is read ahead of its command, and may be skipped.
+    pub(super) is_required: bool,
+}
+
+impl Reading {
+    /// Reads the key and installs it. Gives the size of a key that was not in memory. Blocks.
+    pub(in crate::node::storage) fn read(mut self, tree: &dyn Tree, name_key: &[u8; 16]) -> usize {
+        let Some(keyspace) = self.keyspace.upgrade() else {
+            return 0;
+        };
+        let of = (self.place, self.database, self.key.as_slice());
+        let extent = std::mem::replace(&mut self.extent, Extent::Whole);
+        let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
+        if matches!(read, Read::Flawed) {
+            std::thread::sleep(FLAWED_PAUSE);
+            return 0;
+        }
+        #[cfg(feature = "simulation")]
+        if self.loads.is_simulated.load(Relaxed) {
+            crate::node::storage::simulated::run_later(Box::new(move || {
+                self.install(&keyspace, read);
+            }));
+            return 0;
+        }
+        self.install(&keyspace, read)
+    }
+
+    fn install(mut self, keyspace: &Keyspace, read: Read) -> usize {
+        let of @ (place, database, key) = (self.place, self.database, self.key.as_slice());
+        let mut partition = keyspace.lock(place.partition);
+        let space = partition.space_mut(database);
+        let was_here = std::mem::replace(&mut self.ended, true);
+        if was_here || self.take_placeholder(space) {
+            // Each waiter checks again.
+            let _ = read.put(keyspace, space, of);
+            observer::tell(|| Happened::To(database, key.into(), Change::Merged));
+        }
+        match partition.look(database, place.token, key) {
+            Known::Here(found) if !was_here => found.bytes(),
+            Known::Partly(collection) if !was_here => collection.settled_bytes(),
+            Known::Absent => {
+                let keys = partition.keys();
+                if partition.cold.note_miss(keys) {
+                    self.loads.scans.lock().push_back(place.partition);
+                }
+                0
+            }
+            _ => 0,
+        }
+    }
+
+    /// False: the one that stood for it is gone.
+    fn take_placeholder(&self, space: &mut Space) -> bool {
+        let waiting = self.loads.waiting.lock();
+        let latest = waiting.get(&(self.database, self.key.clone()));
+        latest.is_some_and(|latest| latest.reading == self.number)
+            && take_placeholder(space, self.place.token, &self.key)
+    }
+}
+
+/// What the tree has given.
+pub(in crate::node::storage) enum Read {
+    /// What it has of a key that is not in the table.
+    Key(Option<Found>),
+    /// Nothing of such a key.
+    Unreadable,
+    /// More of a collection that is.
+    More(Coming, More),
+    /// Nothing more of one.
+    Flawed,
+}
+
+impl Loads {
+    /// Asks the tree, and notes what it does not give. Blocks.
+    pub(in crate::node::storage) fn read(
+        &self,
+        keyspace: &Keyspace,
+        (tree, name_key): (&dyn Tree, &[u8; 16]),
+        (place, database, key): Named<'_>,
+        extent: Extent,
+    ) -> Read {
+        let mut name = Vec::new();
+        let named = (place.partition, database, place.token);
+        append_record_key(&mut name, named, key, name_key);
+        let actors = keyspace.actors.lock().clone();
+        let makings = Makings {
+            element_key: keyspace.element_key(),
+            actors: &actors,
+        };
+        let read = match extent {
+            Extent::More(coming, lack) => {
+                let read = More::read((tree, name_key), (&name, key), coming, lack, makings);
+                return read.map_or_else(
+                    |error| {
+                        tracing::error!(%error, "failed to read collection elements from the LSM tree");
+                        self.flawed.lock().push((place, database, key.to_vec()));
+                        Read::Flawed
+                    },
+                    |more| Read::More(coming, more),
+                );
+            }
+            Extent::Cells(wanted, serial) => {
+                let marker = keyspace.flushed_by(database, Floor::clone);
+                let of = (name.as_slice(), key);
+                cells::read_some(tree, of, (&wanted, name_key), (&marker, serial), makings)
+            }
+            Extent::Whole => cells::read(tree, &name, key, makings),
+        };
+        keyspace.sums.cold_reads.fetch_add(1, Relaxed);
+        read.map_or_else(
+            |error| {
+                tracing::error!(%error, "failed to read a key from the LSM tree; commands on it are refused");
+                keyspace.sums.unreadable.fetch_add(1, Relaxed);
+                let at = keyspace.use_clock.load(Relaxed);
+                let unreadable = &mut *self.unreadable.lock();
+                unreadable.push_back((at, place, database, key.to_vec()));
+                Read::Unreadable
+            },
+            Read::Key,
+        )
+    }
+}
+
+impl Read {
+    /// Puts it into the table. The error: that is none the wiser for it.
+    pub(in crate::node::storage) fn put(
+        self,
+        keyspace: &Keyspace,
+        space: &mut Space,
+        (place, database, key): Named<'_>,
+    ) -> Result<(), CodecError> {
+        let at = (database, place.token);
+        let entry = match self {
+            Self::Flawed => return Err(CodecError::Unreadable),
+            Self::More(coming, more) => return more.put(keyspace, space, at, (key, coming)),
+            Self::Unreadable => unreadable(key),
+            Self::Key(found) => {
+                if install_found(keyspace, space, at, key, found) {
+                    return Ok(());
+                }
+                let mut marker = Entry::marker(key, entry::ABSENT);
+                marker.set_used(keyspace.use_now().first());
+                marker
+            }
+        };
+        keyspace.add_sums(entry.bytes() as isize, 0);
+        space.table.insert(place.token, entry);
+        Ok(())
+    }
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        if !self.ended
+            && let Some(keyspace) = self.keyspace.upgrade()
+        {
+            let mut partition = keyspace.lock(self.place.partition);
+            self.take_placeholder(partition.space_mut(self.database));
+        }
+        let name = (self.database, std::mem::take(&mut self.key));
+        let waiting = match self.loads.waiting.lock().entry(name) {
+            Occupied(latest) if latest.get().reading == self.number => latest.remove(),
+            _ => return,
+        };
+        for waiter in waiting.waiters {
+            // Whoever waited may have gone.
+            let _ = waiter.send(());
+        }
+    }
+}
+
+/// False: FLUSHALL took it away, or somebody who could not wait.
+pub(super) fn take_placeholder(space: &mut Space, token: Token, key: &[u8]) -> bool {
+    let found = space.table.get(token, key);
+    let pinned = found.is_some_and(|found| found.is(entry::LOADING));
+    pinned && space.table.remove(token, key).is_some()
+}
+
+/// Stands for a key that the disk does not give.
+pub(in crate::node::storage) fn unreadable(key: &[u8]) -> Entry {
+    let record = record::UNREADABLE;
+    Entry::new(key, 0, record.len(), |to| to.copy_from_slice(record))
+}
+
+/// Puts into the table what the tree had for a key that is not in it. False: nothing that lives.
+pub(super) fn install_found(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    (database, token): (Database, Token),
+    key: &[u8],
+    found: Option<Found>,
+) -> bool {
+    let entry = match found {
+        Some(Found::Record(bytes)) => {
+            unflushed(keyspace, database, &bytes).map(|left| cold_entry(keyspace, key, &left))
+        }
+        Some(Found::Collection(mut collection)) => keyspace.flushed_by(database, |marker| {
+            if !collection.is_above(marker) {
+                collection.strip(marker, &keyspace.actors.lock());
+            }
+            if pack(&mut collection, database) {
+                return Some(cold_packed(keyspace, key, &collection));
+            }
+            if !collection.is_plain() {
+                return Some(cold_collection(keyspace, space, (token, key), collection));
+            }
+            let left = collection.into_plain().unflushed(marker)?;
+            Some(in_place_of_collection(keyspace, space, key, &left))
+        }),
+        None => None,
+    };
+    let Some(entry) = entry else {
+        return false;
+    };
+    enter(keyspace, space, token, entry);
+    true
+}
+
+/// Puts an entry into a table that has none of its key.
+pub(in crate::node::storage) fn enter(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    token: Token,
+    entry: Entry,
+) {
+    keyspace.add_sums(entry.bytes() as isize, 0);
+    crate::node::storage::cache::index_expiry(space, token, &entry);
+    space.table.insert(token, entry);
+}
+
+/// An entry over what a flush has left of a collection that has no element any more. It is dirty: the tree is to
+/// have it instead of the head.
+pub(super) fn in_place_of_collection(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    key: &[u8],
+    left: &Record,
+) -> Entry {
+    space.stale = true;
+    let mut encoded = Vec::new();
+    record::encode(left, &mut encoded);
+    let mut entry = cold_entry(keyspace, key, &encoded);
+    entry.change_state(entry::DIRTY, 0);
+    keyspace.add_sums(0, entry.bytes() as isize);
+    entry
+}
+
+/// A clean entry that holds a small collection of the tree.
+fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entry {
+    let mut record = Vec::with_capacity(256);
+    let deadline = collection.deadline(|| keyspace.actors.lock().clone());
+    collection.encode_packed(deadline, &mut record);
+    let cells = if collection.is_kept() {
+        entry::HAS_CELLS
+    } else {
+        0
+    };
+    let state = entry::COUNTED | entry::COLLECTION | cells;
+    let mut entry = Entry::new(key, state, record.len(), |to| to.copy_from_slice(&record));
+    entry.set_used(keyspace.use_now().first());
+    entry
+}
+
+/// A clean entry that stands for a collection of the tree.
+fn cold_collection(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    (token, key): (Token, &[u8]),
+    mut collection: Box<Collection>,
+) -> Entry {
+    let deadline = collection.deadline(|| keyspace.actors.lock().clone());
+    collection.index(deadline);
+    if let Some(at) = deadline {
+        space.expiring.insert((at, token));
+    }
+    keyspace.add_sums(collection.settle_bytes() as isize, 0);
+    space.hashes.met(token, &mut collection);
+    space.field_checks.loaded(token, &mut collection);
+    let mark = record::collection_mark(space.collections.add(collection));
+    let state = entry::COUNTED | entry::COLLECTION;
+    let mut entry = Entry::new(key, state, mark.len(), |to| to.copy_from_slice(&mark));
+    entry.set_used(keyspace.use_now().first());
+    entry
+}
+
+/// A clean entry over a record of the tree.
+pub(super) fn cold_entry(keyspace: &Keyspace, key: &[u8], bytes: &[u8]) -> Entry {
+    let counted = match record::peek(bytes) {
+        Ok(record::Peek::Simple(simple)) => simple.value.is_some(),
+        _ => record::decode(bytes).is_ok_and(|decoded| decoded.has_value()),
+    };
+    let state = if counted { entry::COUNTED } else { 0 };
+    let mut entry = Entry::new(key, state, bytes.len(), |to| to.copy_from_slice(bytes));
+    entry.set_used(keyspace.use_now().first());
+    entry
+}

@@ -1,0 +1,143 @@
+//! Reads ranges of a collection's elements from disk.
+//!
+//! Some cells of a collection, read from the tree: by their names, side by side, or by the index of their scores.
+
+use std::ops::ControlFlow;
+
+use crate::node::storage::cells::{Read, element_of, learn, read_cells, unknown};
+use crate::record::collection::{
+    LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span, indexed_kind,
+};
+use crate::record::{Collection, Kind};
+use crate::store::key::{parse_cell_name, parse_score_entry, places_range, score_name};
+use crate::store::tree::{Tree, TreeError};
+use crate::version::ActorTable;
+
+/// A collection in the tree: its name, and itself without cells.
+type Named<'n> = (&'n [u8], &'n Collection);
+
+/// What was read.
+pub(in crate::node::storage) enum Part {
+    /// Cells by their names; with marks, all members between these.
+    Cells(Vec<Read>, Option<(Mark, Mark)>),
+    /// All cells of a kind between two places: their names, and what the tree has of them.
+    Stretch((Kind, Places), Vec<(Box<[u8]>, Vec<u8>)>),
+}
+
+impl Part {
+    /// Reads what is lacking; `None`: that is no part. Blocks.
+    pub(in crate::node::storage) fn read(
+        tree: &dyn Tree,
+        of: Named<'_>,
+        lack: Lack,
+        name_key: &[u8; 16],
+    ) -> Result<Option<Self>, TreeError> {
+        let (names, marks) = match lack {
+            Lack::All => return Ok(None),
+            Lack::Stretch(lacking) => return read_stretch(tree, of, lacking).map(Some),
+            Lack::Cells(names) => (names, None),
+            Lack::Scores(span) => {
+                let mut names = Vec::new();
+                let take = |score, member: &[u8]| names.push((indexed_kind(score), member.into()));
+                let marks = read_scores(tree, of, span, take)?;
+                (names, Some(marks))
+            }
+        };
+        let cells = read_cells(tree, of, &names, name_key)?;
+        Ok(Some(Self::Cells(cells, marks)))
+    }
+
+    /// Puts it into its collection. After an error, the collection serves nothing until it has been read in full.
+    pub(super) fn put_into(
+        self,
+        collection: &mut Collection,
+        actors: &ActorTable,
+    ) -> Result<(), TreeError> {
+        match self {
+            Self::Cells(cells, marks) => {
+                for (of, bytes) in cells {
+                    learn(collection, &of, bytes.as_deref(), actors)?;
+                }
+                if let Some((from, to)) = marks {
+                    collection.learned_scores(from, to);
+                }
+                Ok(())
+            }
+            Self::Stretch(at, cells) => collection
+                .learn_stretch(at, &cells, actors)
+                .map_err(unknown),
+        }
+    }
+}
+
+/// Gives the members of a span to `take`, and beyond its end as many as make the read worth while. Between which marks
+/// these were all.
+fn read_scores(
+    tree: &dyn Tree,
+    (name, collection): Named<'_>,
+    span: Span,
+    mut take: impl FnMut(u64, &[u8]),
+) -> Result<(Mark, Mark), TreeError> {
+    let at = |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
+    let (mut count, mut last, mut stop) = (0, None, None);
+    let mut visit = |entry: &[u8], value: &[u8]| {
+        let rest = entry.get(name.len()..).unwrap_or_default();
+        let Some((score, member)) = parse_score_entry(rest, value) else {
+            return ControlFlow::Continue(());
+        };
+        let mark = Mark::before(score, member);
+        let is_within = (&span.from..&span.to).contains(&&mark);
+        let enough = if is_within { span.most } else { LEAST_CELLS };
+        if count >= enough && last.as_ref() != Some(&mark) {
+            let behind = span.is_back.then(|| Mark::behind(score, member));
+            stop = behind.or(Some(mark));
+            return ControlFlow::Break(());
+        }
+        take(score, member);
+        (count, last) = (count + 1, Some(mark));
+        ControlFlow::Continue(())
+    };
+    if span.is_back {
+        tree.visit_back(&at(&Mark::FIRST), &at(&span.to), &mut visit)?;
+        Ok((stop.unwrap_or(Mark::FIRST), span.to))
+    } else {
+        tree.visit(&at(&span.from), Some(&at(&Mark::END)), &mut visit)?;
+        Ok((span.from, stop.unwrap_or(Mark::END)))
+    }
+}
+
+/// Reads so many cells or a few more: those of one step are never apart. Blocks.
+fn read_stretch(
+    tree: &dyn Tree,
+    (name, collection): Named<'_>,
+    lacking: Lacking,
+) -> Result<Part, TreeError> {
+    let kind = lacking.kind;
+    let all = lacking.places(None);
+    let (from, to) = places_range(name, (collection.generation(), kind as u8), all);
+    let mut cells = Vec::new();
+    let mut last = None;
+    let mut is_end = true;
+    let mut take = |cell: &[u8], value: &[u8]| {
+        let Some(parsed) = cell.get(name.len()..).and_then(parse_cell_name) else {
+            return ControlFlow::Continue(());
+        };
+        let step = |place: u64| place >> STEP_BITS;
+        if cells.len() >= lacking.cells && last.map(step) != Some(step(parsed.place)) {
+            is_end = false;
+            return ControlFlow::Break(());
+        }
+        last = Some(parsed.place);
+        let element = element_of(parsed.name, value);
+        cells.push(element.map(|(element, bytes)| (element.into(), bytes.to_vec())));
+        ControlFlow::Continue(())
+    };
+    if lacking.is_back {
+        tree.visit_back(&from, &to, &mut take)?;
+    } else {
+        tree.visit(&from, Some(&to), &mut take)?;
+    }
+    let places = lacking.places(last.filter(|_| !is_end));
+    let cells = cells.into_iter().collect::<Result<_, _>>()?;
+    Ok(Part::Stretch((kind, places), cells))
+}

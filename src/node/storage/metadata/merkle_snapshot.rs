@@ -1,0 +1,152 @@
+//! Saves the Merkle trees at a clean shutdown.
+//!
+//! Hash trees outlive a stop that ends well: the last thing that a life writes into its log, and worth nothing once
+//! anything else stands behind it. So no start has to prove that a tree is that of its data: it reads one, or
+//! builds it anew.
+//!
+//! ```text
+//!   version 1 | partition 2 | for each database that has keys: database 1, leaves (varint), (number 2, hash 8) ...
+//! ```
+//!
+//! What is always true: the trees of a partition are written under its lock, when all that it holds is in the log or in
+//! the ordered tree. A change that comes later stands behind them, or they are taken back: by an entry without a
+//! partition.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::node::keyspace::Keyspace;
+use crate::node::storage::Durable;
+use crate::protocol::anti_entropy::HashTree;
+use crate::store::log::{EntryKind, LogError};
+use crate::types::{Database, PartitionId};
+use crate::version::wire::{Reader, put_varint};
+
+const VERSION: u8 = 1;
+
+/// The trees of a partition, by database.
+pub(in crate::node::storage) type Trees = Vec<(Database, HashTree)>;
+
+/// What a replay has found of them: nothing, unless the log ends with them.
+#[derive(Debug, Default)]
+pub(in crate::node::storage) struct Hashed(BTreeMap<PartitionId, Trees>);
+
+impl Hashed {
+    /// An entry with the trees of a partition.
+    pub(in crate::node::storage) fn entry(&mut self, bytes: &[u8]) {
+        match decode(bytes) {
+            Some((partition, trees)) => {
+                self.0.insert(partition, trees);
+            }
+            None => self.outdated(),
+        }
+    }
+
+    /// Another entry stands behind them.
+    #[inline]
+    pub(in crate::node::storage) fn outdated(&mut self) {
+        if !self.0.is_empty() {
+            self.0.clear();
+        }
+    }
+
+    /// The node begins with these.
+    pub(in crate::node::storage) fn restore(self, keyspace: &Keyspace) {
+        for (id, trees) in self.0 {
+            if id.0 < keyspace.partition_count() {
+                keyspace.lock(id).restore_hashes(trees, &keyspace.actors);
+            }
+        }
+    }
+}
+
+impl Durable {
+    /// Writes the hash trees of all partitions that have them whole; of how many. Called when nothing is written any
+    /// more, and the engine was told to stop: what is written all the same makes the next start build its trees.
+    pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
+        // What a sweep forgets leaves the ordered tree first.
+        let _nothing_is_swept = self.applier.sweeping.lock();
+        let before = self.keyspace.moment();
+        if !before.is_logged() {
+            return Ok(0);
+        }
+        let mut kept = 0;
+        for id in self.keyspace.partition_ids() {
+            let partition = self.keyspace.lock(id);
+            // Under the lock: an ingestion that has taken something of it has begun, and is not over.
+            let rests =
+                self.applier.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
+            let Some(trees) = partition.whole_hashes(databases).filter(|_| rests) else {
+                continue;
+            };
+            self.append_own(&[(EntryKind::HASHES, encode(id, &trees))], |_| {})?;
+            kept += 1;
+        }
+        if self.keyspace.moment().groups != before.groups {
+            self.append_own(&[(EntryKind::HASHES, vec![VERSION])], |_| {})?;
+            return Ok(0);
+        }
+        Ok(kept)
+    }
+}
+
+fn encode(partition: PartitionId, trees: &[(Database, &HashTree)]) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    out.extend_from_slice(&partition.0.to_le_bytes());
+    for (database, tree) in trees {
+        out.push(database.0);
+        put_varint(&mut out, tree.filled().count() as u64);
+        for (number, hash) in tree.filled() {
+            out.extend_from_slice(&number.to_le_bytes());
+            out.extend_from_slice(&hash.to_le_bytes());
+        }
+    }
+    out
+}
+
+fn decode(bytes: &[u8]) -> Option<(PartitionId, Trees)> {
+    let mut reader = Reader::new(bytes);
+    if reader.byte().ok()? != VERSION {
+        return None;
+    }
+    let short = |reader: &mut Reader<'_>| -> Option<u16> {
+        Some(u16::from_le_bytes([
+            reader.byte().ok()?,
+            reader.byte().ok()?,
+        ]))
+    };
+    let (partition, mut trees) = (PartitionId(short(&mut reader)?), Vec::new());
+    while !reader.is_empty() {
+        let database = Database(reader.byte().ok()?);
+        let mut tree = HashTree::default();
+        for _ in 0..reader.varint().ok()? {
+            let number = short(&mut reader)?;
+            tree.fill(number, reader.fixed_u64().ok()?);
+        }
+        trees.push((database, tree));
+    }
+    Some((partition, trees))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Token, hex};
+
+    #[test]
+    fn trees_come_back_and_what_is_cut_does_not() {
+        let mut tree = HashTree::default();
+        tree.toggle(Token(7), 0x0102_0304_0506_0708);
+        tree.toggle(Token(u64::MAX), 9);
+        let bytes = encode(PartitionId(258), &[(Database(3), &tree)]);
+        // Frozen: logs that were written so are read for ever.
+        assert_eq!(
+            hex(&bytes),
+            "010201030200000807060504030201ff030900000000000000"
+        );
+        let found = decode(&bytes);
+        assert_eq!(found, Some((PartitionId(258), vec![(Database(3), tree)])));
+        assert!((1..bytes.len()).all(|end| end == 3 || decode(&bytes[..end]).is_none()));
+        assert_eq!(decode(&[2, 0, 0]), None);
+    }
+}

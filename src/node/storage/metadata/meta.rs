@@ -1,0 +1,348 @@
+//! Persisted metadata.
+//!
+//! What the node keeps beside records: actors, leases, floors, flush markers, policies. Entries of
+//! the log first, entries of the tree's metadata once it is applied; each value begins with its
+//! format version.
+
+use crate::node::keyspace::policy::{Conflict, Policies, Policy};
+use crate::protocol::gc::Floors;
+use crate::protocol::hints::HintPlace;
+use crate::store::log::{Body, Entries, EntryKind, append_opaque};
+use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};
+use crate::version::{ActorTable, Floor};
+
+/// Names in the tree's metadata.
+pub(in crate::node::storage) const APPLIED: &[u8] = b"applied";
+/// No write in the segments that are applied has a later name.
+pub(in crate::node::storage) const LAST: &[u8] = b"last";
+pub(in crate::node::storage) const ACTORS: &[u8] = b"actors";
+pub(in crate::node::storage) const CEILING: &[u8] = b"ceiling";
+pub(in crate::node::storage) const COUNTS: &[u8] = b"counts";
+pub(in crate::node::storage) const FLOORS: &[u8] = b"floors";
+pub(in crate::node::storage) const FLUSHED: &[u8] = b"flushed";
+pub(in crate::node::storage) const POLICIES: &[u8] = b"policies";
+pub(in crate::node::storage) const SWEEP: &[u8] = b"sweep";
+/// Whether the tree has had cells of collections.
+pub(in crate::node::storage) const CELLS: &[u8] = b"cells";
+/// Missed lists; of former versions, hints as well.
+pub(in crate::node::storage) const HANDOFF: &[u8] = b"handoff";
+/// What names of hints begin with.
+pub(in crate::node::storage) const HINTS: &[u8] = b"hint/";
+
+/// The last sequence of the log when a part of it or of the tree was given up as lost (`mend.rs`).
+pub(in crate::node::storage) const GAPS: &[u8] = b"gaps";
+
+const VERSION: u8 = 1;
+
+pub(in crate::node::storage) fn encode_u64(value: u64) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    out.extend_from_slice(&value.to_le_bytes());
+    out
+}
+
+pub(in crate::node::storage) fn decode_u64(bytes: &[u8]) -> Option<u64> {
+    let (&VERSION, rest) = bytes.split_first()? else {
+        return None;
+    };
+    Some(u64::from_le_bytes(rest.try_into().ok()?))
+}
+
+/// The name of the hints of one place.
+pub(in crate::node::storage) fn hint_name(
+    (owner, partition, database, token): HintPlace,
+) -> Vec<u8> {
+    let mut name = HINTS.to_vec();
+    name.extend_from_slice(&owner.0.to_be_bytes());
+    name.extend_from_slice(&partition.0.to_be_bytes());
+    name.push(database.0);
+    name.extend_from_slice(&token.0.to_be_bytes());
+    name
+}
+
+/// Hints or missed lists, as the log has their entries.
+pub(in crate::node::storage) fn encode_handoff(entries: &[(EntryKind, Vec<u8>)]) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    for (kind, bytes) in entries {
+        append_opaque(&mut out, *kind, bytes);
+    }
+    out
+}
+
+pub(in crate::node::storage) fn decode_handoff(bytes: &[u8]) -> Option<Vec<(EntryKind, Vec<u8>)>> {
+    let (&VERSION, rest) = bytes.split_first()? else {
+        return None;
+    };
+    let mut all = Vec::new();
+    for entry in Entries::new(rest) {
+        let entry = entry.ok()?;
+        let Body::Opaque(bytes) = entry.body else {
+            return None;
+        };
+        all.push((entry.kind, bytes.to_vec()));
+    }
+    Some(all)
+}
+
+/// One line of the table of actors.
+pub(in crate::node::storage) fn encode_actor(index: ActorIndex, actor: Actor) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    out.extend_from_slice(&index.0.to_le_bytes());
+    out.extend_from_slice(&actor.0.to_le_bytes());
+    out
+}
+
+pub(in crate::node::storage) fn decode_actor(bytes: &[u8]) -> Option<(ActorIndex, Actor)> {
+    let (&VERSION, rest) = bytes.split_first()? else {
+        return None;
+    };
+    let (index, rest) = rest.split_first_chunk::<4>()?;
+    let actor = Actor(u64::from_le_bytes(rest.try_into().ok()?));
+    Some((ActorIndex(u32::from_le_bytes(*index)), actor))
+}
+
+pub(in crate::node::storage) fn encode_actors(actors: &ActorTable) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    for actor in actors.entries() {
+        out.extend_from_slice(&actor.0.to_le_bytes());
+    }
+    out
+}
+
+pub(in crate::node::storage) fn decode_actors(bytes: &[u8]) -> Option<ActorTable> {
+    let (&VERSION, rest) = bytes.split_first()? else {
+        return None;
+    };
+    let (chunks, []) = rest.as_chunks::<8>() else {
+        return None;
+    };
+    ActorTable::from_entries(chunks.iter().map(|c| Actor(u64::from_le_bytes(*c)))).ok()
+}
+
+fn append_floor(out: &mut Vec<u8>, floor: &Floor) {
+    out.extend_from_slice(&(floor.len() as u32).to_le_bytes());
+    for (actor, hlc) in floor.iter() {
+        out.extend_from_slice(&actor.0.to_le_bytes());
+        out.extend_from_slice(&hlc.0.to_le_bytes());
+    }
+}
+
+fn take_floor(bytes: &mut &[u8]) -> Option<Floor> {
+    let (count, mut rest) = bytes.split_first_chunk::<4>()?;
+    let mut floor = Floor::default();
+    for _ in 0..u32::from_le_bytes(*count) {
+        let (actor, tail) = rest.split_first_chunk::<4>()?;
+        let (hlc, tail) = tail.split_first_chunk::<8>()?;
+        floor.raise(
+            ActorIndex(u32::from_le_bytes(*actor)),
+            Hlc(u64::from_le_bytes(*hlc)),
+        );
+        rest = tail;
+    }
+    *bytes = rest;
+    Some(floor)
+}
+
+/// Floors of partitions, and whose life it is. Partitions that are known alike stand together.
+pub(in crate::node::storage) fn encode_floors(by: ActorIndex, floors: &Floors) -> Vec<u8> {
+    let mut groups: Vec<(&Floor, Vec<PartitionId>)> = Vec::new();
+    for (id, floor) in floors {
+        match groups.iter_mut().find(|(known, _)| *known == floor) {
+            Some((_, ids)) => ids.push(*id),
+            None => groups.push((floor, vec![*id])),
+        }
+    }
+    let mut out = vec![VERSION];
+    out.extend_from_slice(&by.0.to_le_bytes());
+    for (floor, ids) in groups {
+        out.extend_from_slice(&(ids.len() as u16).to_le_bytes());
+        ids.iter()
+            .for_each(|id| out.extend_from_slice(&id.0.to_le_bytes()));
+        append_floor(&mut out, floor);
+    }
+    out
+}
+
+pub(in crate::node::storage) fn decode_floors(bytes: &[u8]) -> Option<(ActorIndex, Floors)> {
+    let (&VERSION, rest) = bytes.split_first()? else {
+        return None;
+    };
+    let (by, mut rest) = rest.split_first_chunk::<4>()?;
+    let mut floors = Floors::new();
+    while !rest.is_empty() {
+        let (count, tail) = rest.split_first_chunk::<2>()?;
+        let count = usize::from(u16::from_le_bytes(*count));
+        let (ids, mut tail) = tail.split_at_checked(count * 2)?;
+        let floor = take_floor(&mut tail)?;
+        for id in ids.as_chunks::<2>().0 {
+            floors.insert(PartitionId(u16::from_le_bytes(*id)), floor.clone());
+        }
+        rest = tail;
+    }
+    Some((ActorIndex(u32::from_le_bytes(*by)), floors))
+}
+
+/// One database's flush marker, as the log carries it.
+pub(in crate::node::storage) fn encode_flush(database: Database, flushed: &[Floor]) -> Vec<u8> {
+    let mut out = vec![VERSION, database.0];
+    let none = Floor::default();
+    append_floor(
+        &mut out,
+        flushed.get(usize::from(database.0)).unwrap_or(&none),
+    );
+    out
+}
+
+pub(in crate::node::storage) fn decode_flush(bytes: &[u8]) -> Option<(Database, Floor)> {
+    let ([VERSION, database], mut rest) = bytes.split_first_chunk::<2>()? else {
+        return None;
+    };
+    let floor = take_floor(&mut rest)?;
+    rest.is_empty().then_some((Database(*database), floor))
+}
+
+pub(in crate::node::storage) fn encode_flushed(flushed: &[Floor]) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    flushed
+        .iter()
+        .for_each(|floor| append_floor(&mut out, floor));
+    out
+}
+
+pub(in crate::node::storage) fn decode_flushed(bytes: &[u8]) -> Option<Vec<Floor>> {
+    let (&VERSION, mut rest) = bytes.split_first()? else {
+        return None;
+    };
+    let mut flushed = Vec::new();
+    while !rest.is_empty() {
+        flushed.push(take_floor(&mut rest)?);
+    }
+    Some(flushed)
+}
+
+/// Policies some of which have a DW: one byte more for each.
+const WITH_DW: u8 = 2;
+
+/// All policies: few, so they travel together.
+pub(in crate::node::storage) fn encode_policies(policies: &Policies) -> Vec<u8> {
+    let with_dw = policies.iter().any(|(_, policy)| policy.dw.is_some());
+    let mut out = vec![if with_dw { WITH_DW } else { VERSION }];
+    for (prefix, policy) in policies.iter() {
+        out.extend_from_slice(&(prefix.len() as u32).to_le_bytes());
+        out.extend_from_slice(prefix);
+        out.push(u8::from(policy.conflict == Conflict::Siblings));
+        out.push(policy.r.unwrap_or(0));
+        out.push(policy.w.unwrap_or(0));
+        if with_dw {
+            out.push(policy.dw.map_or(0, |dw| dw.saturating_add(1)));
+        }
+        out.extend_from_slice(&policy.ttl_seconds.unwrap_or(u64::MAX).to_le_bytes());
+    }
+    out
+}
+
+pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies> {
+    let (&version @ (VERSION | WITH_DW), mut rest) = bytes.split_first()? else {
+        return None;
+    };
+    let mut policies = Policies::default();
+    while !rest.is_empty() {
+        let (length, tail) = rest.split_first_chunk::<4>()?;
+        let (prefix, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let ([siblings, r, w], mut tail) = tail.split_first_chunk::<3>()?;
+        let mut dw = None;
+        if version == WITH_DW {
+            let (count, after) = tail.split_first()?;
+            (dw, tail) = (count.checked_sub(1), after);
+        }
+        let (ttl, tail) = tail.split_first_chunk::<8>()?;
+        let conflict = if *siblings == 1 {
+            Conflict::Siblings
+        } else {
+            Conflict::Lww
+        };
+        let count = |n: u8| (n > 0).then_some(n);
+        let ttl = u64::from_le_bytes(*ttl);
+        let ttl_seconds = (ttl != u64::MAX).then_some(ttl);
+        policies.set(
+            prefix,
+            Policy {
+                conflict,
+                r: count(*r),
+                w: count(*w),
+                dw,
+                ttl_seconds,
+                reads: None,
+            },
+        );
+        rest = tail;
+    }
+    Some(policies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::hex;
+
+    #[test]
+    fn floors_are_written_as_ever() {
+        let floor: Floor = [(ActorIndex(1), Hlc(0x0102_0304)), (ActorIndex(7), Hlc(9))]
+            .into_iter()
+            .collect();
+        let mut floors: Floors = (1..4).map(|id| (PartitionId(id), floor.clone())).collect();
+        floors.insert(
+            PartitionId(4095),
+            [(ActorIndex(1), Hlc(5))].into_iter().collect(),
+        );
+        let encoded = encode_floors(ActorIndex(7), &floors);
+        let fixture = include_str!("../../../../tests/fixtures/floors_v1.hex");
+        assert_eq!(hex(&encoded), fixture.trim());
+        assert_eq!(decode_floors(&encoded), Some((ActorIndex(7), floors)));
+    }
+
+    #[test]
+    fn everything_comes_back_and_garbage_does_not() {
+        let mut floor = Floor::default();
+        floor.raise(ActorIndex(2), Hlc(77));
+        let mut floors: Floors = (3..9).map(|id| (PartitionId(id), floor.clone())).collect();
+        floors.insert(PartitionId(5), Floor::default());
+        let encoded = encode_floors(ActorIndex(2), &floors);
+        assert_eq!(decode_floors(&encoded), Some((ActorIndex(2), floors)));
+        assert_eq!(decode_floors(&encoded[..encoded.len() - 1]), None);
+        let flushed = vec![Floor::default(), floor.clone()];
+        assert_eq!(
+            decode_flushed(&encode_flushed(&flushed)),
+            Some(flushed.clone())
+        );
+        assert_eq!(
+            decode_flush(&encode_flush(Database(1), &flushed)),
+            Some((Database(1), floor))
+        );
+        let mut policies = Policies::default();
+        policies.set(
+            b"cart:",
+            Policy {
+                conflict: Conflict::Siblings,
+                ..Policy::default()
+            },
+        );
+        policies.set(
+            b"t:",
+            Policy {
+                r: Some(1),
+                ttl_seconds: Some(0),
+                ..Policy::default()
+            },
+        );
+        let decoded = decode_policies(&encode_policies(&policies)).expect("what was encoded");
+        assert!(policies.iter().eq(decoded.iter()));
+        let actors = ActorTable::from_entries([Actor(5), Actor(9)]).expect("two actors");
+        let decoded = decode_actors(&encode_actors(&actors)).expect("what was encoded");
+        assert_eq!(decoded.entries(), actors.entries());
+        for length in 0..20 {
+            let garbage = vec![0xFF; length];
+            assert!(decode_floors(&garbage).is_none() && decode_policies(&garbage).is_none());
+            assert!(decode_actors(&garbage).is_none() && decode_flush(&garbage).is_none());
+        }
+    }
+}

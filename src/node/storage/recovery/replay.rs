@@ -1,0 +1,376 @@
+//! Replays the commit log.
+//!
+//! Replaying the log into tables: what the tree does not have yet. An entry is a resulting state, so
+//! replaying it twice changes nothing; two states of a key merge, as everywhere.
+//!
+//! Workers append their groups in another order than that in which their writes changed the table. So an
+//! entry may be older than what an ingestion has brought into the tree from a segment before it: then it
+//! meets that first.
+
+mod install;
+mod load;
+mod lost_actors;
+mod patches;
+mod states;
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use self::install::{flush, put, put_back};
+use self::lost_actors::Nameless;
+use self::states::{counted, is_after, joined};
+use crate::env::rng::Sampler;
+use crate::node::keyspace::partition::Space;
+use crate::node::keyspace::policy::Policies;
+use crate::node::repair::hints::Restored;
+use crate::node::storage::cells::Makings;
+use crate::node::storage::metadata::counts::Counts;
+use crate::node::storage::metadata::merkle_snapshot::Hashed;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::metadata::watermarks::Known;
+use crate::node::storage::{DurableConfig, OpenError};
+use crate::record::collection::Arrival;
+use crate::record::collection::delta::Delta;
+use crate::record::{self, Collection, Patch, Peek};
+use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef, Pieces};
+use crate::store::table::{Entry, entry};
+use crate::store::tree::{Tree, TreeError};
+use crate::types::{Database, Hlc, PartitionId, Token};
+use crate::version::{ActorTable, Floor};
+
+/// Where a key lives.
+type Named = (PartitionId, Database, Token);
+
+/// What a replay gathers.
+pub(in crate::node::storage) struct Replay {
+    pub(in crate::node::storage) actors: ActorTable,
+    nameless: Nameless,
+    pub(in crate::node::storage) counts: Counts,
+    pub(in crate::node::storage) flushed: Vec<Floor>,
+    pub(in crate::node::storage) policies: Policies,
+    pub(in crate::node::storage) ceiling: Hlc,
+    /// What former lives of a node on its own have written: the one at hand has it in its past, and does not
+    /// say so.
+    settled: Floor,
+    alone: bool,
+    pub(in crate::node::storage) handoff: Restored,
+    /// How far the last life of this node knew its partitions.
+    pub(in crate::node::storage) known: Known,
+    /// Trees with which the log ends.
+    pub(super) hashed: Hashed,
+    pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
+    /// Of these the tree has what is nobody's any more.
+    pub(in crate::node::storage) given_up: BTreeSet<PartitionId>,
+    /// No write in the segments that are in the tree has a later name.
+    pub(in crate::node::storage) last: Hlc,
+    /// What deltas and late entries are merged with.
+    tree: Arc<dyn Tree>,
+    /// Why it did not give something of that. Nothing that was replayed counts then: what is there would pass for missing.
+    unread: OnceCell<TreeError>,
+    /// Something was said that only a later version understands. It may be all that is left of what was acknowledged.
+    pub(super) is_later: bool,
+    name_key: [u8; 16],
+    element_key: [u8; 16],
+    sampler: Sampler,
+    /// The tree has had cells of collections.
+    pub(in crate::node::storage) cells: bool,
+    /// The entry at hand has a record as another node had it, and it met something here (`EntryKind::BESIDE`).
+    beside: bool,
+    /// Of a group that was written so.
+    pieces: Pieces,
+    partitions: u16,
+    scratch: Vec<u8>,
+}
+
+impl Replay {
+    pub(in crate::node::storage) fn new(
+        config: &DurableConfig,
+        tree: Arc<dyn Tree>,
+        actors: ActorTable,
+        counts: Counts,
+        flushed: Vec<Floor>,
+        policies: Policies,
+    ) -> Self {
+        Self {
+            actors,
+            nameless: Nameless::default(),
+            counts,
+            flushed,
+            policies,
+            ceiling: Hlc(0),
+            settled: Floor::default(),
+            alone: config.alone,
+            handoff: Restored::default(),
+            known: Known::default(),
+            hashed: Hashed::default(),
+            spaces: BTreeMap::new(),
+            given_up: BTreeSet::new(),
+            last: Hlc(0),
+            tree,
+            unread: OnceCell::new(),
+            is_later: false,
+            name_key: config.name_key,
+            element_key: config.token_key,
+            sampler: Sampler::from_system(),
+            cells: false,
+            beside: false,
+            pieces: Pieces::default(),
+            partitions: config.partitions,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// What comes now was written by the life that has said last what it knows.
+    pub(in crate::node::storage) fn settle(&mut self) {
+        if self.alone {
+            self.settled = self.known.former();
+        }
+    }
+
+    /// A durable ceiling of an earlier life.
+    pub(in crate::node::storage) fn ceiling(&mut self, ceiling: Hlc) {
+        self.ceiling = self.ceiling.max(ceiling);
+    }
+
+    /// May a node begin with what was replayed?
+    pub(in crate::node::storage) fn check(&mut self, directory: &str) -> Result<(), OpenError> {
+        match self.unread.take() {
+            None if !self.is_later => Ok(()),
+            None | Some(TreeError::Later(_)) => Err(OpenError::Later(directory.to_owned())),
+            Some(error) => Err(OpenError::Tree(error, directory.to_owned())),
+        }
+    }
+
+    /// Takes in one entry.
+    pub(in crate::node::storage) fn entry(&mut self, entry: &EntryRef<'_>) {
+        if self.unread.get().is_some() || self.is_later {
+            return;
+        }
+        if entry.kind != EntryKind::HASHES {
+            self.hashed.outdated();
+        }
+        let change = i8::from(entry.appeared()) - i8::from(entry.vanished());
+        match entry.body {
+            Body::Record {
+                partition,
+                database,
+                token,
+                key,
+                record,
+            } => {
+                if partition.0 < self.partitions {
+                    self.record(partition, database, token, key, record, change);
+                }
+            }
+            Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => match DeltaRef::parse(bytes) {
+                Some(delta) if delta.partition.0 < self.partitions => self.delta(&delta, change),
+                Some(_) => {}
+                None => self.is_later = true,
+            },
+            Body::Opaque(bytes) if entry.kind == EntryKind::PIECE => {
+                if let Some(payload) = self.pieces.take(bytes) {
+                    let entries = Entries::new(&payload).filter_map(Result::ok);
+                    entries.for_each(|entry| self.entry(&entry));
+                }
+            }
+            Body::Opaque(bytes) => self.is_later = self.own(entry.kind, bytes).is_none(),
+        }
+        self.beside = entry.kind == EntryKind::BESIDE;
+    }
+
+    /// Takes in what is no record. `None`: it is not understood, and may not be passed over.
+    fn own(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
+        match kind {
+            EntryKind::HLC_LEASE => self.ceiling(Hlc(meta::decode_u64(bytes)?)),
+            EntryKind::ACTOR => {
+                let (index, actor) = meta::decode_actor(bytes)?;
+                self.meet(index, actor);
+            }
+            EntryKind::POLICY => self.policies = meta::decode_policies(bytes)?,
+            EntryKind::FLUSH => {
+                let (database, marker) = meta::decode_flush(bytes)?;
+                self.flush(database, &marker);
+            }
+            EntryKind::GIVEN_UP => {
+                let partition = PartitionId(u16::from_le_bytes(bytes.try_into().ok()?));
+                self.spaces.remove(&partition);
+                self.counts.clear_partition(partition);
+                self.known.give_up(partition);
+                self.given_up.insert(partition);
+            }
+            EntryKind::FLOORS => {
+                self.known.entry(bytes)?;
+                self.settle();
+            }
+            EntryKind::HASHES => self.hashed.entry(bytes),
+            EntryKind::HINT if self.is_lost_hint(bytes) => {}
+            EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
+            EntryKind::BESIDE => {}
+            _ if kind >= EntryKind::OPTIONAL => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn flush(&mut self, database: Database, marker: &Floor) {
+        let index = usize::from(database.0);
+        if self.flushed.len() <= index {
+            self.flushed.resize(index + 1, Floor::default());
+        }
+        if let Some(flushed) = self.flushed.get_mut(index) {
+            flushed.join(marker);
+        }
+        self.counts.clear(&[database]);
+        let makings = Makings {
+            element_key: &self.element_key,
+            actors: &self.actors,
+        };
+        for spaces in self.spaces.values_mut() {
+            if let Some(space) = spaces.get_mut(&database) {
+                flush(space, (database, marker), makings);
+            }
+        }
+    }
+
+    fn record(
+        &mut self,
+        partition: PartitionId,
+        database: Database,
+        token: Token,
+        key: &[u8],
+        bytes: &[u8],
+        change: i8,
+    ) {
+        if self.is_lost(bytes) {
+            return;
+        }
+        // It may have been staged before the flush, and logged after it.
+        let Some(left) = record::unflushed(bytes, self.marker(database)) else {
+            return;
+        };
+        let bytes = &*left;
+        self.counts.change(partition, database, i64::from(change));
+        let place = (partition, database, token);
+        self.recall(place, key, is_after(bytes, self.last));
+        let space = space_of(&mut self.spaces, place);
+        let found = space.table.get(token, key).map(Entry::record);
+        let plain = match (found.map(record::peek), record::peek(bytes)) {
+            (Some(Ok(Peek::Collection(_) | Peek::Packed)), _) => false,
+            (_, Ok(Peek::Simple(_))) => true,
+            _ => record::decode(bytes).is_ok_and(|record| !Collection::is_needed_for(&record)),
+        };
+        if !plain {
+            match record::decode(bytes) {
+                Ok(record) => self.arrive(place, key, record.into()),
+                Err(_) => self.is_later = true,
+            }
+            return;
+        }
+        let Some(found) = space.table.get_mut(token, key, true) else {
+            put(space, token, key, bytes);
+            // The tree may have a collection under this name.
+            space.stale |= self.cells;
+            return;
+        };
+        self.scratch.clear();
+        if !joined(found.record(), bytes, &self.settled, &mut self.scratch) {
+            return;
+        }
+        let scratch = &self.scratch;
+        found.set_record(scratch.len(), |to| to.copy_from_slice(scratch));
+        found.change_state(counted(scratch), entry::COUNTED & !counted(scratch));
+    }
+
+    fn delta(&mut self, delta: &DeltaRef<'_>, change: i8) {
+        let DeltaRef {
+            partition,
+            database,
+            token,
+            key,
+            delta,
+        } = *delta;
+        if Patch::is(delta) {
+            return self.patch((partition, database, token), key, delta, change);
+        }
+        let Ok(delta) = Delta::decode(delta) else {
+            self.is_later = true;
+            return;
+        };
+        if self.is_nameless(&delta.history) {
+            return;
+        }
+        if let Some(marker) = self.flushed.get(usize::from(database.0))
+            && !marker.is_empty()
+            && delta.history.is_below(marker)
+        {
+            return;
+        }
+        self.counts.change(partition, database, i64::from(change));
+        self.arrive((partition, database, token), key, delta.into());
+    }
+
+    /// Merges what concerns a collection with what is known of its key: by the log so far, else by the
+    /// tree.
+    fn arrive(&mut self, place: Named, key: &[u8], mut arrival: Arrival) {
+        // It was logged as it came.
+        arrival.strip(self.marker(place.1));
+        self.recall(place, key, false);
+        let (number, mut collection) = self.lend(place, key);
+        // A delta speaks of what has changed alone.
+        let settled = if arrival.whole {
+            &self.settled
+        } else {
+            Floor::NONE
+        };
+        // What another node had of the key says nothing of what there is here.
+        let theirs = if self.beside { Floor::NONE } else { settled };
+        let replaced = collection.is_partial() && arrival.replaces(&collection, settled);
+        if replaced {
+            // Nothing is read only to be dropped.
+            drop(collection.empty(self.sampler.bits()));
+        }
+        self.read_for(place, key, &mut collection, &arrival);
+        let marker = self.marker(place.1);
+        if !collection.is_above(marker) {
+            collection.strip(marker, &self.actors);
+        }
+        collection.merge(settled, arrival, theirs, &self.actors);
+        let space = space_of(&mut self.spaces, place);
+        space.stale |= replaced;
+        put_back(
+            space,
+            (place.1, place.2, key),
+            (number, collection),
+            &self.actors,
+        );
+    }
+
+    /// Takes out the collection of a key, with its number, or makes one of its record.
+    fn lend(&mut self, place: Named, key: &[u8]) -> (Option<u32>, Box<Collection>) {
+        let space = space_of(&mut self.spaces, place);
+        let found = space.table.get(place.2, key).map(Entry::record);
+        if let Some(lent) = found.and_then(|at| space.collections.lend_of(at, &self.element_key)) {
+            return lent;
+        }
+        let record = found.and_then(|bytes| record::decode(bytes).ok());
+        let (record, generation) = (record.unwrap_or_default(), self.sampler.bits());
+        let made = Collection::from_record(record, generation, self.element_key, &self.actors);
+        (None, Box::new(made))
+    }
+
+    /// What is flushed of a database, as far as the log has said so.
+    fn marker(&self, database: Database) -> &Floor {
+        let marker = self.flushed.get(usize::from(database.0));
+        marker.unwrap_or(Floor::NONE)
+    }
+}
+
+/// The database of a partition, as far as the log has spoken of it.
+fn space_of(
+    spaces: &mut BTreeMap<PartitionId, BTreeMap<Database, Space>>,
+    (partition, database, _): Named,
+) -> &mut Space {
+    let of_partition = spaces.entry(partition).or_default();
+    of_partition.entry(database).or_default()
+}

@@ -1,0 +1,132 @@
+//! Reads from the LSM tree the keys that replay needs.
+//!
+//! What the tree has of the keys that the log speaks of. Of a large collection no more is read than its entries name:
+//! what the node changed in part comes back in part, or a start would need more memory than the node has had.
+
+use std::time::Duration;
+
+use super::install::{put, put_back};
+use super::{Named, Replay, space_of};
+use crate::node::keyspace::collection::slab::serial;
+use crate::node::keyspace::partition::Cells;
+use crate::node::storage::cells::{self, Found, Makings, learn, read_cells};
+use crate::record::collection::Arrival;
+use crate::record::{self, Collection};
+use crate::store::key::append_record_key;
+use crate::store::tree::TreeError;
+
+/// A disk that fails for a moment is asked again.
+const READ_TRIES: u32 = 5;
+const READ_PAUSE: Duration = Duration::from_millis(50);
+
+impl Replay {
+    /// Brings in what the tree has of a key that the log has not spoken of yet. `is_after`: for a record that is later
+    /// than all of that. It has in it what this node had of the key, and nothing is read; but what another node has
+    /// written is logged as it came where it met something, and that may live on.
+    pub(super) fn recall(&mut self, place: Named, key: &[u8], is_after: bool) {
+        if is_after && !self.beside {
+            return;
+        }
+        let (partition, database, token) = place;
+        let there = self.spaces.get(&partition).and_then(|of| of.get(&database));
+        let is_there = there.is_some_and(|space| space.table.get(token, key).is_some());
+        if is_there || self.given_up.contains(&partition) {
+            return;
+        }
+        match self.in_tree(place, key) {
+            Some(Found::Collection(found)) => {
+                self.cells = true;
+                let space = space_of(&mut self.spaces, place);
+                put_back(space, (database, token, key), (None, found), &self.actors);
+            }
+            Some(Found::Record(bytes)) if !is_after => {
+                if let Some(left) = record::unflushed(&bytes, self.marker(database)) {
+                    put(space_of(&mut self.spaces, place), token, key, &left);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// What the tree has of a key; of a large collection, its head.
+    pub(super) fn in_tree(&self, place: Named, key: &[u8]) -> Option<Found> {
+        let (name, none) = (self.name_of(place, key), Cells::new());
+        let read = insist(|| {
+            let since = (self.marker(place.1), serial());
+            let wanted = (&none, &self.name_key);
+            cells::read_some(&*self.tree, (&name, key), wanted, since, self.makings())
+        });
+        read.unwrap_or_else(|error| {
+            self.give_up(error);
+            None
+        })
+    }
+
+    /// Reads into a collection that is here in part what an arrival is to be merged with.
+    pub(super) fn read_for(
+        &self,
+        place: Named,
+        key: &[u8],
+        collection: &mut Collection,
+        arrival: &Arrival,
+    ) {
+        if !collection.is_partial() {
+            return;
+        }
+        let name = self.name_of(place, key);
+        let read = if arrival.whole || collection.is_doubtful() {
+            let read = insist(|| cells::read(&*self.tree, &name, key, self.makings()));
+            read.map(|found| {
+                if let Some(Found::Collection(whole)) = found {
+                    collection.complete(*whole, &self.actors);
+                }
+            })
+        } else {
+            let named = arrival.cells.iter();
+            let lacking = named.filter(|cell| !collection.knows(cell.kind, &cell.element));
+            let lacking: Cells = lacking
+                .map(|cell| (cell.kind, cell.element.as_ref().into()))
+                .collect();
+            let of = (name.as_slice(), &*collection);
+            let read = insist(|| read_cells(&*self.tree, of, &lacking, &self.name_key));
+            read.and_then(|cells| {
+                let mut cells = cells.iter();
+                cells.try_for_each(|(cell, bytes)| {
+                    learn(collection, cell, bytes.as_deref(), &self.actors)
+                })
+            })
+        };
+        if let Err(error) = read {
+            self.give_up(error);
+        }
+    }
+
+    fn give_up(&self, error: TreeError) {
+        // The first one says enough.
+        let _ = self.unread.set(error);
+    }
+
+    fn name_of(&self, place: Named, key: &[u8]) -> Vec<u8> {
+        let mut name = Vec::new();
+        append_record_key(&mut name, place, key, &self.name_key);
+        name
+    }
+
+    fn makings(&self) -> Makings<'_> {
+        Makings {
+            element_key: &self.element_key,
+            actors: &self.actors,
+        }
+    }
+}
+
+/// What the log has of a key rests on what is read.
+fn insist<T>(read: impl Fn() -> Result<T, TreeError>) -> Result<T, TreeError> {
+    for _ in 0..READ_TRIES {
+        if let Ok(found) = read() {
+            return Ok(found);
+        }
+        std::thread::sleep(READ_PAUSE);
+    }
+    read()
+}

@@ -1,0 +1,192 @@
+//! Opens a damaged data directory.
+//!
+//! A data directory that is damaged opens again: what verifies stays, the rest is set aside beside it, and the
+//! node says from then on that it lacks data (`node::repair::rebuild`), until the other owners have given it back.
+//!
+//! Where others have a copy of everything the start does this by itself. A node without them refuses to start, and
+//! `dynamo check --accept-loss` is the same by hand.
+//!
+//! What is always true: that data is lacking is on disk before anything is changed, so that this may be killed at any
+//! point and done again.
+
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::env::rng;
+use crate::node::Wholeness;
+use crate::node::storage::data_dir::TREE;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::{OpenError, Storage};
+use crate::store::high_water::{HighWaterError, Mark, read_mark, replace_mark};
+use crate::store::log::{LogConfig, Report, SetAside, name_aside, report, set_aside};
+use crate::store::tree::TreeError;
+
+/// A volume may be away for a moment, and with it the data of several nodes. For so long it is asked again before
+/// anything is set aside: what all of them gave up nobody would have.
+const READ_TRIES: u32 = 30;
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// The state of a data directory that nobody serves.
+#[derive(Debug)]
+pub struct Checked {
+    /// What stands in the log.
+    pub log: Report,
+    /// What is wrong beside the log. All is well where there is none, and no damage in the log.
+    pub faults: Vec<String>,
+    applied: u64,
+    mark: Mark,
+}
+
+/// What became of it.
+#[derive(Debug)]
+pub struct Mended {
+    /// What was wrong, beside the log.
+    pub faults: Vec<String>,
+    /// What was done with the log.
+    pub log: SetAside,
+}
+
+impl Checked {
+    /// Does the directory open?
+    pub fn is_whole(&self) -> bool {
+        self.faults.is_empty() && self.log.damage.is_empty()
+    }
+}
+
+impl fmt::Display for Mended {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for fault in &self.faults {
+            writeln!(f, "accepted: {fault}")?;
+        }
+        for file in &self.log.renamed {
+            writeln!(f, "set aside: {file}")?;
+        }
+        for lost in &self.log.lost {
+            writeln!(f, "lost: groups {} to {}", lost.first, lost.last)?;
+        }
+        if !self.log.damage.is_empty() {
+            writeln!(f, "kept: {} groups", self.log.kept_groups)?;
+        }
+        writeln!(f, "the data can be opened again")
+    }
+}
+
+/// Looks at log, tree and mark. Changes nothing.
+pub fn check(storage: &Storage) -> Result<Checked, OpenError> {
+    let mut faults = Vec::new();
+    let stored = storage.tree.get_meta(meta::APPLIED);
+    let stored = stored.map_err(|error| OpenError::Tree(error, String::new()))?;
+    let applied = stored.and_then(|bytes| meta::decode_u64(&bytes));
+    let applied = applied.unwrap_or_default();
+    let mark = match read_mark(&storage.own) {
+        Ok(mark) => mark.unwrap_or_default(),
+        Err(error @ HighWaterError::Damaged) => {
+            faults.push(error.to_string());
+            Mark::default()
+        }
+        Err(error) => return Err(OpenError::HighWater(error, String::new())),
+    };
+    if mark.tree_is_shortened(applied) {
+        faults.push(format!(
+            "the LSM tree is older than when the node last ran: it covers the log through segment {applied}, but \
+             earlier covered it through {}",
+            mark.applied
+        ));
+    }
+    let config = LogConfig {
+        mark: Some(mark),
+        applied: applied.max(mark.applied),
+        ..LogConfig::default()
+    };
+    let log = report(&storage.log, &config)?;
+    Ok(Checked {
+        log,
+        faults,
+        applied,
+        mark,
+    })
+}
+
+/// Accepts the loss. `None`: nothing was wrong, and nothing was changed.
+pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenError> {
+    let checked = check(storage)?;
+    if checked.is_whole() {
+        return Ok(None);
+    }
+    Wholeness::mark(directory)?;
+    // Segments that the tree should have, and has not, are gone: it goes on behind them.
+    let first = checked.log.segments.first().map_or(0, |it| it.segment);
+    let applied = checked
+        .applied
+        .max(checked.mark.applied)
+        .max(first.saturating_sub(1));
+    // How far the log may tell of what is lost is known in the end.
+    let keep = |end: u64| {
+        let kept = storage.tree.put_meta_all(&[
+            (meta::APPLIED.to_vec(), Some(meta::encode_u64(applied))),
+            (meta::GAPS.to_vec(), Some(meta::encode_u64(end))),
+        ]);
+        kept.map_err(|error| OpenError::Tree(error, directory.display().to_string()))
+    };
+    keep(u64::MAX)?;
+    let mark = Mark {
+        applied,
+        ..checked.mark
+    };
+    let config = LogConfig {
+        mark: Some(mark),
+        applied,
+        salt: rng::random_u64() as u32,
+        ..LogConfig::default()
+    };
+    let log = set_aside(&storage.log, &config);
+    let log = log.map_err(|error| OpenError::Log(error, directory.display().to_string()))?;
+    replace_mark(&storage.own, mark)
+        .map_err(|error| OpenError::HighWater(error, directory.display().to_string()))?;
+    keep(report(&storage.log, &config)?.recovery.last_sequence)?;
+    let faults = checked.faults;
+    Ok(Some(Mended { faults, log }))
+}
+
+/// Opens what the disk may not give for a moment. Blocks.
+pub fn open_patiently<T>(mut open: impl FnMut() -> Result<T, OpenError>) -> Result<T, OpenError> {
+    for _ in 0..READ_TRIES {
+        match open() {
+            Err(error) if error.is_unreadable() => {
+                tracing::warn!(%error, "failed to read this node's data; retrying");
+                std::thread::sleep(READ_PAUSE);
+            }
+            opened => return opened,
+        }
+    }
+    open()
+}
+
+/// Opens a data directory whose loss is accepted: a tree that does not open is set aside, and an empty one takes its
+/// place.
+pub fn open_directory(directory: &Path) -> Result<Storage, OpenError> {
+    open_or_replace(directory, || Storage::of_directory(directory))
+}
+
+/// The same by way of `open`.
+pub(in crate::node::storage) fn open_or_replace(
+    directory: &Path,
+    mut open: impl FnMut() -> Result<Storage, OpenError>,
+) -> Result<Storage, OpenError> {
+    match open_patiently(&mut open) {
+        Err(OpenError::Tree(TreeError::Damaged(reason) | TreeError::Unreadable(reason), _)) => {
+            Wholeness::mark(directory)?;
+            let aside = name_aside(TREE, |name| directory.join(name).exists());
+            let aside = directory.join(aside);
+            std::fs::rename(directory.join(TREE), &aside)?;
+            tracing::error!(
+                reason,
+                aside = %aside.display(),
+                "the LSM tree is damaged and was set aside; it can be deleted once the rebuild has finished"
+            );
+            open()
+        }
+        opened => opened,
+    }
+}

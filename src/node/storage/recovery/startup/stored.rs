@@ -1,0 +1,91 @@
+//! The metadata that the tree keeps beside the records.
+
+use super::OpenError;
+use crate::node::keyspace::policy::Policies;
+use crate::node::storage::metadata::counts::Counts;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::metadata::watermarks::Known;
+use crate::store::log::EntryKind;
+use crate::store::tree::Tree;
+use crate::types::Hlc;
+use crate::version::{ActorTable, Floor};
+
+/// What the metadata of the tree says.
+pub(super) struct Stored {
+    pub(super) applied: u64,
+    pub(super) last: Hlc,
+    pub(super) actors: ActorTable,
+    pub(super) ceiling: Hlc,
+    pub(super) counts: Counts,
+    pub(super) known: Known,
+    pub(super) flushed: Vec<Floor>,
+    pub(super) policies: Policies,
+    pub(super) sweep: bool,
+    pub(super) cells: bool,
+    pub(super) handoff: Vec<(EntryKind, Vec<u8>)>,
+    /// Up to this sequence the log may tell of what is lost.
+    pub(super) gaps: u64,
+    pub(super) any: bool,
+}
+
+impl Stored {
+    pub(super) fn read(
+        tree: &dyn Tree,
+        partitions: u16,
+        directory: &str,
+    ) -> Result<Self, OpenError> {
+        let get = |name: &'static [u8]| {
+            tree.get_meta(name)
+                .map_err(|error| OpenError::Tree(error, directory.to_owned()))
+        };
+        let applied = get(meta::APPLIED)?;
+        let any = applied.is_some();
+        let last = match get(meta::LAST)? {
+            // From before this was kept: any write may be older than what the tree has.
+            None if any => u64::MAX,
+            found => or_default(found, meta::decode_u64, "last")?,
+        };
+        let counts = match get(meta::COUNTS)? {
+            None => Counts::new(partitions),
+            Some(bytes) => {
+                Counts::decode(&bytes, partitions).ok_or(OpenError::Metadata("counts"))?
+            }
+        };
+        let mut handoff = or_default(get(meta::HANDOFF)?, meta::decode_handoff, "handoff")?;
+        let hints = tree.meta_prefix(meta::HINTS);
+        for (_, bytes) in hints.map_err(|error| OpenError::Tree(error, directory.to_owned()))? {
+            handoff.extend(meta::decode_handoff(&bytes).ok_or(OpenError::Metadata("hints"))?);
+        }
+        Ok(Self {
+            last: Hlc(last),
+            applied: or_default(applied, meta::decode_u64, "applied")?,
+            actors: or_default(get(meta::ACTORS)?, meta::decode_actors, "actors")?,
+            ceiling: Hlc(or_default(
+                get(meta::CEILING)?,
+                meta::decode_u64,
+                "ceiling",
+            )?),
+            counts,
+            known: or_default(get(meta::FLOORS)?, Known::decode, "floors")?,
+            flushed: or_default(get(meta::FLUSHED)?, meta::decode_flushed, "flushed")?,
+            policies: or_default(get(meta::POLICIES)?, meta::decode_policies, "policies")?,
+            cells: or_default(get(meta::CELLS)?, meta::decode_u64, "cells")? != 0,
+            sweep: or_default(get(meta::SWEEP)?, meta::decode_u64, "sweep")? != 0,
+            gaps: or_default(get(meta::GAPS)?, meta::decode_u64, "gaps")?,
+            handoff,
+            any,
+        })
+    }
+}
+
+/// A value of the metadata; what was never written has its default.
+fn or_default<T: Default>(
+    bytes: Option<Vec<u8>>,
+    decode: impl FnOnce(&[u8]) -> Option<T>,
+    name: &'static str,
+) -> Result<T, OpenError> {
+    match bytes {
+        None => Ok(T::default()),
+        Some(bytes) => decode(&bytes).ok_or(OpenError::Metadata(name)),
+    }
+}

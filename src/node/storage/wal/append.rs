@@ -1,0 +1,176 @@
+//! Appending to the commit log: the workers' groups, and the node's own entries.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::MutexGuard;
+
+use super::batch::{Change, Stage};
+use super::commit::Committed;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::{Durable, LARGE_GROUP_BYTES, Writer};
+use crate::store::log::{EntryKind, LogError, append_opaque, pieces};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, ActorIndex, Database, PartitionId};
+
+/// A rotation is over by then; else a large group is written at once.
+const ROTATES_WITHIN: Duration = Duration::from_millis(100);
+
+impl Durable {
+    /// Commits one worker's group, as durably as the settings say.
+    pub async fn commit(&self, stage: &mut Stage) -> Committed {
+        stage.complete();
+        let sequence = match self.append(stage) {
+            Ok(sequence) => {
+                stage.logged_group();
+                sequence
+            }
+            Err(LogError::Full(_)) => {
+                // Everything that rests on this group is logged behind it.
+                stage.logged_group();
+                return Committed::No;
+            }
+            Err(error) => {
+                self.fail(&error.to_string());
+                if is_planted(Wrong::FailedLogAcknowledges) {
+                    return Committed::Yes;
+                }
+                return Committed::No;
+            }
+        };
+        if !self.fsyncs_each_group() {
+            return Committed::Yes;
+        }
+        if self.sync_through(sequence).await {
+            Committed::Yes
+        } else {
+            Committed::No
+        }
+    }
+
+    /// One group as one write, unless that would keep the others waiting.
+    fn append(&self, stage: &Stage) -> Result<u64, LogError> {
+        let mut sequence = None;
+        if stage.log.len() > LARGE_GROUP_BYTES
+            && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATES_WITHIN)
+        {
+            let mut pieces = pieces(&stage.log).peekable();
+            while let Some(piece) = pieces.next() {
+                // With the last piece the group exists, and its changes count.
+                let is_last = pieces.peek().is_none();
+                let changes = if is_last { &*stage.changes } else { &[] };
+                sequence = Some(self.append_group(1, &piece, changes)?);
+            }
+        }
+        let (sequence, is_written) = match sequence {
+            Some(sequence) => sequence,
+            None => self.append_group(stage.entries, &stage.log, &stage.changes)?,
+        };
+        self.appended.fetch_max(sequence, Ordering::AcqRel);
+        self.applier.note(stage.log.len());
+        // A fast writer fills a small disk between two looks a second apart.
+        let unwatched = self
+            .unwatched
+            .fetch_add(stage.log.len() as u64, Ordering::Relaxed);
+        if unwatched > self.reserve_bytes / 16 {
+            self.unwatched.store(0, Ordering::Relaxed);
+            self.watch_disk();
+        }
+        is_written
+            .then_some(sequence)
+            .ok_or(LogError::Full(sequence))
+    }
+
+    /// Returns the group's sequence, and whether the disk had room for it.
+    fn append_group(
+        &self,
+        entries: u32,
+        payload: &[u8],
+        changes: &[Change],
+    ) -> Result<(u64, bool), LogError> {
+        let now = self.clock.wall();
+        let mut writer = self.writer.lock();
+        let appended = writer.log.append_group(now, entries, payload);
+        let is_written = appended.is_ok();
+        let sequence = appended.or_else(LogError::queued)?;
+        if !is_written {
+            self.stall.begin();
+        }
+        let flushed = self.keyspace.flushed.load();
+        let counts = &mut writer.counts;
+        counts.add(changes, &flushed, self.keyspace.actor());
+        // Whoever waits has the next turn, not the next piece.
+        MutexGuard::unlock_fair(writer);
+        Ok((sequence, is_written))
+    }
+
+    /// Appends entries that no worker staged: leases, actors, policies, flush markers. After
+    /// [`LogError::Full`] the entries are in the backlog and `change` has been made.
+    pub(in crate::node::storage) fn append_own(
+        &self,
+        entries: &[(EntryKind, Vec<u8>)],
+        change: impl FnOnce(&mut Writer),
+    ) -> Result<u64, LogError> {
+        let mut payload = Vec::new();
+        for (kind, bytes) in entries {
+            append_opaque(&mut payload, *kind, bytes);
+        }
+        let mut writer = self.writer.lock();
+        let appended = writer
+            .log
+            .append_group(self.clock.wall(), entries.len() as u32, &payload);
+        match appended {
+            Ok(sequence) | Err(LogError::Full(sequence)) => {
+                if appended.is_err() {
+                    self.stall.begin();
+                }
+                change(&mut writer);
+                drop(writer);
+                self.appended.fetch_max(sequence, Ordering::AcqRel);
+                self.applier.note(payload.len());
+                appended
+            }
+            Err(error) => {
+                drop(writer);
+                self.fail(&error.to_string());
+                Err(error)
+            }
+        }
+    }
+
+    /// FLUSHDB, FLUSHALL: called with every partition locked. The marker is in the log before
+    /// anyone can write again; `left`: keys above the marker, which go on counting.
+    pub fn log_flush(
+        &self,
+        databases: &[Database],
+        left: &[(PartitionId, Database, u64)],
+    ) -> Result<(), LogError> {
+        let flushed = self.keyspace.flushed.load();
+        let entries: Vec<_> = databases
+            .iter()
+            .map(|database| (EntryKind::FLUSH, meta::encode_flush(*database, &flushed)))
+            .collect();
+        let logged = self.append_own(&entries, |Writer { counts, .. }| {
+            counts.clear(databases);
+            for (partition, database, keys) in left {
+                counts.change(*partition, *database, *keys as i64);
+            }
+        });
+        self.applier.sweep_all();
+        logged.map(|_| ())
+    }
+
+    /// Keeps a line of the table of actors: it is in the log before a record that uses it.
+    pub fn log_actor(&self, index: ActorIndex, actor: Actor) -> Result<(), LogError> {
+        let entry = (EntryKind::ACTOR, meta::encode_actor(index, actor));
+        let logged = self.append_own(&[entry], |_| {});
+        logged.or_else(LogError::queued).map(|_| ())
+    }
+
+    /// Keeps the policies: they outlive a restart.
+    pub fn log_policies(&self) -> Result<(), LogError> {
+        let policies = self.keyspace.policies.load();
+        let entry = (EntryKind::POLICY, meta::encode_policies(&policies));
+        self.append_own(&[entry], |_| {}).map(|_| ())
+    }
+}

@@ -1,0 +1,289 @@
+//! Fsyncs the commit log.
+//!
+//! Making the log durable. With `always` the worker that committed a group fsyncs it in its own thread,
+//! if nobody else is at it, or else waits for who is and then looks again. A thread of its own does
+//! the rest: the fsync per second (`everysec`); rotation of full segments; the clock's lease; the
+//! high-water mark; free space. There is one fsync at a time, and it serves every group that was
+//! appended before it began. After a slow fsync, workers leave the next one to that thread too, and go on serving.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::MutexGuard;
+
+use crate::config::Durability;
+use crate::node::status::stats::SLOW_DISK_US;
+use crate::node::storage::metadata::meta;
+use crate::node::storage::{Durable, FAILED, Writer};
+use crate::store::disk::{Disk as _, is_out_of_room};
+use crate::store::log::{EntryKind, LogError, Synced};
+use crate::types::Hlc;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Decides whether a worker leaves its fsync to the sync thread.
+#[derive(Debug, Default)]
+pub(in crate::node::storage) struct Delegation {
+    /// The last fsync was slow.
+    is_slow: AtomicBool,
+    has_thread: AtomicBool,
+}
+
+impl Delegation {
+    fn is_on(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed) && self.has_thread.load(Ordering::Acquire)
+    }
+}
+
+impl Durable {
+    /// Runs until the node stops.
+    pub(in crate::node::storage) fn sync_for_ever(self: &Arc<Self>) {
+        let mut last_housekeeping = self.clock.now();
+        self.delegation.has_thread.store(true, Ordering::Release);
+        while !self.stopping.load(Ordering::Acquire) && !self.failed.load(Ordering::Acquire) {
+            let mut wanted = self.sync_wanted.lock();
+            let due = last_housekeeping + SECOND;
+            if !*wanted {
+                self.sync_signal.wait_until(&mut wanted, due);
+            }
+            let asked = std::mem::take(&mut *wanted);
+            drop(wanted);
+            let now = self.clock.now();
+            let second_is_over = now >= due;
+            if second_is_over {
+                last_housekeeping = now;
+            }
+            if let Err(reason) = self.sync_once(asked, second_is_over) {
+                self.fail(&reason);
+            }
+        }
+        // Workers that wait for this thread fsync by themselves now.
+        self.delegation.has_thread.store(false, Ordering::Release);
+        self.publish_synced(0);
+    }
+
+    /// What the thread does each second, for whoever drives a node without threads.
+    pub fn each_second(&self) {
+        let asked = std::mem::take(&mut *self.sync_wanted.lock());
+        if !self.failed.load(Ordering::Acquire)
+            && let Err(reason) = self.sync_once(asked, true)
+        {
+            self.fail(&reason);
+        }
+    }
+
+    fn sync_once(&self, asked: bool, second_is_over: bool) -> Result<(), String> {
+        let mut periodic = second_is_over && *self.durability.lock() != Durability::Os;
+        if second_is_over {
+            self.watch_disk();
+            self.watch_tree();
+            self.resume_log()?;
+            let wanted = self.keyspace.clock.wanted_lease(self.now());
+            if let Some(ceiling) = wanted.filter(|_| !self.stall.holds_log()) {
+                periodic |= self.write_lease(ceiling)?;
+            }
+        }
+        // A large group stays in one segment; the next look finds its end. A segment that cannot be made yet is tried
+        // again then.
+        if second_is_over && !self.rotating.is_locked() && self.writer.lock().log.is_full() {
+            let _ = self.rotate(|_| ());
+        }
+        if asked || periodic {
+            let synced = self.sync_now()?;
+            if second_is_over {
+                match self.high_water.lock().record(synced, 0) {
+                    // A copy-on-write file system needs room to overwrite. The mark may lag.
+                    Err(error) if is_out_of_room(&error) => {}
+                    recorded => recorded.map_err(|error| error.to_string())?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a group durable, here or by waiting for whoever is at it. False: the log has failed.
+    pub(super) async fn sync_through(&self, sequence: u64) -> bool {
+        // From before the look at the lock: whoever holds it then will tell this receiver.
+        let mut synced = self.synced.subscribe();
+        loop {
+            let at = *synced.borrow_and_update();
+            if at == FAILED {
+                return false;
+            }
+            if at >= sequence {
+                return true;
+            }
+            let delegates = self.delegation.is_on();
+            if delegates {
+                self.want_sync();
+            }
+            if !delegates && let Some(mine) = self.syncing.try_lock() {
+                let result = self.sync_holding(&mine);
+                drop(mine);
+                match result {
+                    Ok(synced) => self.publish_synced(synced.sequence),
+                    Err(reason) => self.fail(&reason),
+                }
+            } else if synced.changed().await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// One fsync, off the log's lock, of all that is appended by now, except a backlog.
+    pub(in crate::node::storage) fn sync_now(&self) -> Result<Synced, String> {
+        let mine = self.syncing.lock();
+        let result = self.sync_holding(&mine);
+        drop(mine);
+        if let Ok(synced) = &result {
+            self.publish_synced(synced.sequence);
+        }
+        result
+    }
+
+    /// What it gives is to be published once the lock is free: who found it taken looks again then.
+    fn sync_holding(&self, _mine: &MutexGuard<'_, ()>) -> Result<Synced, String> {
+        let handle = self.writer.lock().log.sync_handle();
+        if handle_is_current(*self.synced.borrow(), handle.synced().sequence) {
+            return Ok(handle.synced());
+        }
+        let started: Instant = self.clock.now();
+        let synced = handle.sync().map_err(|error| error.to_string())?;
+        let took = self.clock.now().duration_since(started);
+        let is_slow = took >= Duration::from_micros(SLOW_DISK_US);
+        self.delegation.is_slow.store(is_slow, Ordering::Relaxed);
+        if took > SECOND {
+            tracing::warn!(
+                millis = took.as_millis() as u64,
+                "slow fsync of the commit log"
+            );
+        }
+        Ok(synced)
+    }
+
+    /// Tells everyone who waits, also if this is no news: the lock is free again, which somebody
+    /// with a later group has to know.
+    pub(in crate::node::storage) fn publish_synced(&self, sequence: u64) {
+        self.synced.send_modify(|at| *at = (*at).max(sequence));
+    }
+
+    /// Leases hybrid time up to a ceiling, at once.
+    pub fn lease(&self, ceiling: Hlc) {
+        self.lease_for(ceiling, Hlc(0));
+    }
+
+    /// The same for a peer's time. On a full disk the clock reaches that time before writes resume.
+    pub(crate) fn lease_for(&self, ceiling: Hlc, time: Hlc) {
+        let mut unleased = self.stall.unleased.lock();
+        *unleased = time.max(*unleased);
+        if !self.stall.holds_log()
+            && let Err(reason) = self.write_lease(ceiling)
+        {
+            self.fail(&reason);
+        }
+    }
+
+    /// Makes a lease durable and grants it. False: the disk is full.
+    pub(in crate::node::storage) fn write_lease(&self, ceiling: Hlc) -> Result<bool, String> {
+        let entry = (EntryKind::HLC_LEASE, meta::encode_u64(ceiling.0));
+        match self.append_own(&[entry], |_| {}) {
+            Ok(_) => self.sync_now()?,
+            Err(LogError::Full(_)) => return Ok(false),
+            Err(error) => return Err(error.to_string()),
+        };
+        self.keyspace.clock.granted(ceiling);
+        Ok(true)
+    }
+
+    /// Seals the segment in use and goes on in the next; the slow half without the lock. `capture`
+    /// looks at what the log has added up to at the seal. Gives the sealed segment. After an error the node has
+    /// failed, or all is as it was.
+    pub(in crate::node::storage) fn rotate<T>(
+        &self,
+        capture: impl FnOnce(&Writer) -> T,
+    ) -> Result<(u64, T), String> {
+        self.try_rotate(capture).map_err(|error| {
+            let reason = error.to_string();
+            match error {
+                LogError::Full(_) => self.publish_synced(0),
+                LogError::Io(_) => {
+                    tracing::warn!(reason, "failed to start a new log segment; will retry");
+                    // Who waits for an fsync has found it taken.
+                    self.publish_synced(0);
+                }
+                _ => self.fail(&reason),
+            }
+            reason
+        })
+    }
+
+    fn try_rotate<T>(&self, capture: impl FnOnce(&Writer) -> T) -> Result<(u64, T), LogError> {
+        let _one_at_a_time = self.rotating.lock();
+        let syncing = self.syncing.lock();
+        let rotation = self.writer.lock().log.rotation()?;
+        let prepared = rotation.prepare()?;
+        let now = self.now();
+        let mut writer = self.writer.lock();
+        let (sealed, next) = writer.log.rotate(prepared, now)?;
+        if writer.log.has_backlog() {
+            self.stall.begin();
+        }
+        let captured = capture(&writer);
+        drop(writer);
+        // While nothing newer is written nobody else would sync it.
+        let synced = next.sync()?;
+        drop(syncing);
+        self.publish_synced(synced.sequence);
+        Ok((sealed, captured))
+    }
+
+    /// The log lets go of segments whose records are in the tree. Workers write to it meanwhile.
+    pub(in crate::node::storage) fn unlink_through(&self, segment: u64) -> Result<(), LogError> {
+        loop {
+            let Some(spent) = self.writer.lock().log.spent(segment) else {
+                return Ok(());
+            };
+            spent.unlink()?;
+            self.writer.lock().log.unlinked(&spent);
+        }
+    }
+
+    /// Room on the disk; `None`: it does not tell.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_space().ok()
+    }
+
+    /// Room below which writes are refused: what is held in reserve, and what is written by itself, whether writes come
+    /// or not. That is what the tree lacks, and what it takes for a while to merge itself.
+    pub fn reserve_bytes(&self) -> u64 {
+        let merge_bytes = self.tree.sizes().map_or(0, |sizes| sizes.merge_bytes);
+        self.reserve_bytes + merge_bytes + self.dirty_bytes()
+    }
+
+    /// Is there room for all that the tree lacks, and for so much more?
+    pub(in crate::node::storage) fn has_room_for(&self, more: u64) -> bool {
+        let needed = self.dirty_bytes() + more;
+        self.free_bytes().is_none_or(|free| free >= needed)
+    }
+
+    pub(in crate::node::storage) fn watch_disk(&self) {
+        let Some(free) = self.free_bytes() else {
+            return;
+        };
+        self.seen_free.store(free, Ordering::Relaxed);
+        let reserve = self.reserve_bytes();
+        let full = free < reserve;
+        if self.disk_full.swap(full, Ordering::AcqRel) != full {
+            if full {
+                tracing::error!(free, reserve, "disk nearly full: writes are refused");
+            } else {
+                tracing::info!(free, "disk space is available again: accepting writes");
+            }
+        }
+    }
+}
+
+fn handle_is_current(synced: u64, wanted: u64) -> bool {
+    synced != FAILED && synced >= wanted
+}
