@@ -16,7 +16,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::puts::{PutElement, Puts};
+use super::sync::puts::{PutElement, Puts};
 use super::{Collection, Element, is_single};
 use crate::record::codec::{CodecError, general};
 use crate::record::merge::{Side, merge_versions};

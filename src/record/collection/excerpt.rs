@@ -19,9 +19,9 @@
 //! Names and values are length-prefixed, and a requested name is also preceded by its kind. No DUMP payload starts
 //! with 255. `tests/fixtures/excerpt_v1.hex` freezes the format.
 
-use super::field_index::{FieldIndex, Summary};
-use super::ranks::Landmarks;
-use super::reach::{Lack, Lacking};
+use super::expiry::field_index::{FieldIndex, Summary};
+use super::loading::ranks::Landmarks;
+use super::loading::reach::{Lack, Lacking};
 use super::stored::{Head, encode_versions};
 use super::{Changed, Collection, Element, ElementKey, Mark, Span, Value, is_single};
 use crate::datatypes::ordered::Item as _;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::packed::{Item, Packed};
+use super::memory::packed::{Item, Packed};
 use super::{Brief, Collection, Element, score_prefix};
 use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;

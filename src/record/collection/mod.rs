@@ -10,38 +10,17 @@
 //! Invariants: no part is empty. Every live dot is covered by the clock or by the partition's floor. The digest matches
 //! the live dots. [`Collection::record`] returns an equivalent record.
 
-mod change;
 mod conflict;
-mod count;
-mod deadline;
 pub mod delta;
-mod digest;
-mod element;
-mod end;
 pub mod excerpt;
-mod field_index;
-mod field_ttl;
-mod form;
-mod kept;
-mod list;
+mod expiry;
 mod listing;
-mod lots;
-mod merge;
-mod noted;
-mod order;
-mod packed;
-mod part;
-mod partial;
-mod puts;
-mod ranks;
-mod reach;
-mod scores;
+mod loading;
+mod memory;
 pub mod shown;
-mod sieve;
-mod single;
 pub mod stored;
-mod stretch;
-mod value;
+mod sync;
+mod write;
 
 use smallvec::SmallVec;
 
@@ -51,26 +30,26 @@ pub use crate::datatypes::brief::Brief;
 use crate::types::WallMs;
 use crate::types::planted::Miscount;
 use crate::version::{ActorTable, History, Mint};
-pub use change::Stood;
-use digest::Digest;
-pub use element::Element;
-use field_index::FieldIndex;
-pub(crate) use field_index::{FIELD_DEADLINE_MAX, indexed_kind};
-use form::Small;
-use kept::Notes;
-pub use kept::{Changed, Unkept};
-pub use merge::Arrival;
-pub(crate) use packed::record::{deadline as packed_deadline, digest as packed_digest};
-use part::Part;
-pub use part::{Scored, score_prefix};
-use partial::Unloaded;
-pub(crate) use puts::Puts;
-pub use reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
-use scores::Index;
-pub use scores::{Indexed, MARK_BYTES, Mark, Span, marked};
-pub use single::is_single;
-pub use stretch::Places;
-pub use value::Value;
+use expiry::field_index::FieldIndex;
+pub(crate) use expiry::field_index::{FIELD_DEADLINE_MAX, indexed_kind};
+use loading::partial::Unloaded;
+pub use loading::reach::{LEAST_CELLS, Lack, Lacking, MOST_CELLS, Reach, STEP_BITS};
+use loading::scores::Index;
+pub use loading::scores::{Indexed, MARK_BYTES, Mark, Span, marked};
+use memory::digest::Digest;
+pub use memory::element::Element;
+use memory::form::Small;
+pub(crate) use memory::packed::record::{deadline as packed_deadline, digest as packed_digest};
+use memory::part::Part;
+pub use memory::part::{Scored, score_prefix};
+pub use memory::singleton::is_single;
+pub use memory::value::Value;
+pub use sync::merge::Arrival;
+pub(crate) use sync::puts::Puts;
+pub use sync::range::Places;
+pub use write::change::Stood;
+use write::dirty::Notes;
+pub use write::dirty::{Changed, Unkept};
 
 /// The cluster-wide key of the hash function that orders elements.
 pub type ElementKey = [u8; 16];
@@ -221,7 +200,7 @@ impl Collection {
     #[inline]
     fn here(&self, kind: Kind) -> usize {
         match &self.small {
-            Some(_) => self.packed(kind).map_or(0, packed::Packed::len),
+            Some(_) => self.packed(kind).map_or(0, memory::packed::Packed::len),
             None => self.part(kind).map_or(0, |part| part.elements.len()),
         }
     }
@@ -268,7 +247,7 @@ impl Collection {
     /// The place of an element: the number by which its part orders it.
     #[inline]
     pub fn prefix(&self, kind: Kind, element: &[u8]) -> u64 {
-        element::prefix(kind, element, &self.element_key)
+        memory::element::prefix(kind, element, &self.element_key)
     }
 
     /// The element of this name.

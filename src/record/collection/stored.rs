@@ -20,12 +20,12 @@
 
 use smallvec::SmallVec;
 
-use super::digest::Digest;
-use super::field_index::Summary;
-use super::packed::Packed;
-use super::packed::record::Opened;
-use super::ranks::Landmarks;
-use super::single::{decode_single, encode_single};
+use super::expiry::field_index::Summary;
+use super::loading::ranks::Landmarks;
+use super::memory::digest::Digest;
+use super::memory::packed::Packed;
+use super::memory::packed::record::Opened;
+use super::memory::singleton::{decode_single, encode_single};
 use super::{Collection, ElementKey, Index, Unkept};
 use crate::record::codec::{CodecError, PACKED, general};
 use crate::record::{Cell, Kind, Version};
@@ -360,7 +360,7 @@ impl Collection {
         let parts = self.trees().iter().flat_map(|part| part.elements.iter());
         let single = self.single.iter().flat_map(|cell| &cell.versions);
         parts
-            .flat_map(super::element::Element::dots)
+            .flat_map(super::memory::element::Element::dots)
             .chain(single.map(|version| version.dot))
     }
 

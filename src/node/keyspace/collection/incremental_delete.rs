@@ -1,6 +1,6 @@
 //! Deletes from a large collection in chunks.
 //!
-//! Who has brought a delete that has missed some of a large collection moves its sieve (`record/collection/sieve.rs`), and
+//! Who has brought a delete that has missed some of a large collection moves its sieve (`record/collection/write/incremental_delete.rs`), and
 //! comes again.
 
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! An incremental delete must equal an ordinary merge at the moment when it finishes, despite writes during the scan.
 
 use super::*;
-use crate::record::collection::sieve::CHUNK;
+use crate::record::collection::write::incremental_delete::CHUNK;
 use crate::types::WallMs;
 
 const NOW: WallMs = WallMs(1_000);

@@ -1,0 +1,328 @@
+//! The fields of a hash that have a TTL, ordered by deadline.
+//!
+//! A deadline is part of a field's version ([`super::field_ttl`]). Each node derives this index from the versions, so
+//! it is never logged or replicated. A hash without field TTLs has none, and a hash with one is never packed.
+//!
+//! On disk the entries share the index by score (`scores`). Their score is the deadline in milliseconds, which is less
+//! than any [`score_prefix`](crate::record::collection::score_prefix). The header has a [`Summary`].
+
+use std::ops::Range;
+
+use crate::datatypes::ordered::{Item, Ordered};
+use crate::record::collection::loading::reach::{LEAST_CELLS, Lack, MOST_CELLS};
+use crate::record::collection::{Brief, Collection, Indexed, Mark, Span, marked};
+use crate::record::{CodecError, Kind};
+use crate::types::WallMs;
+use crate::version::wire::{Reader, put_varint};
+
+/// The latest deadline of a field, as in Redis.
+pub(crate) const FIELD_DEADLINE_MAX: WallMs = WallMs((1 << 46) - 1);
+
+/// Logical bytes of an entry.
+pub(in crate::record::collection) const ENTRY_BYTES: usize = size_of::<Entry>() * 4 / 3;
+
+/// The kind of the element that an entry of the index by score names.
+pub(crate) fn indexed_kind(score: u64) -> Kind {
+    if score <= FIELD_DEADLINE_MAX.0 {
+        Kind::Hash
+    } else {
+        Kind::SortedSet
+    }
+}
+
+/// The mark after all fields that have expired at `now`.
+fn after(now: WallMs) -> Mark {
+    Mark::of_score(now.min(FIELD_DEADLINE_MAX).0 + 1)
+}
+
+impl Span {
+    /// The fields that have expired at `now`.
+    pub(crate) fn expired(now: WallMs) -> Self {
+        Self::between(Mark::FIRST, after(now))
+    }
+
+    /// Is it a span of deadlines, rather than scores?
+    pub(in crate::record::collection) fn is_of_deadlines(&self) -> bool {
+        self.to <= after(FIELD_DEADLINE_MAX)
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    at: WallMs,
+    field: Brief,
+}
+
+impl Item for Entry {
+    fn prefix(&self) -> u64 {
+        self.at.0
+    }
+
+    fn name(&self) -> &[u8] {
+        &self.field
+    }
+
+    fn shared_name(&self) -> Brief {
+        self.field.clone()
+    }
+}
+
+/// How many fields have a TTL, and bounds on their deadlines. The bounds are exact if all those fields are in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Summary {
+    count: u64,
+    pub(crate) first: WallMs,
+    last: WallMs,
+}
+
+impl Summary {
+    /// Has every element expired, in a collection of this many?
+    pub(in crate::record::collection) fn covers(self, elements: u64, now: WallMs) -> bool {
+        self.count == elements && self.last <= now
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self {
+            count: self.count + other.count,
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+        }
+    }
+
+    pub(in crate::record::collection) fn encode(self, out: &mut Vec<u8>) {
+        for number in [self.count, self.first.0, self.last.0] {
+            put_varint(out, number);
+        }
+    }
+
+    pub(in crate::record::collection) fn decode(
+        reader: &mut Reader<'_>,
+    ) -> Result<Self, CodecError> {
+        let count = reader.varint()?;
+        let (first, last) = (WallMs(reader.varint()?), WallMs(reader.varint()?));
+        if count == 0 || first > last || last > FIELD_DEADLINE_MAX {
+            return Err(CodecError::NotCanonical);
+        }
+        Ok(Self { count, first, last })
+    }
+}
+
+/// The fields with a TTL that are only on disk. All lie between the marks, and reads narrow that range from its ends.
+#[derive(Clone, Debug)]
+struct Unread {
+    count: u64,
+    from: Mark,
+    to: Mark,
+}
+
+impl Unread {
+    fn summary(&self) -> Summary {
+        Summary {
+            count: self.count,
+            first: WallMs(self.from.score),
+            last: WallMs(self.to.score - u64::from(self.to.member.is_empty())),
+        }
+    }
+}
+
+/// The deadline index of one hash.
+#[derive(Clone, Debug, Default)]
+pub(in crate::record::collection) struct FieldIndex {
+    loaded: Ordered<Entry>,
+    unread: Option<Unread>,
+    /// Entries that were added or removed since the last flush, in that order.
+    moves: Vec<Indexed>,
+    /// When active expiry looks at the hash next.
+    check: Option<WallMs>,
+}
+
+impl FieldIndex {
+    /// The index of a hash that has no field in memory yet.
+    pub(in crate::record::collection) fn unread(summary: Summary) -> Box<Self> {
+        let unread = Unread {
+            count: summary.count,
+            from: Mark::of_score(summary.first.0),
+            to: after(summary.last),
+        };
+        Box::new(Self {
+            unread: Some(unread),
+            ..Self::default()
+        })
+    }
+
+    /// Adds a field that was read from disk.
+    pub(in crate::record::collection) fn learn(&mut self, field: Brief, at: WallMs) {
+        self.loaded.insert(Entry { at, field });
+        if let Some(unread) = &mut self.unread {
+            unread.count -= 1;
+        }
+        self.unread.take_if(|unread| unread.count == 0);
+    }
+
+    /// Records that every field between two marks was read. Returns false if the index on disk lacks fields that the
+    /// header counts.
+    pub(in crate::record::collection) fn learned(&mut self, from: &Mark, to: &Mark) -> bool {
+        let Some(unread) = &mut self.unread else {
+            return true;
+        };
+        if *from <= unread.from && unread.from < *to {
+            unread.from = to.clone();
+        } else if *from < unread.to && unread.to <= *to {
+            unread.to = from.clone();
+        }
+        self.unread.take_if(|it| it.from >= it.to).is_none()
+    }
+
+    /// Adopts the index of the fully loaded collection.
+    pub(in crate::record::collection) fn complete(&mut self, whole: Option<Box<Self>>) {
+        self.loaded = whole.map(|whole| whole.loaded).unwrap_or_default();
+        self.unread = None;
+    }
+
+    /// Marks the index on disk as up to date.
+    pub(in crate::record::collection) fn forget_moves(&mut self) {
+        self.moves.clear();
+    }
+
+    fn ranks(&self, from: &Mark, to: &Mark) -> Range<usize> {
+        let before = |mark: &Mark| {
+            let is_before = |at: u64, field: &[u8]| (at, marked(field)) < mark.parts();
+            self.loaded.rank_where(is_before)
+        };
+        before(from)..before(to.max(from))
+    }
+}
+
+impl Collection {
+    /// Updates the index after a field's deadline has changed. A missing field has no deadline.
+    #[cold]
+    pub(in crate::record::collection) fn move_deadline(
+        &mut self,
+        field: &Brief,
+        from: Option<WallMs>,
+        to: Option<WallMs>,
+    ) {
+        let is_kept = self.is_kept();
+        let index = self.field_index.get_or_insert_default();
+        let entry = |at: WallMs, is_here| Indexed {
+            score: at.0,
+            member: field.clone(),
+            is_here,
+        };
+        if let Some(at) = from {
+            index.loaded.remove(at.0, field);
+            index.moves.extend(is_kept.then(|| entry(at, false)));
+        }
+        if let Some(at) = to {
+            let field = field.clone();
+            index.loaded.insert(Entry { at, field });
+            index.moves.extend(is_kept.then(|| entry(at, true)));
+        }
+    }
+
+    /// Takes the entries to add to or remove from the index on disk. Call it before [`Self::take_changed`].
+    pub(crate) fn take_deadline_entries(&mut self) -> Vec<Indexed> {
+        let is_kept = self.is_kept();
+        let Some(index) = &mut self.field_index else {
+            return Vec::new();
+        };
+        if !is_kept {
+            let all = index.loaded.iter().map(|entry| Indexed {
+                score: entry.at.0,
+                member: entry.field.clone(),
+                is_here: true,
+            });
+            return all.collect();
+        }
+        let mut moves = std::mem::take(&mut index.moves);
+        moves.sort_by(|a, b| (a.score, &a.member).cmp(&(b.score, &b.member)));
+        // The moves of one entry alternate, so an even number changes nothing.
+        let by_entry = moves.chunk_by(|a, b| (a.score, &a.member) == (b.score, &b.member));
+        let changed = by_entry.filter(|moves| moves.len() % 2 == 1);
+        changed.filter_map(|moves| moves.last().cloned()).collect()
+    }
+
+    /// A summary of the field TTLs. `None` if no field has one.
+    #[inline]
+    pub(crate) fn field_deadlines(&self) -> Option<Summary> {
+        let index = self.field_index.as_deref()?;
+        let ends = index.loaded.first().zip(index.loaded.last());
+        let loaded = ends.map(|(first, last)| Summary {
+            count: index.loaded.len() as u64,
+            first: first.at,
+            last: last.at,
+        });
+        let unread = index.unread.as_ref().map(Unread::summary);
+        loaded.into_iter().chain(unread).reduce(Summary::join)
+    }
+
+    /// Is it a hash whose fields have all expired? Then the key does not exist.
+    #[inline]
+    pub(crate) fn has_only_expired_fields(&self, now: WallMs) -> bool {
+        let summary = self.field_deadlines();
+        summary.is_some_and(|summary| summary.covers(self.len() as u64, now))
+    }
+
+    /// The fields in memory that have expired, earliest first.
+    #[inline]
+    pub(crate) fn expired_fields(&self, now: WallMs) -> impl Iterator<Item = &Brief> {
+        let count = self.expired_count(now);
+        let all = self.field_index.iter();
+        all.flat_map(move |index| index.loaded.range(0..count).map(|entry| &entry.field))
+    }
+
+    /// The number of expired fields in memory.
+    #[inline]
+    pub(crate) fn expired_count(&self, now: WallMs) -> usize {
+        let index = self.field_index.as_deref();
+        index.map_or(0, |index| index.loaded.rank_where(|at, _| at <= now.0))
+    }
+
+    /// The fields in memory between two marks, with their deadlines.
+    pub(in crate::record::collection) fn fields_between(
+        &self,
+        from: &Mark,
+        to: &Mark,
+    ) -> impl DoubleEndedIterator<Item = (u64, &[u8])> + use<'_> {
+        let index = self.field_index.as_deref();
+        let entries = index.map(|index| index.loaded.range(index.ranks(from, to)));
+        let entries = entries.into_iter().flatten();
+        entries.map(|entry| (entry.at.0, &*entry.field))
+    }
+
+    /// What must be read before the fields of a span are in memory.
+    pub(in crate::record::collection) fn lacking_deadlines(&self, span: &Span) -> Option<Lack> {
+        let index = self.field_index.as_deref()?;
+        let unread = index.unread.as_ref()?;
+        let (from, to) = ((&span.from).max(&unread.from), (&span.to).min(&unread.to));
+        let (known, next) = if span.is_back {
+            (index.ranks(to, &span.to), (from, &unread.to))
+        } else {
+            (index.ranks(&span.from, from), (&unread.from, to))
+        };
+        let more = span.most.saturating_sub(known.len());
+        (from < to && more > 0).then(|| {
+            let next = Span::between(next.0.clone(), next.1.clone());
+            Lack::Scores(next.limited(span.is_back, more.clamp(LEAST_CELLS, MOST_CELLS)))
+        })
+    }
+
+    /// What must be read to know whether the key exists: a field that has not expired, unless there is certainly one.
+    #[inline]
+    pub(crate) fn lacking_live_field(&self, now: WallMs) -> Option<Lack> {
+        let unread = self.field_index.as_deref()?.unread.as_ref()?.summary();
+        if unread.first > now || self.field_deadlines()?.count < self.len() as u64 {
+            return None;
+        }
+        let live = Span::between(after(now), after(FIELD_DEADLINE_MAX));
+        if self.fields_between(&live.from, &live.to).next().is_some() {
+            return None;
+        }
+        self.lacking_deadlines(&live.limited(true, 1))
+    }
+
+    /// When active expiry looks at the hash next. `None`: no field has ever had a TTL.
+    pub(crate) fn field_check(&mut self) -> Option<&mut Option<WallMs>> {
+        Some(&mut self.field_index.as_mut()?.check)
+    }
+}

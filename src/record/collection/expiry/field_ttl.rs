@@ -1,0 +1,97 @@
+//! The TTL of a hash field, which is the expiry time of the field's version.
+//!
+//! HEXPIRE and HPERSIST write the value again under a new dot, so they survive a removal that has not seen them. They
+//! keep the value's stamp, so they lose to a concurrent HSET. See `docs/internals/decisions/0032-hash-field-expiry.md`.
+
+use bytes::Bytes;
+
+use super::field_index::FIELD_DEADLINE_MAX;
+use crate::record::collection::memory::order;
+use crate::record::collection::{Collection, Element};
+use crate::record::counter::{Versions, included};
+use crate::record::{Counts, Kind, Version};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, WallMs};
+use crate::version::{ActorTable, Dot, Mint};
+
+/// The deadline in the expiry field of a version, which may hold a creation time instead.
+#[inline]
+pub(in crate::record::collection) fn deadline(expiry: Option<WallMs>) -> Option<WallMs> {
+    expiry.filter(|at| *at <= FIELD_DEADLINE_MAX)
+}
+
+/// The deadline of a counter: that of the value with the dot `shown`. Without a value, the latest of its runs.
+pub(in crate::record::collection) fn deadline_of_counter(
+    versions: &[Version],
+    shown: Dot,
+) -> Option<WallMs> {
+    let is_shown = |version: &&Version| version.dot == shown && version.counts.run.is_none();
+    if let Some(value) = versions.iter().find(is_shown) {
+        return deadline(value.expiry);
+    }
+    let mut all = versions.iter().map(|run| deadline(run.expiry));
+    all.try_fold(WallMs(0), |latest, at| Some(latest.max(at?)))
+}
+
+impl Collection {
+    /// When a field expires. `None`: it has no TTL, or is missing.
+    #[inline]
+    pub(crate) fn field_deadline(&self, field: &[u8]) -> Option<WallMs> {
+        self.field_index.as_ref()?;
+        self.element(Kind::Hash, field).and_then(Element::deadline)
+    }
+
+    /// Has this field expired?
+    #[inline]
+    pub(crate) fn is_field_expired(&self, field: &[u8], now: WallMs) -> bool {
+        self.field_deadline(field).is_some_and(|at| at <= now)
+    }
+
+    /// Adds a deadline to a value that was just put, before any other node or the log has it.
+    pub(crate) fn attach_deadline(&mut self, field: &[u8], at: WallMs) {
+        let mut versions = self.versions(Kind::Hash, field);
+        for version in &mut versions {
+            version.expiry = Some(at);
+        }
+        self.set_cell(Kind::Hash, field, versions, &ActorTable::default());
+    }
+
+    /// Replaces the values of a field by one version with this deadline. `known` gets the dots that the field had.
+    ///
+    /// The new value of a counter is its sum, but the runs stay. So two such writes on different nodes lose no
+    /// increment, and neither does one that meets the removal of the runs.
+    pub(crate) fn retime_field(
+        &mut self,
+        (field, at): (&[u8], Option<WallMs>),
+        mint: Mint,
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
+        self.cover(mint);
+        let before = self.versions(Kind::Hash, field);
+        let Some(value) = self.value(Kind::Hash, field).map(Bytes::copy_from_slice) else {
+            return;
+        };
+        let is_run = |version: &&Version| version.counts.run.is_some();
+        let values = before.iter().filter(|version| !is_run(version));
+        // A counter that was never set ranks below every value.
+        let stamp = values.map(|version| version.stamp).max().unwrap_or(Hlc(0));
+        let is_a_write = is_planted(Wrong::ExpireIsAWrite);
+        let stamp = if is_a_write { mint.dot.hlc } else { stamp };
+        let created = order::created(&before).and_then(|it| order::to_expiry(it, mint.dot.hlc));
+        let mut versions: Versions = before.iter().filter(is_run).cloned().collect();
+        versions.push(Version {
+            dot: mint.dot,
+            stamp,
+            expiry: at.or(created),
+            value: Some(value),
+            counts: Counts {
+                run: None,
+                seen: included(Kind::Hash, &before, mint.dot),
+            },
+        });
+        versions.sort_by_key(|version| version.dot);
+        self.set_cell(Kind::Hash, field, versions, actors);
+        before.iter().map(|version| version.dot).for_each(known);
+    }
+}

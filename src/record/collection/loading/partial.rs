@@ -1,0 +1,266 @@
+//! Partly loaded collections. Memory holds only the cells that were requested or have changed. The others are only in
+//! the LSM tree.
+//!
+//! Invariants: a loaded cell is at least as new as its copy on disk. An unloaded cell has not changed since the
+//! collection entered the memtable. The clock, counts and digest describe the entire collection.
+
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
+
+use super::ranks::Landmarks;
+use super::reach::{LEAST_CELLS, LoadedRanges};
+use super::sampling::Deck;
+use super::scores::LoadedScores;
+use crate::record::Kind;
+use crate::record::codec::CodecError;
+use crate::record::collection::expiry::field_index::FieldIndex;
+use crate::record::collection::stored::{DIGESTED_CELLS, Head, decode_versions};
+use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
+use crate::version::{ActorTable, Floor, History};
+
+/// Tracks the unloaded part of a collection.
+#[derive(Clone, Debug)]
+pub(in crate::record::collection) struct Unloaded {
+    /// The number of unloaded cells of each kind.
+    counts: SmallVec<[(Kind, u64); 1]>,
+    /// Names that are known to have no cell, because none was on disk or it has been removed.
+    absent: BTreeSet<(Kind, Box<[u8]>)>,
+    /// The ranges of places that are fully loaded.
+    pub(in crate::record::collection) known: LoadedRanges,
+    /// The ranges of scores that are fully loaded.
+    pub(in crate::record::collection) scores: LoadedScores,
+    /// The number of unloaded cells before each landmark.
+    pub(in crate::record::collection) landmarks: Landmarks,
+    /// Which elements are drawn next.
+    pub(super) deck: Deck,
+    /// A random number that identifies this load of the collection into the memtable.
+    serial: u64,
+    /// A flush marker covers some unloaded cells, or some fail to decode. The collection must be fully loaded before
+    /// use.
+    is_doubtful: bool,
+}
+
+/// The logical size of an entry of `absent`, excluding the name.
+const ABSENT_BYTES: usize = 64;
+
+impl Unloaded {
+    pub(in crate::record::collection) fn count(&self, kind: Kind) -> u64 {
+        let found = self.counts.iter().find(|(of, _)| *of == kind);
+        found.map_or(0, |(_, count)| *count)
+    }
+
+    /// Records that a name has no cell. Returns the logical bytes added.
+    pub(in crate::record::collection) fn gone(
+        &mut self,
+        kind: Kind,
+        place: u64,
+        name: &[u8],
+    ) -> usize {
+        if self.known.around(kind, place).is_none() && self.absent.insert((kind, name.into())) {
+            ABSENT_BYTES + name.len()
+        } else {
+            0
+        }
+    }
+
+    /// Records that a name has a cell again. Returns the logical bytes freed.
+    pub(in crate::record::collection) fn came(&mut self, kind: Kind, name: &[u8]) -> usize {
+        if !self.absent.is_empty() && self.absent.remove(&(kind, name.into())) {
+            ABSENT_BYTES + name.len()
+        } else {
+            0
+        }
+    }
+}
+
+impl Collection {
+    /// Builds a collection from its header, with no elements loaded.
+    ///
+    /// Returns `None` if it must be loaded in full: it is small, an earlier release wrote it, `marker` may cover part
+    /// of it, or it conflicts with a string (string commands rewrite the entire record).
+    pub fn from_head_alone(
+        mut head: Head,
+        marker: &Floor,
+        serial: u64,
+        element_key: ElementKey,
+    ) -> Option<Self> {
+        let digest = head.digest.clone()?;
+        let mut single = head.single.iter();
+        if !digest.is_above(marker) || single.any(|cell| cell.kind != Kind::Deadline) {
+            return None;
+        }
+        let (counts, landmarks) = (head.counts.clone(), std::mem::take(&mut head.landmarks));
+        let field_index = head.field_deadlines.map(FieldIndex::unread);
+        let mut collection = Self::from_head(head, element_key);
+        collection.field_index = field_index;
+        collection.digest = digest;
+        collection.bytes += landmarks.bytes();
+        collection.rest = Some(Box::new(Unloaded {
+            counts,
+            absent: BTreeSet::new(),
+            known: LoadedRanges::default(),
+            scores: LoadedScores::default(),
+            landmarks,
+            deck: Deck::new(serial),
+            serial,
+            is_doubtful: false,
+        }));
+        Some(collection)
+    }
+
+    /// Whether some cells are only on disk.
+    pub fn is_partial(&self) -> bool {
+        let rest = self.rest.as_ref();
+        rest.is_some_and(|rest| rest.counts.iter().any(|(_, count)| *count > 0))
+    }
+
+    /// The number of loaded elements.
+    pub fn len_here(&self) -> usize {
+        self.kinds().map(|kind| self.here(kind)).sum()
+    }
+
+    /// Estimates the logical size of the entire collection from the loaded elements.
+    pub fn bytes_of_all(&self) -> usize {
+        if !self.is_partial() {
+            return self.bytes;
+        }
+        let here = self.parts.iter().flat_map(|part| part.elements.iter());
+        let sample = here.take(LEAST_CELLS).map(Element::bytes).sum::<usize>();
+        let each = sample / self.len_here().clamp(1, LEAST_CELLS);
+        self.bytes + each * (self.len() - self.len_here())
+    }
+
+    /// Whether it has no singleton cell other than a deadline.
+    pub fn has_elements_alone(&self) -> bool {
+        self.single.iter().all(|cell| cell.kind == Kind::Deadline)
+    }
+
+    /// Whether this is a large collection that has only elements, and `context` covers them all. False negatives are
+    /// safe.
+    pub fn is_all_seen_by(&self, context: &History) -> bool {
+        (self.is_partial() || self.len() >= DIGESTED_CELLS)
+            && self.has_elements_alone()
+            && self.digest.is_within(context)
+    }
+
+    /// Forces a full load because the cells on disk do not match the header, for example after FLUSHDB removed some.
+    pub fn doubt(&mut self) {
+        if let Some(rest) = &mut self.rest {
+            rest.is_doubtful = true;
+        }
+    }
+
+    /// See [`Self::doubt`].
+    pub fn is_doubtful(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| rest.is_doubtful)
+    }
+
+    /// The random number that identifies this partial load. `None` if the collection was loaded in full.
+    pub fn serial(&self) -> Option<u64> {
+        self.rest.as_ref().map(|rest| rest.serial)
+    }
+
+    /// The number of cells of `kind` that are only on disk.
+    #[inline]
+    pub(in crate::record::collection) fn unloaded_count(&self, kind: Kind) -> usize {
+        self.rest.as_ref().map_or(0, |rest| rest.count(kind)) as usize
+    }
+
+    /// Whether the cell is loaded or known to be absent.
+    pub fn knows(&self, kind: Kind, name: &[u8]) -> bool {
+        let Some(rest) = self.rest.as_ref().filter(|rest| rest.count(kind) > 0) else {
+            return true;
+        };
+        is_single(kind)
+            || self.element(kind, name).is_some()
+            || rest.absent.contains(&(kind, Box::from(name)))
+            || rest.known.around(kind, self.prefix(kind, name)).is_some()
+    }
+
+    /// Adds a cell that was read from disk, or records its absence if `bytes` is `None`. Ignores a cell that is already
+    /// known, because the state in memory may be newer.
+    pub fn learn(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        bytes: Option<&[u8]>,
+        actors: &ActorTable,
+    ) -> Result<(), CodecError> {
+        if self.knows(kind, name) {
+            return Ok(());
+        }
+        let versions = bytes.map(decode_versions).transpose();
+        if versions.is_err() {
+            self.doubt();
+        }
+        let versions = versions?.unwrap_or_default();
+        let prefix = self.prefix(kind, name);
+        let element = Element::from_versions(kind, prefix, name, versions, actors);
+        let Some(rest) = &mut self.rest else {
+            return Ok(());
+        };
+        let Some(element) = element else {
+            self.bytes += rest.gone(kind, prefix, name);
+            return Ok(());
+        };
+        if let Some((_, count)) = rest.counts.iter_mut().find(|(of, _)| *of == kind) {
+            *count -= 1;
+        }
+        rest.landmarks.read(match kind {
+            Kind::SortedSet => (score_prefix(element.value().score()), marked(name)),
+            _ => (prefix, &[]),
+        });
+        if let (Kind::Hash, Some(at), Some(index)) =
+            (kind, element.deadline(), &mut self.field_index)
+        {
+            index.learn(element.shared().clone(), at);
+        }
+        self.bytes += element.bytes();
+        self.part_mut(kind).insert(element, false);
+        Ok(())
+    }
+
+    /// Finishes a full load. `whole` holds all cells from disk, and the state in memory overrides them. If cells are
+    /// missing, returns false and reduces the clock as [`Self::restored`] does.
+    pub fn complete(&mut self, mut whole: Self, actors: &ActorTable) -> bool {
+        let counts: Vec<(Kind, u64)> = self
+            .kinds()
+            .map(|kind| (kind, self.count(kind) as u64))
+            .collect();
+        let Some(rest) = self.rest.take() else {
+            return true;
+        };
+        whole.unpack();
+        for (kind, name) in &rest.absent {
+            whole.take(*kind, name, |_| {});
+        }
+        for (kind, places) in rest.known.iter() {
+            let mut gone = Vec::new();
+            whole.visit(kind, places, |name, _| {
+                if self.element(kind, name).is_none() {
+                    gone.push(name.clone());
+                }
+            });
+            for name in gone {
+                whole.take(kind, &name, |_| {});
+            }
+        }
+        for part in &self.parts {
+            for element in &part.elements {
+                let (name, versions) = (element.element(), element.versions());
+                whole.set_cell(part.kind, name, versions, actors);
+            }
+        }
+        let kinds = (0..).map_while(Kind::from_code);
+        for kind in kinds.filter(|kind| is_single(*kind)) {
+            whole.set_single(kind, self.versions(kind, b""));
+        }
+        if let Some(index) = &mut self.field_index {
+            index.complete(whole.field_index);
+        }
+        self.parts = whole.parts;
+        self.digest = whole.digest;
+        self.bytes = whole.bytes;
+        self.restored(&counts)
+    }
+}

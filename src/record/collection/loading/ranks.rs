@@ -1,0 +1,370 @@
+//! Ranks in a partly loaded list or sorted set.
+//!
+//! The header of a large collection has a sparse rank index. Each *landmark* is a position in the order, with the
+//! number of elements before it. The landmarks divide the collection into *sections*. An element's rank is found by
+//! counting from a landmark, so at most one section must be loaded.
+//!
+//! Invariant: unloaded elements never move, so only loading changes their count before a landmark. The code assumes
+//! that a section's unloaded elements are contiguous, and follow the range that is loaded from the section's start.
+//! That is exact for every rank that a caller may query, and elsewhere it keeps neighbours adjacent.
+
+use std::ops::Range;
+
+use super::reach::{Lack, STEP_BITS};
+use crate::datatypes::ordered::Item as _;
+use crate::record::Kind;
+use crate::record::codec::CodecError;
+use crate::record::collection::{Collection, Mark, Span};
+use crate::version::wire::{Reader, put_varint};
+
+/// The target number of sections in a large collection. It is small because every flush of a change rewrites the
+/// header.
+const SECTIONS: usize = 256;
+
+/// The smallest target size of a section, in elements.
+const SECTION_CELLS: usize = 256;
+
+/// The logical size of a landmark, excluding its member.
+const LANDMARK_BYTES: usize = 40;
+
+/// The sparse rank index. In a list, a mark's `score` holds a place.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::record::collection) struct Landmarks {
+    /// Sorted.
+    marks: Vec<Mark>,
+    /// The number of unloaded elements before each mark. In a header, this counts all elements.
+    before: Vec<u64>,
+}
+
+impl Landmarks {
+    pub(in crate::record::collection) fn is_empty(&self) -> bool {
+        self.marks.is_empty()
+    }
+
+    pub(in crate::record::collection) fn bytes(&self) -> usize {
+        let each = |mark: &Mark| LANDMARK_BYTES + mark.member.len();
+        self.marks.iter().map(each).sum()
+    }
+
+    /// Records that the element at this position was loaded.
+    pub(in crate::record::collection) fn read(&mut self, at: (u64, &[u8])) {
+        let section = self.section_of(at);
+        for before in self.before.iter_mut().skip(section) {
+            *before = before.saturating_sub(1);
+        }
+    }
+
+    fn section_of(&self, at: (u64, &[u8])) -> usize {
+        let is_before = |mark: &Mark| (mark.score, mark.member.as_slice()) <= at;
+        self.marks.partition_point(is_before)
+    }
+
+    /// Appends the number of landmarks, then each mark with the number of elements since the previous one.
+    pub(in crate::record::collection) fn encode(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.marks.len() as u64);
+        let mut last = 0;
+        for (mark, before) in self.marks.iter().zip(&self.before) {
+            mark.encode(out);
+            put_varint(out, before - last);
+            last = *before;
+        }
+    }
+
+    /// Decodes the landmarks of a collection of `count` elements.
+    pub(in crate::record::collection) fn decode(
+        reader: &mut Reader<'_>,
+        count: u64,
+    ) -> Result<Self, CodecError> {
+        let (mut all, mut before) = (Self::default(), 0_u64);
+        for _ in 0..reader.varint()? {
+            let mark = Mark::decode(reader)?;
+            before = before.saturating_add(reader.varint()?);
+            if before > count || all.marks.last().is_some_and(|last| *last >= mark) {
+                return Err(CodecError::NotCanonical);
+            }
+            all.marks.push(mark);
+            all.before.push(before);
+        }
+        Ok(all)
+    }
+}
+
+/// Access to a collection's sections by number. The section after the last one starts at [`Mark::END`].
+#[derive(Clone, Copy)]
+struct Sections<'c> {
+    of: &'c Collection,
+    kind: Kind,
+    landmarks: &'c Landmarks,
+}
+
+static NO_LANDMARKS: Landmarks = Landmarks {
+    marks: Vec::new(),
+    before: Vec::new(),
+};
+
+impl Sections<'_> {
+    fn start(self, section: usize) -> Mark {
+        let landmark = |number| self.landmarks.marks.get(number).cloned();
+        let number = section.checked_sub(1);
+        number.map_or(Mark::FIRST, |number| landmark(number).unwrap_or(Mark::END))
+    }
+
+    /// The number of unloaded elements before a section.
+    fn unread(self, section: usize) -> usize {
+        let all = self.of.unloaded_count(self.kind);
+        let before = |number| self.landmarks.before.get(number).map(|n| *n as usize);
+        let number = section.checked_sub(1);
+        number.map_or(0, |number| before(number).unwrap_or(all).min(all))
+    }
+
+    /// The number of loaded elements before a mark.
+    fn here(self, mark: &Mark) -> usize {
+        match self.kind {
+            Kind::List if *mark == Mark::END => self.of.here(Kind::List),
+            Kind::List => self.of.elements_before(Kind::List, |at, _| at < mark.score),
+            _ => self.of.before_mark(mark),
+        }
+    }
+
+    /// The rank at which a section begins.
+    fn rank(self, section: usize) -> usize {
+        self.here(&self.start(section)) + self.unread(section)
+    }
+
+    /// Binary search for the last section that satisfies `holds`. Section 0 must satisfy it.
+    fn last(self, holds: impl Fn(usize) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.landmarks.marks.len());
+        while low < high {
+            let middle = (low + high).div_ceil(2);
+            if holds(middle) {
+                low = middle;
+            } else {
+                high = middle - 1;
+            }
+        }
+        low
+    }
+
+    fn of_rank(self, rank: usize) -> usize {
+        self.last(|section| self.rank(section) <= rank)
+    }
+
+    /// The number of loaded elements that precede the section's unloaded ones.
+    fn gap(self, section: usize) -> usize {
+        let (start, rest) = (self.start(section), self.of.rest.as_ref());
+        let known = rest.and_then(|rest| match self.kind {
+            Kind::List => {
+                let (_, last) = rest.known.around(Kind::List, start.score)?;
+                Some(last.checked_add(1).map_or(Mark::END, Mark::of_score))
+            }
+            _ => rest.scores.around(&start).map(|(_, to)| to.clone()),
+        });
+        self.here(&known.unwrap_or(start))
+    }
+
+    /// What must be loaded to have `cells` elements after the section's start, or before it if `is_back`.
+    fn lacking(self, section: usize, is_back: bool, cells: usize) -> Option<Lack> {
+        let start = self.start(section);
+        let place = match (self.kind, is_back) {
+            (Kind::List, true) if start != Mark::END => start.score.checked_sub(1)?,
+            (Kind::List, _) => start.score,
+            (_, true) => return self.by_score(Span::between(Mark::FIRST, start), true, cells),
+            (_, false) => return self.by_score(Span::between(start, Mark::END), false, cells),
+        };
+        self.of.lacking_from(Kind::List, (place, is_back), cells)
+    }
+
+    fn by_score(self, span: Span, is_back: bool, cells: usize) -> Option<Lack> {
+        let lack = self.of.lacking_scores(span.limited(is_back, cells))?;
+        let is_all = self.of.touches_all(Kind::SortedSet, cells);
+        Some(if is_all { Lack::All } else { lack })
+    }
+
+    /// A mark just before the loaded element at `rank`, or after the last one if there is no such element.
+    fn mark_at(self, rank: usize) -> Option<Mark> {
+        if self.kind == Kind::List {
+            let step = |rank| Some(self.of.element_at(Kind::List, rank)?.prefix() >> STEP_BITS);
+            let step = step(rank).or_else(|| Some(step(rank.checked_sub(1)?)? + 1))?;
+            return step.checked_mul(1 << STEP_BITS).map(Mark::of_score);
+        }
+        let at = |rank: usize| self.of.scored(rank..rank + 1).next();
+        Some(match (rank.checked_sub(1).and_then(at), at(rank)) {
+            (Some(last), None) => Mark::behind(last.prefix(), last.member()),
+            (Some(last), Some(next)) if last.prefix() < next.prefix() => {
+                Mark::of_score(next.prefix())
+            }
+            (_, next) => Mark::before(next?.prefix(), next?.member()),
+        })
+    }
+
+    /// Candidate landmarks with their ranks: the existing ones, plus one per `step` elements in fully loaded sections.
+    /// If possible, the first precedes all elements and the last follows them. Elements added at either end then fall
+    /// into sections that need no disk read.
+    fn known_marks(self, step: usize) -> Vec<(Mark, usize)> {
+        let (mut known, last) = (Vec::new(), self.landmarks.marks.len());
+        for section in 0..=last {
+            let (start, end) = (self.start(section), self.start(section + 1));
+            let (here, unread) = (self.here(&start)..self.here(&end), self.unread(section));
+            if section > 0 {
+                known.push((start.clone(), here.start + unread));
+            }
+            if unread == self.unread(section + 1) && !here.is_empty() {
+                let behind = (section == last).then_some(here.end);
+                let marks = here.step_by(step).chain(behind);
+                let marks = marks.filter_map(|rank| self.mark_at(rank));
+                for mark in marks.filter(|mark| start < *mark) {
+                    let rank = self.here(&mark) + unread;
+                    known.push((mark, rank));
+                }
+            }
+        }
+        known.dedup();
+        known
+    }
+}
+
+impl Collection {
+    fn sections(&self, kind: Kind) -> Sections<'_> {
+        let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0);
+        Sections {
+            of: self,
+            kind,
+            landmarks: rest.map_or(&NO_LANDMARKS, |rest| &rest.landmarks),
+        }
+    }
+
+    /// Computes the landmarks to store in the header.
+    pub(in crate::record::collection) fn landmarks(&self) -> Landmarks {
+        let mut landmarks = Landmarks::default();
+        let Some(kind @ (Kind::List | Kind::SortedSet)) = self.large_kind() else {
+            return landmarks;
+        };
+        let step = self.count(kind).div_ceil(SECTIONS).max(SECTION_CELLS);
+        let mut known = self.sections(kind).known_marks(step).into_iter().peekable();
+        while let Some((mark, rank)) = known.next() {
+            // Small sections are joined.
+            let since = landmarks.before.last().map(|last| rank - *last as usize);
+            if since.is_none_or(|since| since >= step * 3 / 4) || known.peek().is_none() {
+                landmarks.marks.push(mark);
+                landmarks.before.push(rank as u64);
+            }
+        }
+        landmarks
+    }
+
+    /// What must be loaded to have `cells` elements at the front or the back.
+    pub(super) fn lacking_end(&self, kind: Kind, is_back: bool, cells: usize) -> Option<Lack> {
+        let sections = self.sections(kind);
+        let behind = sections.landmarks.marks.len() + 1;
+        sections.lacking(if is_back { behind } else { 0 }, is_back, cells)
+    }
+
+    /// What must be loaded to read `ranks`: those elements, and all between them and the nearest landmark.
+    pub(super) fn lacking_ranks(&self, kind: Kind, ranks: Range<usize>) -> Option<Lack> {
+        if ranks.is_empty() || self.unloaded_count(kind) == 0 {
+            return None;
+        }
+        let sections = self.sections(kind);
+        let before = sections.of_rank(ranks.start);
+        let behind = sections.of_rank(ranks.end - 1) + 1;
+        let forth = ranks.end - sections.rank(before);
+        let back = sections.rank(behind).saturating_sub(ranks.start);
+        let lacks = (
+            sections.lacking(before, false, forth)?,
+            sections.lacking(behind, true, back)?,
+        );
+        Some(if forth <= back { lacks.0 } else { lacks.1 })
+    }
+
+    /// What must be loaded to rank a loaded member: all members between it and the previous or next landmark.
+    pub(super) fn lacking_rank_of(&self, member: Span) -> Option<Lack> {
+        let sections = self.sections(Kind::SortedSet);
+        let section = sections.landmarks.section_of(member.from.parts());
+        let forth = Span::between(sections.start(section), member.to);
+        let back = Span::between(member.from, sections.start(section + 1));
+        let lacks = (
+            self.lacking_scores(forth)?,
+            self.lacking_scores(back.limited(true, usize::MAX))?,
+        );
+        Some(if member.is_back { lacks.1 } else { lacks.0 })
+    }
+
+    /// What must be loaded to count a span: the members before its first landmark and after its last.
+    pub(super) fn lacking_count(&self, span: Span) -> Option<Lack> {
+        let sections = self.sections(Kind::SortedSet);
+        let Some(within) = self.sections_within(&span) else {
+            return self.lacking_scores(span);
+        };
+        let first = Span::between(span.from, sections.start(within.start));
+        let last = Span::between(sections.start(within.end), span.to);
+        let first = self.lacking_scores(first);
+        first.or_else(|| self.lacking_scores(last))
+    }
+
+    /// The number of members in a span. The members that `Reach::Count` needs must be loaded.
+    pub fn count_within(&self, span: &Span) -> usize {
+        let sections = self.sections(Kind::SortedSet);
+        let here = sections.here(&span.to);
+        let here = here.saturating_sub(sections.here(&span.from));
+        let within = self.sections_within(span).unwrap_or_default();
+        here + sections.unread(within.end) - sections.unread(within.start)
+    }
+
+    /// An upper bound on the number of unloaded members in a span.
+    pub(super) fn unread_around(&self, span: &Span) -> usize {
+        let sections = self.sections(Kind::SortedSet);
+        let [first, last] =
+            [&span.from, &span.to].map(|mark| sections.landmarks.section_of(mark.parts()));
+        sections
+            .unread(last + 1)
+            .saturating_sub(sections.unread(first))
+    }
+
+    /// The sections between the first landmark of a span and its last.
+    fn sections_within(&self, span: &Span) -> Option<Range<usize>> {
+        let landmarks = self.sections(Kind::SortedSet).landmarks;
+        let first = landmarks.section_of(span.from.parts()) + 1;
+        let last = landmarks.section_of(span.to.parts());
+        (first <= last).then_some(first..last)
+    }
+
+    /// Converts a loaded element's rank in the entire collection to its rank among the loaded elements. Applies to a
+    /// list, or to a sorted set in score order.
+    #[inline]
+    pub fn rank_here(&self, kind: Kind, rank: usize) -> usize {
+        if self.unloaded_count(kind) == 0 {
+            return rank;
+        }
+        let sections = self.sections(kind);
+        let section = sections.of_rank(rank);
+        match rank - sections.unread(section) {
+            here if here < sections.gap(section) => here,
+            _ => rank.saturating_sub(sections.unread(section + 1)),
+        }
+    }
+
+    /// Like [`Self::rank_here`], for a range of ranks.
+    pub fn ranks_here(&self, kind: Kind, ranks: Range<usize>) -> Range<usize> {
+        if ranks.is_empty() {
+            return 0..0;
+        }
+        self.rank_here(kind, ranks.start)..self.rank_here(kind, ranks.end - 1) + 1
+    }
+
+    /// The inverse of [`Self::ranks_here`].
+    pub fn ranks_of_all(&self, kind: Kind, here: Range<usize>) -> Range<usize> {
+        if here.is_empty() {
+            return 0..0;
+        }
+        if self.unloaded_count(kind) == 0 {
+            return here;
+        }
+        let sections = self.sections(kind);
+        let of_all = |rank: usize| {
+            let section = sections.last(|section| sections.here(&sections.start(section)) <= rank);
+            let is_behind = rank >= sections.gap(section);
+            rank + sections.unread(section + usize::from(is_behind))
+        };
+        of_all(here.start)..of_all(here.end - 1) + 1
+    }
+}

@@ -1,0 +1,95 @@
+//! The insertion order of a small hash.
+//!
+//! Fields are listed by the time at which they were created, then by name. That time is a function of a field's
+//! versions, so replicas that hold the same versions list the same order, however the versions arrived.
+//!
+//! A field's first version has the time in its dot, and a run of increments has it in `began`. A version that
+//! overwrites a field carries the time in its `expiry`, as `2^62 + hlc`. Releases without insertion order store and
+//! relay that as an expiry time millions of years away, so the order needs no new format on the wire.
+
+use crate::datatypes::encoding::PACKED_FIELDS_MAX;
+use crate::record::collection::Collection;
+use crate::record::{Kind, Version};
+use crate::types::{Hlc, WallMs};
+
+/// Expiry times of hash fields from here on are creation times.
+const CREATED: u64 = 1 << 62;
+
+/// When the element that a write puts was created.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) enum Created {
+    /// The time of the element that it replaces, or that of the write if there is none.
+    Inherited,
+    /// At this time.
+    At(Hlc),
+}
+
+impl Created {
+    /// The time for the write with timestamp `now` over an element that was created at `before`.
+    #[inline]
+    pub(in crate::record::collection) fn resolve(self, before: Option<Hlc>, now: Hlc) -> Hlc {
+        match self {
+            Self::Inherited => before.unwrap_or(now),
+            Self::At(created) => created,
+        }
+    }
+}
+
+/// The `expiry` of the version with timestamp `written` of a field that was created at `created`.
+#[inline]
+pub(in crate::record::collection) fn to_expiry(created: Hlc, written: Hlc) -> Option<WallMs> {
+    (created < written && created.0 < CREATED).then_some(WallMs(CREATED + created.0))
+}
+
+/// The inverse of [`to_expiry`]. `None`: this is a real expiry time.
+#[inline]
+pub(in crate::record::collection) fn from_expiry(
+    kind: Kind,
+    expiry: Option<WallMs>,
+    written: Hlc,
+) -> Option<Hlc> {
+    let Some(expiry) = expiry else {
+        return Some(written);
+    };
+    let created = Hlc(expiry.0.checked_sub(CREATED)?);
+    (kind == Kind::Hash && to_expiry(created, written).is_some()).then_some(created)
+}
+
+/// When the field with these versions was created.
+pub(in crate::record::collection) fn created(versions: &[Version]) -> Option<Hlc> {
+    let of = |version: &Version| {
+        if let Some(run) = version.counts.run {
+            return run.began;
+        }
+        // A field with a TTL has no room for the time, and takes that of its value.
+        let written = version.dot.hlc;
+        let valued = Some(version.stamp).filter(|stamp| *stamp > Hlc(0));
+        let created = from_expiry(Kind::Hash, version.expiry, written);
+        created.or(valued).unwrap_or(written)
+    };
+    versions.iter().map(of).min()
+}
+
+impl Version {
+    /// The creation time and the value of a version that holds nothing else.
+    #[inline]
+    pub(in crate::record::collection) fn as_put(&self, kind: Kind) -> Option<(Hlc, &[u8])> {
+        let is_put = self.stamp == self.dot.hlc && self.counts.is_none();
+        let value = self.value.as_deref().filter(|_| is_put)?;
+        Some((from_expiry(kind, self.expiry, self.dot.hlc)?, value))
+    }
+
+    /// When a version of this kind expires.
+    pub(crate) fn expires(&self, kind: Kind) -> Option<WallMs> {
+        let is_real = from_expiry(kind, self.expiry, self.dot.hlc).is_none();
+        self.expiry.filter(|_| is_real)
+    }
+}
+
+impl Collection {
+    /// Whether its elements of this kind keep their insertion order.
+    #[inline]
+    pub(crate) fn keeps_order(&self, kind: Kind) -> bool {
+        kind == Kind::Hash && self.count(kind) <= PACKED_FIELDS_MAX && !self.is_partial()
+    }
+}

@@ -1,0 +1,508 @@
+//! The encoding of one packed element. All numbers are LEB128 unless a width is given.
+//!
+//! ```text
+//! | name length | value length | 2 × trailer length + has flags | name | value | trailer |
+//! trailer: | [flags 1] | hlc | [actor] | [created] | [origin 8] | [versions] |
+//! ```
+//!
+//! The three lengths let a scan skip an element without decoding it. `hlc` and `created` are zigzag differences from
+//! the collection's [`Base`], so the dot of a typical element takes one to five bytes. The flags say which optional
+//! fields follow; four of them are free for more data per element.
+//!
+//! The name of a list element omits the end of its position, which is `0 | created | origin`. A score omits the low
+//! bytes of its bits that are zero.
+
+use std::ops::Range;
+
+use super::{New, Packed};
+use crate::datatypes::position::Position;
+use crate::record::Kind;
+use crate::record::codec::{CodecError, general};
+use crate::record::collection::memory::element::prefix;
+use crate::record::collection::{Element, ElementKey, Value};
+use crate::record::counter::Versions;
+use crate::types::{ActorIndex, Hlc};
+use crate::version::Dot;
+use crate::version::wire::{Reader, put_varint};
+
+/// The dot's actor is not the base's.
+const ACTOR: u8 = 1;
+/// The element was not created at the time of its dot.
+const CREATED: u8 = 2;
+/// The position of a list element does not end with the base's origin.
+const ORIGIN: u8 = 4;
+/// The element has siblings or increments. All its versions follow, as in the general form of a record.
+const VERSIONS: u8 = 8;
+
+/// Spare capacity that lets a typical write proceed without another allocation.
+pub(super) const ROOM: usize = 256;
+
+/// What the elements of a collection are stored relative to: the first one that was packed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Base {
+    pub(super) kind: Kind,
+    pub(super) actor: ActorIndex,
+    pub(super) hlc: Hlc,
+    /// In a list, the actor ID with which positions end.
+    pub(super) origin: u64,
+}
+
+impl Base {
+    pub(super) fn of(kind: Kind, first: New<'_>) -> Self {
+        let position = split_position(first.name).filter(|_| kind == Kind::List);
+        Self {
+            kind,
+            actor: first.stamps.dot.actor,
+            hlc: first.stamps.dot.hlc,
+            origin: position.map_or(0, |(.., origin)| origin),
+        }
+    }
+}
+
+/// When an element was written and created.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) struct Stamps {
+    /// The dot of the value that is shown.
+    pub(in crate::record::collection) dot: Dot,
+    /// The creation time of a hash field (see [`order`](crate::record::collection::memory::order)), or else the time of the
+    /// dot.
+    pub(in crate::record::collection) created: Hlc,
+}
+
+/// A stored element, with its trailer not yet decoded.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) struct Item<'a> {
+    base: &'a Base,
+    pub(super) start: usize,
+    end: usize,
+    /// A field, a member, or the start of a list element's position.
+    pub(in crate::record::collection) name: &'a [u8],
+    /// The value of a field or of a list element.
+    pub(in crate::record::collection) value: &'a [u8],
+    trailer: &'a [u8],
+    has_flags: bool,
+}
+
+struct Trailer<'a> {
+    stamps: Stamps,
+    origin: u64,
+    versions: &'a [u8],
+}
+
+impl<'a> Item<'a> {
+    /// The element's byte range.
+    #[inline]
+    pub(in crate::record::collection) fn at(&self) -> Range<usize> {
+        self.start..self.end
+    }
+
+    /// Reads the beginning of the trailer: the flags and the dot. A digest needs no more.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    fn decode_dot(&self, reader: &mut Reader<'_>) -> Result<(u8, Dot), CodecError> {
+        let flags = if self.has_flags { reader.byte()? } else { 0 };
+        let hlc = add(self.base.hlc, reader.medium_varint()?);
+        let actor = match flags & ACTOR {
+            0 => self.base.actor,
+            _ => {
+                ActorIndex(u32::try_from(reader.medium_varint()?).map_err(|_| CodecError::Unknown)?)
+            }
+        };
+        Ok((flags, Dot::new(actor, hlc)))
+    }
+
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    fn decode_trailer(&self) -> Result<Trailer<'a>, CodecError> {
+        let (base, mut reader) = (self.base, Reader::new(self.trailer));
+        let (flags, dot) = self.decode_dot(&mut reader)?;
+        let (mut created, mut origin) = (dot.hlc, base.origin);
+        if flags & CREATED != 0 {
+            created = add(base.hlc, reader.medium_varint()?);
+        }
+        if flags & ORIGIN != 0 {
+            origin = reader.fixed_u64()?;
+        }
+        if flags >= 2 * VERSIONS || (flags & VERSIONS == 0) != reader.is_empty() {
+            return Err(CodecError::Unknown);
+        }
+        Ok(Trailer {
+            stamps: Stamps { dot, created },
+            origin,
+            versions: reader.rest(),
+        })
+    }
+
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    fn trailer(&self) -> Trailer<'a> {
+        self.decode_trailer().expect(CHECKED)
+    }
+
+    /// Checks an element that comes from the disk. The other methods rely on that.
+    pub(super) fn check(&self) -> Result<(), CodecError> {
+        if self.base.kind == Kind::SortedSet && self.value.len() > 8 {
+            return Err(CodecError::NotCanonical);
+        }
+        match self.decode_trailer()?.versions {
+            [] => Ok(()),
+            versions => decode_versions(versions).map(drop),
+        }
+    }
+
+    #[inline]
+    pub(in crate::record::collection) fn stamps(&self) -> Stamps {
+        self.trailer().stamps
+    }
+
+    /// Its stamps, if it has one version without increments.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    pub(in crate::record::collection) fn as_put(&self) -> Option<Stamps> {
+        let trailer = self.trailer();
+        trailer.versions.is_empty().then_some(trailer.stamps)
+    }
+
+    /// The patch that turns this plain element, whose stamps are `old`, into one with another value and dot. `None`:
+    /// its length, its flags or its place in the order would change.
+    #[inline]
+    pub(in crate::record::collection) fn patch(
+        &self,
+        old: Stamps,
+        new: Stamps,
+        value: &[u8],
+    ) -> Option<Patch> {
+        let is_first = |stamps: Stamps| stamps.created == stamps.dot.hlc;
+        let keeps_flags = match self.base.kind {
+            Kind::Hash => old.created == new.created && is_first(old) == is_first(new),
+            Kind::Set => is_first(old) && is_first(new),
+            _ => false,
+        };
+        let hlc = subtract(new.dot.hlc, self.base.hlc);
+        let trailer = self.end - self.trailer.len();
+        let fits = keeps_flags
+            && old.dot.actor == new.dot.actor
+            && value.len() == self.value.len()
+            && varint_len(hlc) == varint_len(subtract(old.dot.hlc, self.base.hlc));
+        fits.then(|| Patch {
+            value_at: trailer - value.len(),
+            hlc_at: trailer + usize::from(self.has_flags),
+            hlc,
+        })
+    }
+
+    /// Calls `visit` with each live dot.
+    #[inline]
+    pub(in crate::record::collection) fn for_each_dot(&self, mut visit: impl FnMut(Dot)) {
+        let (flags, dot) = self
+            .decode_dot(&mut Reader::new(self.trailer))
+            .expect(CHECKED);
+        if flags & VERSIONS == 0 {
+            return visit(dot);
+        }
+        let versions = decode_versions(self.trailer().versions).expect(CHECKED);
+        versions.iter().for_each(|version| visit(version.dot));
+    }
+
+    /// The score of a member of a sorted set.
+    #[inline]
+    pub(in crate::record::collection) fn score(&self) -> f64 {
+        score_of(self.value)
+    }
+
+    /// Its field, member or whole position.
+    pub(in crate::record::collection) fn full_name(&self) -> Position {
+        let mut name = Position::from_slice(self.name);
+        if self.base.kind == Kind::List {
+            let Trailer { stamps, origin, .. } = self.trailer();
+            name.push(0);
+            name.extend_from_slice(&stamps.created.0.to_be_bytes());
+            name.extend_from_slice(&origin.to_be_bytes());
+        }
+        name
+    }
+
+    /// The element as a tree holds it.
+    pub(in crate::record::collection) fn element(&self, key: &ElementKey) -> Element {
+        let (kind, name) = (self.base.kind, self.full_name());
+        let Trailer {
+            stamps, versions, ..
+        } = self.trailer();
+        let value = match kind {
+            Kind::SortedSet => Value::from_bytes(kind, &score_bits(self.value)),
+            _ => Value::from_bytes(kind, self.value),
+        };
+        let element = Element::new(prefix(kind, &name, key), (*name).into(), stamps.dot, value);
+        match versions {
+            [] if kind == Kind::Hash => element.created_at(stamps.created),
+            [] => element,
+            _ => element.with_versions(kind, decode_versions(versions).expect(CHECKED)),
+        }
+    }
+}
+
+/// An overwrite of an element's value and dot in place.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) struct Patch {
+    value_at: usize,
+    hlc_at: usize,
+    hlc: u64,
+}
+
+impl Packed {
+    /// Applies a patch with the value that it was made for.
+    #[inline]
+    #[allow(
+        clippy::indexing_slicing,
+        reason = "`Item::patch` has checked both lengths"
+    )]
+    pub(in crate::record::collection) fn apply(&mut self, patch: Patch, value: &[u8]) {
+        let (bytes, mut at, mut hlc) = (self.bytes.as_mut_slice(), patch.hlc_at, patch.hlc);
+        bytes[patch.value_at..][..value.len()].copy_from_slice(value);
+        while hlc >= 0x80 {
+            bytes[at] = hlc as u8 | 0x80;
+            (at, hlc) = (at + 1, hlc >> 7);
+        }
+        bytes[at] = hlc as u8;
+    }
+}
+
+const CHECKED: &str =
+    "packed elements are encoded here, or checked when they are read from the disk";
+
+fn decode_versions(bytes: &[u8]) -> Result<Versions, CodecError> {
+    let mut reader = Reader::new(bytes);
+    let versions = general::decode_versions(&mut reader)?;
+    let is_whole = reader.is_empty() && !versions.is_empty();
+    is_whole.then_some(versions).ok_or(CodecError::NotCanonical)
+}
+
+/// Stored elements in their order. The iterator ends early at bytes that are truncated.
+#[derive(Clone, Debug)]
+pub(in crate::record::collection) struct Items<'a> {
+    base: &'a Base,
+    bytes: &'a [u8],
+    next: usize,
+}
+
+impl<'a> Items<'a> {
+    #[inline]
+    pub(super) fn new(base: &'a Base, bytes: &'a [u8], next: usize) -> Self {
+        Self { base, bytes, next }
+    }
+
+    /// The next element with this stored name. Short elements are skipped by their lengths alone.
+    #[inline(always)]
+    #[allow(
+        clippy::inline_always,
+        reason = "a call would return the result through memory"
+    )]
+    pub(super) fn named(mut self, name: &[u8]) -> Option<Item<'a>> {
+        while let Some([a, b, c, rest @ ..]) = self.bytes.get(self.next..)
+            && (a | b | c) < 0x80
+        {
+            if same(rest.get(..usize::from(*a))?, name) {
+                return self.next();
+            }
+            self.next += 3 + usize::from(*a) + usize::from(*b) + usize::from(c >> 1);
+        }
+        self.find(|item| same(item.name, name))
+    }
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = Item<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Item<'a>> {
+        let (lengths, rest) = match self.bytes.get(self.next..)? {
+            [] => return None,
+            [a, b, c, rest @ ..] if (a | b | c) < 0x80 => {
+                ([usize::from(*a), usize::from(*b), usize::from(*c)], rest)
+            }
+            bytes => long_lengths(bytes)?,
+        };
+        let (name, rest) = rest.split_at_checked(lengths[0])?;
+        let (value, rest) = rest.split_at_checked(lengths[1])?;
+        let (trailer, rest) = rest.split_at_checked(lengths[2] >> 1)?;
+        let end = self.bytes.len() - rest.len();
+        Some(Item {
+            base: self.base,
+            start: std::mem::replace(&mut self.next, end),
+            end,
+            name,
+            value,
+            trailer,
+            has_flags: lengths[2] & 1 == 1,
+        })
+    }
+}
+
+#[inline(never)]
+fn long_lengths(bytes: &[u8]) -> Option<([usize; 3], &[u8])> {
+    let mut reader = Reader::new(bytes);
+    let mut length = || usize::try_from(reader.varint().ok()?).ok();
+    let lengths = [length()?, length()?, length()?];
+    Some((lengths, reader.rest()))
+}
+
+/// Appends an element.
+#[inline]
+pub(super) fn encode(base: &Base, new: New<'_>, out: &mut Vec<u8>) {
+    let (mut name, mut value) = (new.name, new.value);
+    let (Stamps { dot, mut created }, mut origin) = (new.stamps, base.origin);
+    match base.kind {
+        Kind::List => {
+            let parts = split_position(name).expect("only lists of positions are packed");
+            (name, created, origin) = parts;
+        }
+        Kind::SortedSet => {
+            while let [0, rest @ ..] = value {
+                value = rest;
+            }
+        }
+        _ => {}
+    }
+    let (hlc, since) = (subtract(dot.hlc, base.hlc), subtract(created, base.hlc));
+    let actor = u64::from(dot.actor.0);
+    let (mut flags, mut trailer) = (0, varint_len(hlc));
+    let mut note = |flag: u8, is_set: bool, length: usize| {
+        if is_set {
+            flags |= flag;
+            trailer += length;
+        }
+    };
+    note(ACTOR, dot.actor != base.actor, varint_len(actor));
+    note(CREATED, created != dot.hlc, varint_len(since));
+    note(ORIGIN, origin != base.origin, 8);
+    note(VERSIONS, !new.versions.is_empty(), new.versions.len());
+    let has_flags = usize::from(flags != 0);
+    put_varint(out, name.len() as u64);
+    put_varint(out, value.len() as u64);
+    put_varint(out, ((trailer + has_flags) << 1 | has_flags) as u64);
+    out.extend_from_slice(name);
+    out.extend_from_slice(value);
+    if flags != 0 {
+        out.push(flags);
+    }
+    put_varint(out, hlc);
+    if flags & ACTOR != 0 {
+        put_varint(out, actor);
+    }
+    if flags & CREATED != 0 {
+        put_varint(out, since);
+    }
+    if flags & ORIGIN != 0 {
+        out.extend_from_slice(&origin.to_le_bytes());
+    }
+    if flags & VERSIONS != 0 {
+        out.extend_from_slice(new.versions);
+    }
+}
+
+/// Compares two names. Names of one collection often differ only at the end, so the last byte is compared first.
+#[inline]
+pub(super) fn same(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.last() == other.last() && one == other
+}
+
+/// The digits of a position, and the time and actor ID with which it ends.
+#[inline]
+pub(super) fn split_position(position: &[u8]) -> Option<(&[u8], Hlc, u64)> {
+    let (rest, origin) = position.split_last_chunk()?;
+    let (rest, hlc) = rest.split_last_chunk()?;
+    let (hlc, origin) = (u64::from_be_bytes(*hlc), u64::from_be_bytes(*origin));
+    Some((rest.strip_suffix(&[0])?, Hlc(hlc), origin))
+}
+
+/// Whether a list element of this name can be packed.
+pub(in crate::record::collection) fn is_position(name: &[u8]) -> bool {
+    split_position(name).is_some()
+}
+
+fn score_bits(high: &[u8]) -> [u8; 8] {
+    let bits = high
+        .iter()
+        .fold(0, |bits, byte| bits >> 8 | u64::from(*byte) << 56);
+    bits.to_le_bytes()
+}
+
+/// The score whose bits end with these bytes.
+#[inline]
+pub(super) fn score_of(high: &[u8]) -> f64 {
+    Value::from_bytes(Kind::SortedSet, &score_bits(high)).score()
+}
+
+/// The zigzag difference of two times.
+#[inline]
+pub(super) fn subtract(hlc: Hlc, base: Hlc) -> u64 {
+    let difference = hlc.0.wrapping_sub(base.0) as i64;
+    (difference << 1 ^ difference >> 63) as u64
+}
+
+/// The inverse of [`subtract`].
+#[inline]
+pub(super) fn add(base: Hlc, difference: u64) -> Hlc {
+    let difference = difference >> 1 ^ (difference & 1).wrapping_neg();
+    Hlc(base.0.wrapping_add(difference))
+}
+
+#[inline]
+fn varint_len(value: u64) -> usize {
+    // Equal to `log / 7 + 1` for every logarithm up to 63.
+    ((value | 1).ilog2() as usize * 9 + 73) / 64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_leaves_the_same_bytes_as_encoding() {
+        let stamps = |actor, hlc, created| Stamps {
+            dot: Dot::new(ActorIndex(actor), Hlc(hlc)),
+            created: Hlc(created),
+        };
+        let times = [1, 999, 1_063, 1_064, 1 << 30, (1 << 30) + 1, u64::MAX >> 1];
+        let all = times
+            .into_iter()
+            .flat_map(|at| [stamps(0, at, at), stamps(0, at, 1), stamps(1, at, 1)]);
+        let writes: Vec<(Stamps, &str)> = all
+            .flat_map(|it| [(it, "x"), (it, "y"), (it, "zz")])
+            .collect();
+        for kind in [Kind::Hash, Kind::Set] {
+            let packed = |(middle, value): (Stamps, &str)| {
+                let mut packed = Packed::new(kind);
+                packed.append(New::plain(b"a", b"", stamps(0, 1_000, 1_000)));
+                packed.append(New::plain(b"b", value.as_bytes(), middle));
+                packed.append(New::plain(b"c", b"", stamps(0, 1_001, 1_001)));
+                packed
+            };
+            let mut patches = 0;
+            for old in &writes {
+                for new in &writes {
+                    let (mut patched, value) = (packed(*old), new.1.as_bytes());
+                    let patch = patched.find(b"b").unwrap().patch(old.0, new.0, value);
+                    if let Some(patch) = patch {
+                        patched.apply(patch, value);
+                        assert_eq!(patched, packed(*new), "{old:?} to {new:?}");
+                        patches += usize::from(old.0.dot != new.0.dot);
+                    }
+                }
+            }
+            assert!(patches > 0);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! A packed collection as one record: collection format 3. The memtable and the LSM tree hold the same bytes. They
+//! never go to the commit log or to another node.
+//!
+//! ```text
+//! | 0xC3 | kind | flags | [deadline] | clock | count | base hlc | base actor | [origin 8] | [cells] | [digest] | elements |
+//! ```
+//!
+//! The clock and the singleton cells are encoded as in a general record. `deadline` is the expiry time that those cells
+//! show. The base hlc is a zigzag difference from the end of the clock, and only a list has an origin. [`item`]
+//! describes the elements. The format is frozen: `tests/fixtures/collection_v3_*.hex` must always decode.
+
+use super::Packed;
+use super::item::{self, Base, Items};
+use crate::record::codec::{CodecError, PACKED, general};
+use crate::record::collection::memory::digest::Digest;
+use crate::record::collection::memory::singleton::{decode_single, encode_single, is_single};
+use crate::record::{Cell, Kind};
+use crate::types::{Actor, WallMs};
+use crate::version::History;
+use crate::version::wire::{Reader, put_varint};
+
+const DEADLINE: u8 = 1;
+const CELLS: u8 = 2;
+const DIGEST: u8 = 4;
+
+/// The digest of up to this many elements is computed when it is needed. That saves 20 bytes per key.
+const UNDIGESTED_MAX: usize = 8;
+
+/// Everything but the elements.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::record::collection) struct Header<'a> {
+    pub(in crate::record::collection) deadline: Option<WallMs>,
+    pub(in crate::record::collection) clock: &'a History,
+    pub(in crate::record::collection) single: &'a [Cell],
+    pub(in crate::record::collection) digest: &'a Digest,
+}
+
+/// A packed record with a decoded header and borrowed elements.
+#[derive(Debug)]
+pub(in crate::record::collection) struct Opened<'a> {
+    pub(in crate::record::collection) clock: History,
+    pub(in crate::record::collection) single: Vec<Cell>,
+    stored_digest: Option<Digest>,
+    base: Base,
+    len: usize,
+    elements: &'a [u8],
+}
+
+impl Packed {
+    /// Appends the record.
+    #[inline]
+    pub(in crate::record::collection) fn encode(&self, header: Header<'_>, out: &mut Vec<u8>) {
+        let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+        let flags = flag(DEADLINE, header.deadline.is_some())
+            | flag(CELLS, !header.single.is_empty())
+            | flag(DIGEST, self.len > UNDIGESTED_MAX);
+        out.extend_from_slice(&[PACKED, self.kind() as u8, flags]);
+        if let Some(deadline) = header.deadline {
+            put_varint(out, deadline.0);
+        }
+        general::encode_history(header.clock, out);
+        put_varint(out, self.len as u64);
+        put_varint(out, item::subtract(self.base.hlc, header.clock.last()));
+        put_varint(out, u64::from(self.base.actor.0));
+        if self.kind() == Kind::List {
+            out.extend_from_slice(&self.base.origin.to_le_bytes());
+        }
+        if flags & CELLS != 0 {
+            encode_single(header.single, out);
+        }
+        if flags & DIGEST != 0 {
+            header.digest.encode(out);
+        }
+        out.extend_from_slice(&self.bytes);
+    }
+}
+
+/// Reads up to the clock: kind, flags and deadline.
+#[inline(always)]
+#[allow(
+    clippy::inline_always,
+    reason = "a call would return the result through memory"
+)]
+fn begin(reader: &mut Reader<'_>) -> Result<(Kind, u8, Option<WallMs>), CodecError> {
+    let (format, kind, flags) = (reader.byte()?, reader.byte()?, reader.byte()?);
+    if format != PACKED {
+        return Err(CodecError::UnknownFormat(format));
+    }
+    let kind = Kind::from_code(kind).filter(|kind| *kind != Kind::Stream);
+    let kind = kind.filter(|kind| !is_single(*kind) && flags < 2 * DIGEST);
+    let deadline = (flags & DEADLINE != 0).then(|| reader.varint().map(WallMs));
+    Ok((
+        kind.ok_or(CodecError::Unknown)?,
+        flags,
+        deadline.transpose()?,
+    ))
+}
+
+impl<'a> Opened<'a> {
+    /// Decodes the header only. Bytes from the disk also need [`Self::check`].
+    #[inline]
+    pub(in crate::record::collection) fn read(bytes: &'a [u8]) -> Result<Self, CodecError> {
+        let reader = &mut Reader::new(bytes);
+        let (kind, flags, _) = begin(reader)?;
+        let clock = general::decode_history(reader)?;
+        let len = usize::try_from(reader.varint()?).map_err(|_| CodecError::Unknown)?;
+        let base = Base {
+            kind,
+            hlc: item::add(clock.last(), reader.varint()?),
+            actor: general::decode_actor(reader)?,
+            origin: match kind {
+                Kind::List => reader.fixed_u64()?,
+                _ => 0,
+            },
+        };
+        let single = match flags & CELLS {
+            0 => Vec::new(),
+            _ => decode_single(reader)?,
+        };
+        let stored_digest = match flags & DIGEST {
+            0 => None,
+            _ => Some(Digest::decode(reader)?),
+        };
+        Ok(Self {
+            clock,
+            single,
+            stored_digest,
+            base,
+            len,
+            elements: reader.rest(),
+        })
+    }
+
+    /// Checks that all elements decode, and that there are as many as the header says.
+    pub(in crate::record::collection) fn check(&self) -> Result<(), CodecError> {
+        let (mut count, mut end) = (0, 0);
+        for item in Items::new(&self.base, self.elements, 0) {
+            item.check()?;
+            (count, end) = (count + 1, item.at().end);
+        }
+        if end < self.elements.len() || count < self.len {
+            return Err(CodecError::Truncated);
+        }
+        let is_canonical = count == self.len && count > 0;
+        is_canonical.then_some(()).ok_or(CodecError::NotCanonical)
+    }
+
+    /// The digest of all live dots.
+    #[inline]
+    pub(in crate::record::collection) fn digest(&self) -> Digest {
+        if let Some(stored) = &self.stored_digest {
+            return stored.clone();
+        }
+        let mut digest = Digest::default();
+        for item in Items::new(&self.base, self.elements, 0) {
+            item.for_each_dot(|dot| digest.toggle(dot));
+        }
+        for version in self.single.iter().flat_map(|cell| &cell.versions) {
+            digest.toggle(version.dot);
+        }
+        digest
+    }
+
+    /// A copy of the elements.
+    #[inline]
+    pub(in crate::record::collection) fn elements(&self) -> Packed {
+        let mut bytes = Vec::with_capacity(self.elements.len() + item::ROOM);
+        bytes.extend_from_slice(self.elements);
+        Packed {
+            base: self.base,
+            len: self.len,
+            bytes,
+        }
+    }
+}
+
+/// When the packed collection in these bytes expires.
+#[inline]
+pub(crate) fn deadline(bytes: &[u8]) -> Option<WallMs> {
+    begin(&mut Reader::new(bytes)).ok()?.2
+}
+
+/// [`Collection::digest`](crate::record::Collection::digest) of a packed record in the memtable.
+pub(crate) fn digest(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
+    Opened::read(bytes).ok()?.digest().value(actors)
+}

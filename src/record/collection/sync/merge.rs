@@ -1,0 +1,216 @@
+//! Merges a delta or a full record from another replica into a collection. A delta affects only the cells that it
+//! lists. A full record can also remove cells that it omits. Each cell merges as in the merge of records.
+
+use crate::record::collection::delta::{Delta, Put};
+use crate::record::merge::{Side, merge_versions};
+use crate::record::{Cell, Kind, Record};
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::{ActorTable, Dot, Floor, History, Interval};
+
+use super::puts::{PutElement, Puts};
+use crate::record::collection::memory::order::Created;
+use crate::record::collection::{Brief, Collection, Value, is_single};
+
+/// Up to this many cells, sorting before insertion gains nothing.
+const SORT_THRESHOLD: usize = 64;
+
+/// A delta or a full record from another replica.
+#[derive(Clone, Debug)]
+pub struct Arrival {
+    /// The causal history of the delta or record.
+    pub history: History,
+    /// Cells, sorted by (kind, element).
+    pub cells: Vec<Cell>,
+    /// This is a full record: the sender has no live dots outside `cells`.
+    pub whole: bool,
+}
+
+impl Arrival {
+    /// Whether the arrival supersedes all local cells and has only new versions, as after a DEL or an overwrite. The
+    /// cost depends only on the arrival's size. False negatives are safe.
+    pub fn replaces(&self, ours: &Collection, floor: &Floor) -> bool {
+        let known = |dot: Dot| ours.clock.covers(dot) || floor.covers(dot);
+        let mut dots = self.cells.iter().flat_map(|cell| &cell.versions);
+        self.whole
+            && ours.digest.is_covered_by(&self.history)
+            && !dots.any(|version| known(version.dot))
+    }
+
+    /// Drops the versions that a flush marker covers, as [`Collection::strip`] does.
+    pub fn strip(&mut self, marker: &Floor) {
+        for cell in &mut self.cells {
+            cell.versions.retain(|version| !marker.covers(version.dot));
+        }
+    }
+}
+
+impl From<Delta> for Arrival {
+    fn from(delta: Delta) -> Self {
+        let Delta { history, cells } = delta;
+        Self {
+            history,
+            cells,
+            whole: false,
+        }
+    }
+}
+
+impl From<Record> for Arrival {
+    fn from(record: Record) -> Self {
+        let Record { history, cells } = record;
+        Self {
+            history,
+            cells,
+            whole: true,
+        }
+    }
+}
+
+impl Collection {
+    /// Merges a delta or record from another replica. Returns whether the collection changed.
+    pub fn merge(
+        &mut self,
+        floor: &Floor,
+        arrival: Arrival,
+        their_floor: &Floor,
+        actors: &ActorTable,
+    ) -> bool {
+        let Arrival {
+            history,
+            mut cells,
+            whole,
+        } = arrival;
+        if is_planted(Wrong::ClockComesAlone) && !whole {
+            self.clock.join(&history);
+        }
+        let clock = self.clock.clone();
+        let here = Side::new(&clock, floor);
+        let there = Side::new(&history, their_floor);
+        let mut implied: Vec<(Dot, Interval)> = Vec::new();
+        let mut changed = whole && self.drop_covered(there, &cells, actors);
+        // When filling an empty collection, sort the cells so that each insertion is an append.
+        let in_order = self.first_loaded_kind().is_none() && cells.len() > SORT_THRESHOLD;
+        if in_order {
+            cells.sort_by_cached_key(|cell| (cell.kind, self.prefix(cell.kind, &cell.element)));
+        }
+        for cell in cells {
+            if self.try_replace(&cell, in_order, (here, there)) {
+                changed = true;
+                continue;
+            }
+            let (kind, name) = (cell.kind, cell.element);
+            let ours = self.versions(kind, &name);
+            let takes_all = is_planted(Wrong::RemovalTakesUnseen) && cell.versions.is_empty();
+            let mut merged = merge_versions(ours.clone(), here, cell.versions, there);
+            if takes_all {
+                merged.clear();
+            }
+            for version in &merged {
+                for side in [here, there] {
+                    if side.floor.covers(version.dot) {
+                        implied.push((version.dot, Interval::up_to(version.dot.hlc)));
+                    }
+                }
+            }
+            if merged != ours {
+                changed = true;
+                self.miscount.note(merged.is_empty());
+                self.set_cell(kind, &name, merged, actors);
+            }
+        }
+        changed |= !clock.includes(&history);
+        self.clock.join(&history);
+        for (dot, interval) in implied {
+            if !self.clock.covers(dot) {
+                changed |= !floor.covers(dot);
+                self.clock.insert(dot.actor, interval);
+            }
+        }
+        changed
+    }
+
+    /// The fast path of the merge: one new value whose sender had seen the local version replaces that version. In any
+    /// other case, returns false and changes nothing.
+    fn try_replace(&mut self, cell: &Cell, is_last: bool, (here, there): (Side, Side)) -> bool {
+        let (kind, name) = (cell.kind, &*cell.element);
+        let [new] = cell.versions.as_slice() else {
+            return false;
+        };
+        let Some((created, value)) = new.as_put(kind) else {
+            return false;
+        };
+        if is_single(kind) || here.covers(new.dot) || there.floor.covers(new.dot) {
+            return false;
+        }
+        let version = (
+            new.dot,
+            Created::At(created),
+            Value::from_bytes(kind, value),
+        );
+        let put = self.put_plain((kind, name), is_last, version, |old| there.covers(old));
+        put.is_ok()
+    }
+
+    /// Like [`Self::merge`], for a put whose dot no floor or flush marker covers. Returns false and changes nothing if
+    /// the general merge is needed, for example because the sender had not seen all local versions of the cell.
+    pub fn take_put(&mut self, put: &Put<'_>) -> bool {
+        let ((kind, name), (dot, value)) = (put.cell, put.version);
+        let element = PutElement {
+            name,
+            dot,
+            created: dot.hlc,
+            value,
+        };
+        self.take_puts(&Puts {
+            history: put.history.clone(),
+            kind,
+            elements: smallvec::smallvec![element],
+        })
+    }
+
+    /// Drops the versions at or below a flush marker. Their dots stay covered.
+    pub fn strip(&mut self, marker: &Floor, actors: &ActorTable) {
+        let nothing = History::default();
+        self.drop_covered(Side::new(&nothing, marker), &[], actors);
+    }
+
+    /// Drops the versions that the other side has seen from all cells outside `named`.
+    fn drop_covered(&mut self, there: Side<'_>, named: &[Cell], actors: &ActorTable) -> bool {
+        let mut touched = Vec::new();
+        for part in self.trees() {
+            let elements = part.elements.iter();
+            let covered = elements.filter(|one| one.dots().any(|dot| there.covers(dot)));
+            touched.extend(covered.map(|one| (part.kind, one.shared().clone())));
+        }
+        self.drop_covered_of(touched, there, named, actors)
+    }
+
+    /// Like [`Self::drop_covered`], but checks only the `touched` elements and the singleton cells.
+    pub(in crate::record::collection) fn drop_covered_of(
+        &mut self,
+        mut touched: Vec<(Kind, Brief)>,
+        there: Side<'_>,
+        named: &[Cell],
+        actors: &ActorTable,
+    ) -> bool {
+        touched.extend(self.single.iter().map(|cell| (cell.kind, Brief::default())));
+        touched.retain(|(kind, name)| !names(named, *kind, name));
+        let mut changed = false;
+        for (kind, name) in touched {
+            let ours = self.versions(kind, &name);
+            let mut kept = ours.clone();
+            kept.retain(|version| !there.covers(version.dot));
+            if kept != ours {
+                changed = true;
+                self.set_cell(kind, &name, kept, actors);
+            }
+        }
+        changed
+    }
+}
+
+/// Whether the sorted `cells` include this one.
+fn names(cells: &[Cell], kind: Kind, name: &[u8]) -> bool {
+    let order = |cell: &Cell| (cell.kind, cell.element.as_ref()).cmp(&(kind, name));
+    cells.binary_search_by(order).is_ok()
+}

@@ -1,0 +1,5 @@
+//! Compares a collection with the copy on another replica, and merges changes from it.
+
+pub(super) mod merge;
+pub(super) mod puts;
+pub(super) mod range;

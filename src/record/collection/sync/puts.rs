@@ -1,0 +1,115 @@
+//! The most common delta, read in place: it only puts elements, each with one version. A replica merges it without
+//! decoding it into a copy.
+
+use smallvec::SmallVec;
+
+use crate::record::Kind;
+use crate::record::codec::{CodecError, general};
+use crate::record::collection::delta::{self, FORMAT};
+use crate::record::collection::memory::order::{self, Created};
+use crate::record::collection::{Collection, Value, is_single};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{ActorIndex, Hlc};
+use crate::version::wire::Reader;
+use crate::version::{Dot, History};
+
+/// A delta that only puts elements. The history covers every dot.
+#[derive(Clone, Debug)]
+pub(crate) struct Puts<'a> {
+    /// What it adds to the key's clock.
+    pub(crate) history: History,
+    pub(crate) kind: Kind,
+    /// Sorted by name, and never empty.
+    pub(crate) elements: SmallVec<[PutElement<'a>; 8]>,
+}
+
+/// One element of [`Puts`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PutElement<'a> {
+    pub(in crate::record::collection) name: &'a [u8],
+    pub(crate) dot: Dot,
+    pub(in crate::record::collection) created: Hlc,
+    pub(in crate::record::collection) value: &'a [u8],
+}
+
+impl<'a> Puts<'a> {
+    /// Reads a delta and renumbers its actors. `None`: it is another kind of delta, or it is damaged.
+    #[inline]
+    pub(crate) fn read(
+        bytes: &'a [u8],
+        rename: impl Fn(ActorIndex) -> Option<ActorIndex>,
+    ) -> Option<Self> {
+        let mut reader = Reader::new(bytes.strip_prefix(&[FORMAT, 0])?);
+        let renamed = |actor| rename(actor).ok_or(CodecError::Unknown);
+        let history = general::decode_renamed(&mut reader, renamed).ok()?;
+        let count = reader.varint().ok()?;
+        let kind = Kind::from_code(*reader.rest().first()?).filter(|kind| !is_single(*kind))?;
+        let mut puts = Self {
+            history,
+            kind,
+            elements: SmallVec::new(),
+        };
+        for _ in 0..count {
+            let (of, name, version) = general::put_cell(&mut reader)?;
+            let (dot, expiry, value) = version?;
+            let dot = Dot::new(rename(dot.actor)?, dot.hlc);
+            let is_sorted = puts.elements.last().is_none_or(|last| last.name < name);
+            if of != kind || !is_sorted || !puts.history.covers(dot) {
+                return None;
+            }
+            let created = order::from_expiry(kind, expiry, dot.hlc)?;
+            puts.elements.push(PutElement {
+                name,
+                dot,
+                created,
+                value,
+            });
+        }
+        reader.is_empty().then_some(puts)
+    }
+
+    /// Appends the delta, which `collection` has already merged.
+    pub(crate) fn encode(&self, collection: &Collection, out: &mut Vec<u8>) {
+        let history = delta::history_to_send(collection, &self.history);
+        delta::head(false, history, self.elements.len(), out);
+        for element in &self.elements {
+            element.encode(self.kind, out);
+        }
+    }
+}
+
+impl PutElement<'_> {
+    /// Appends it as a cell of a delta.
+    #[inline]
+    pub(in crate::record::collection) fn encode(&self, kind: Kind, out: &mut Vec<u8>) {
+        delta::cell_head(kind, self.name, 1, out);
+        let expiry = order::to_expiry(self.created, self.dot.hlc);
+        general::encode_put_version(self.dot, expiry, self.value, out);
+    }
+}
+
+impl Collection {
+    /// [`Self::merge`] of a delta whose dots no floor and no flush marker covers.
+    ///
+    /// False: it needs the general merge, for example because its sender had not seen what it replaces. A tree is then
+    /// unchanged. A packed collection may be changed in part, and the caller must drop that copy.
+    #[inline]
+    pub(crate) fn take_puts(&mut self, puts: &Puts<'_>) -> bool {
+        if is_planted(Wrong::ClockComesAlone) || puts.elements.len() > 1 && !self.is_packed() {
+            return false;
+        }
+        for put in &puts.elements {
+            let value = Value::from_bytes(puts.kind, put.value);
+            let version = (put.dot, Created::At(put.created), value);
+            let goes = |old| puts.history.covers(old);
+            let cell = (puts.kind, put.name);
+            if self.clock.covers(put.dot) || self.put_plain(cell, false, version, goes).is_err() {
+                return false;
+            }
+        }
+        for (actor, interval) in puts.history.iter() {
+            self.clock.insert(actor, interval);
+        }
+        true
+    }
+}

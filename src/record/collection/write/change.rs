@@ -1,0 +1,289 @@
+//! Inserts and removes elements, and updates the digest, the size and the list of unflushed cells.
+
+use crate::datatypes::ordered::Item as _;
+use crate::record::Kind;
+use crate::record::collection::memory::form::Small;
+use crate::record::collection::memory::order::{self, Created};
+use crate::record::collection::memory::packed::{Item, New, Packed, Replaced, Stamps};
+use crate::record::collection::{Brief, Collection, Element, Value};
+use crate::types::Hlc;
+use crate::version::{ActorTable, Dot, Floor, Mint};
+
+/// What a write to an element replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stood {
+    /// The element is new.
+    Nothing,
+    /// One or more values, which were dropped.
+    Value,
+    /// A counter. The new version has notes on its runs.
+    Counter,
+}
+
+impl Collection {
+    /// Writes one element, superseding all its local versions, and calls `gone` with their dots. `settled` returns the
+    /// floor below which no other node can still change anything.
+    pub fn put(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        value: Value,
+        mint: Mint,
+        settled: impl FnOnce() -> Floor,
+        mut gone: impl FnMut(Dot),
+    ) -> Stood {
+        self.clock.insert(mint.dot.actor, mint.interval());
+        let goes = |dot| {
+            gone(dot);
+            true
+        };
+        let created = if self.keeps_order(kind) {
+            Created::Inherited
+        } else {
+            Created::At(mint.dot.hlc)
+        };
+        let value = match self.put_plain((kind, name), false, (mint.dot, created, value), goes) {
+            Ok(stood) => return stood,
+            Err(value) => value,
+        };
+        let created = created.resolve(order::created(&self.versions(kind, name)), mint.dot.hlc);
+        let element = Element::new(self.prefix(kind, name), name.into(), mint.dot, value);
+        let element = element.created_at(created);
+        match self.place((kind, false), element, gone) {
+            Some(old) if old.is_counted() => {
+                self.note_seen((kind, name), &old.versions(), mint, &settled());
+                Stood::Counter
+            }
+            Some(_) => Stood::Value,
+            None => Stood::Nothing,
+        }
+    }
+
+    /// Ranks the element or TTL that was just put at `stamp`. No other node and no log may have it yet.
+    #[cold]
+    pub(crate) fn backdate(&mut self, (kind, name): (Kind, &[u8]), stamp: Hlc) {
+        let mut versions = self.versions(kind, name);
+        for version in &mut versions {
+            version.stamp = stamp;
+        }
+        self.set_cell(kind, name, versions, &ActorTable::default());
+    }
+
+    /// The fast path of a write, which updates the element in place with one search. The collection must be fully
+    /// loaded, and the element must be missing or have one plain version that `goes` accepts. Otherwise returns the
+    /// value as the error, and changes no element.
+    #[inline]
+    pub(in crate::record::collection) fn put_plain(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        is_last: bool,
+        (dot, created, value): (Dot, Created, Value),
+        goes: impl FnOnce(Dot) -> bool,
+    ) -> Result<Stood, Value> {
+        if self.stays_packed(kind)
+            && let Some(Small { packed, .. }) = &mut self.small
+        {
+            let item = packed.find(name);
+            if packed.admits(name, value.bytes(), item.is_none()) {
+                let old = match item.map(|item| (item.at(), item.as_put())) {
+                    Some((at, Some(old))) if goes(old.dot) => Some((at, old)),
+                    Some(_) => return Err(value),
+                    None => None,
+                };
+                let created = created.resolve(old.as_ref().map(|(_, old)| old.created), dot.hlc);
+                let stamps = Stamps { dot, created };
+                if let (Some(item), Some((_, old))) = (item, &old)
+                    && let Some(patch) = item.patch(*old, stamps, value.bytes())
+                {
+                    self.digest.replace(old.dot, dot.hlc);
+                    packed.apply(patch, value.bytes());
+                    return Ok(Stood::Value);
+                }
+                let stood = old.as_ref().map_or(Stood::Nothing, |_| Stood::Value);
+                let replaced = old.map(|(at, old)| {
+                    self.digest.toggle(old.dot);
+                    Replaced::new(kind, at, old.created == created)
+                });
+                self.digest.toggle(dot);
+                value.with_bytes(|value| {
+                    packed.put(New::plain(name, value, stamps), replaced, &self.element_key);
+                });
+                return Ok(stood);
+            }
+            self.unpack();
+        }
+        let (prefix, score) = (self.prefix(kind, name), value.score());
+        let part = self.parts.iter_mut().find(|part| part.kind == kind);
+        let Some(part) = part.filter(|_| self.rest.is_none()) else {
+            return Err(value);
+        };
+        let spot = if is_last || matches!(kind, Kind::List | Kind::Stream) {
+            part.elements.spot_at_end(prefix, name)
+        } else {
+            part.elements.spot(prefix, name)
+        };
+        let member = |name: &Brief| (kind == Kind::SortedSet).then(|| name.clone());
+        let (member, before) = match part.elements.at_spot(&spot) {
+            Some(old) if old.is_plain() && goes(old.dot()) => {
+                let before = old.value().score();
+                self.bytes -= old.bytes();
+                let created = created.resolve(Some(old.created()), dot.hlc);
+                self.digest.toggle(old.renew(dot, created, value));
+                self.bytes += old.bytes();
+                self.notes.note(kind, old.shared());
+                (member(old.shared()), Some(before))
+            }
+            Some(_) => return Err(value),
+            None => {
+                let element = Element::new(prefix, name.into(), dot, value);
+                let element = element.created_at(created.resolve(None, dot.hlc));
+                self.bytes += element.bytes();
+                self.notes.note(kind, element.shared());
+                let member = member(element.shared());
+                part.elements.put(&spot, element);
+                (member, None)
+            }
+        };
+        self.digest.toggle(dot);
+        if let Some(member) = member {
+            self.index.note(&member, before);
+            part.score(member, before, score);
+        }
+        Ok(before.map_or(Stood::Nothing, |_| Stood::Value))
+    }
+
+    /// Writes an element that probably sorts last, as when copying another collection in order. Returns whether the
+    /// element is new.
+    pub fn push(&mut self, (kind, name): (Kind, &[u8]), value: Value, mint: Mint) -> bool {
+        let prefix = self.prefix(kind, name);
+        let element = Element::new(prefix, Brief::from(name), mint.dot, value);
+        self.clock.insert(mint.dot.actor, mint.interval());
+        self.place((kind, true), element, |_| {}).is_none()
+    }
+
+    /// Inserts an element, and returns the one that it replaces.
+    pub(in crate::record::collection) fn place(
+        &mut self,
+        (kind, is_last): (Kind, bool),
+        element: Element,
+        gone: impl FnMut(Dot),
+    ) -> Option<Element> {
+        if element.is_plain() {
+            self.digest.toggle(element.dot());
+        } else {
+            element.dots().for_each(|dot| self.digest.toggle(dot));
+        }
+        let deadline = element.deadline().filter(|_| kind == Kind::Hash);
+        if self.stays_packed(kind)
+            && let Some(Small { packed, .. }) = &mut self.small
+        {
+            let (name, value) = element.pair();
+            let item = packed.find(name);
+            if deadline.is_none() && packed.admits(name, value, item.is_none()) {
+                let old = item.map(|item| item.element(&self.element_key));
+                let created = item.map(|item| (item.at(), item.stamps().created));
+                element.with_packed(kind, |new| {
+                    let replaced =
+                        created.map(|(at, old)| Replaced::new(kind, at, old == new.stamps.created));
+                    packed.put(new, replaced, &self.element_key);
+                });
+                self.forget(old.as_ref(), gone);
+                return old;
+            }
+            self.unpack();
+        }
+        self.bytes += element.bytes();
+        self.notes.note(kind, element.shared());
+        if let Some(rest) = &mut self.rest {
+            self.bytes -= rest.came(kind, element.element());
+        }
+        let is_indexed = kind == Kind::SortedSet && self.index.is_kept();
+        let member = is_indexed.then(|| element.shared_name());
+        let field = deadline.map(|_| element.shared_name());
+        let old = self.part_mut(kind).insert(element, is_last);
+        let before = old.as_ref().and_then(Element::deadline);
+        if kind == Kind::Hash
+            && before != deadline
+            && let Some(field) = field.as_ref().or(old.as_ref().map(Element::shared))
+        {
+            self.move_deadline(field, before, deadline);
+        }
+        if let Some(member) = member {
+            let before = old.as_ref().map(|old| old.value().score());
+            self.index.note(&member, before);
+        }
+        self.bytes -= old.as_ref().map_or(0, Element::bytes);
+        self.forget(old.as_ref(), gone);
+        old
+    }
+
+    /// Removes an element with all its local versions. A removal needs a dot too, so the caller must also call
+    /// [`Self::cover`].
+    pub fn take(&mut self, kind: Kind, name: &[u8], gone: impl FnMut(Dot)) -> Option<Element> {
+        if self.stays_packed(kind) {
+            return self.take_packed(|packed| packed.find(name), gone);
+        }
+        let prefix = self.prefix(kind, name);
+        let part = self.parts.iter_mut().find(|part| part.kind == kind)?;
+        let old = part.remove(prefix, name)?;
+        Some(self.taken(kind, old, gone))
+    }
+
+    /// Like [`Self::take`], for the element at `rank`.
+    pub fn take_at(&mut self, kind: Kind, rank: usize, gone: impl FnMut(Dot)) -> Option<Element> {
+        // Only these are packed in the order of their trees.
+        if matches!(kind, Kind::List | Kind::Set) && self.stays_packed(kind) {
+            return self.take_packed(|packed| packed.iter().nth(rank), gone);
+        }
+        self.unpack();
+        let part = self.parts.iter_mut().find(|part| part.kind == kind)?;
+        let old = part.remove_at(rank)?;
+        Some(self.taken(kind, old, gone))
+    }
+
+    /// Like [`Self::take`], for the sorted set member at `rank` in score order.
+    pub fn take_scored(&mut self, rank: usize, gone: impl FnMut(Dot)) -> Option<Element> {
+        if self.stays_packed(Kind::SortedSet) {
+            return self.take_packed(|packed| packed.iter().nth(rank), gone);
+        }
+        let (kind, key) = (Kind::SortedSet, &self.element_key);
+        let part = self.parts.iter_mut().find(|part| part.kind == kind)?;
+        let old = part.remove_scored(rank, key)?;
+        Some(self.taken(kind, old, gone))
+    }
+
+    fn take_packed(
+        &mut self,
+        find: impl FnOnce(&Packed) -> Option<Item<'_>>,
+        gone: impl FnMut(Dot),
+    ) -> Option<Element> {
+        let packed = &mut self.small.as_mut()?.packed;
+        let item = find(packed)?;
+        let (at, old) = (item.at(), item.element(&self.element_key));
+        packed.remove(at);
+        self.forget(Some(&old), gone);
+        Some(old)
+    }
+
+    fn taken(&mut self, kind: Kind, old: Element, gone: impl FnMut(Dot)) -> Element {
+        self.notes.note(kind, old.shared());
+        if kind == Kind::SortedSet {
+            self.index.note(old.shared(), Some(old.value().score()));
+        } else if kind == Kind::Hash && old.deadline().is_some() {
+            self.move_deadline(old.shared(), old.deadline(), None);
+        }
+        self.drop_empty(kind);
+        if let Some(rest) = &mut self.rest {
+            self.bytes += rest.gone(kind, old.prefix(), old.element());
+        }
+        self.bytes -= old.bytes();
+        self.forget(Some(&old), gone);
+        old
+    }
+
+    fn forget(&mut self, old: Option<&Element>, mut gone: impl FnMut(Dot)) {
+        for dot in old.into_iter().flat_map(Element::dots) {
+            self.digest.toggle(dot);
+            gone(dot);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Counter elements: HINCRBY, ZINCRBY, and writes that overwrite their results.
+
+use bytes::Bytes;
+
+use crate::record::collection::memory::order;
+use crate::record::collection::{Collection, Value};
+use crate::record::counter::{Increment, Receipts, noted};
+use crate::record::{Kind, Version};
+use crate::version::{ActorTable, Dot, Floor, Mint};
+
+impl Collection {
+    /// Adds notes on other actors' runs to a value that has just replaced a counter.
+    pub(super) fn note_seen(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        old: &[Version],
+        by: Mint,
+        floor: &Floor,
+    ) {
+        let seen = noted(kind, old, &self.clock, by.dot, floor);
+        if seen.is_empty() {
+            return;
+        }
+        let mut versions = self.versions(kind, name);
+        for version in &mut versions {
+            version.counts.seen.clone_from(&seen);
+        }
+        self.set_cell(kind, name, versions, &ActorTable::default());
+    }
+
+    /// HINCRBY, ZINCRBY: applies an increment that brings the element to `to`. Calls `known` with every dot that the
+    /// cell had, including those that stay, because the delta must cover them all.
+    pub fn increment(
+        &mut self,
+        element: (Kind, &[u8]),
+        to: &Value,
+        mint: Mint,
+        settled: &Floor,
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
+        self.increment_with(element, to, mint, (settled, Receipts::NONE), actors, known);
+    }
+
+    /// Like [`Self::increment`], with transaction receipts.
+    pub(crate) fn increment_with(
+        &mut self,
+        (kind, name): (Kind, &[u8]),
+        to: &Value,
+        mint: Mint,
+        (settled, receipts): (&Floor, Receipts<'_>),
+        actors: &ActorTable,
+        known: impl FnMut(Dot),
+    ) {
+        self.cover(mint);
+        let before = self.versions(kind, name);
+        let mut versions = before.clone();
+        let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
+        let increment = Increment {
+            kind,
+            to: to.with_bytes(Bytes::copy_from_slice),
+            mint,
+            clock: &self.clock,
+            begins: false,
+            settled,
+            receipts,
+        };
+        increment.add_to(&mut versions, actors);
+        // A run has the field's deadline, so that it does not live for ever if it outlives the value.
+        if let Some(run) = versions.iter_mut().find(|version| version.dot == mint.dot) {
+            run.expiry = deadline;
+        }
+        // If the increment folded all versions into one, store it as a value, so that the field keeps its insertion
+        // order.
+        if let [only] = versions.as_mut_slice()
+            && deadline.is_none()
+            && self.keeps_order(kind)
+            && let Some(created) = order::created(&before)
+            && only.counts.run.is_some_and(|run| run.began > created)
+        {
+            only.counts.run = None;
+            only.expiry = order::to_expiry(created, only.dot.hlc);
+        }
+        self.set_cell(kind, name, versions, actors);
+        before.iter().map(|version| version.dot).for_each(known);
+    }
+}

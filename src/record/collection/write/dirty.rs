@@ -1,0 +1,93 @@
+//! Tracks the changed cells that the next flush must write to the LSM tree.
+
+use super::incremental_delete::Sieve;
+use crate::datatypes::brief::Brief;
+use crate::datatypes::ordered::Item as _;
+use crate::record::Kind;
+use crate::record::collection::stored::{Stored, encode_versions};
+use crate::record::collection::{Collection, Element};
+
+/// The cells that have not been flushed to the LSM tree.
+#[derive(Clone, Debug, Default)]
+pub enum Unkept {
+    /// No cell of this generation has been flushed.
+    #[default]
+    All,
+    /// These cells have changed since the last flush. The list may have duplicates.
+    Some(Vec<(Kind, Brief)>),
+}
+
+/// The trackers that must be notified of each changed element.
+#[derive(Clone, Debug, Default)]
+pub(in crate::record::collection) struct Notes {
+    pub(in crate::record::collection) unkept: Unkept,
+    pub(in crate::record::collection) sieve: Option<Box<Sieve>>,
+}
+
+impl Notes {
+    #[inline]
+    pub(in crate::record::collection) fn note(&mut self, kind: Kind, name: &Brief) {
+        if let Unkept::Some(changed) = &mut self.unkept {
+            changed.push((kind, name.clone()));
+        }
+        if let Some(sieve) = &mut self.sieve {
+            sieve.note(kind, name);
+        }
+    }
+}
+
+/// A snapshot of an unflushed cell. It shares long names and values with the collection, so it is cheap to take. The
+/// flusher can encode it without access to the collection.
+#[derive(Debug)]
+pub enum Changed {
+    /// The element exists.
+    Here(Kind, Element),
+    /// The element with this place and name was removed.
+    Gone(Kind, u64, Brief),
+}
+
+impl Changed {
+    /// Encodes the cell for the LSM tree.
+    pub fn stored(&self) -> Stored<'_> {
+        match self {
+            Self::Here(kind, element) => Stored {
+                kind: *kind,
+                prefix: element.prefix(),
+                element: element.element(),
+                bytes: Some(encode_versions(&element.versions())),
+            },
+            Self::Gone(kind, prefix, name) => Stored {
+                kind: *kind,
+                prefix: *prefix,
+                element: name,
+                bytes: None,
+            },
+        }
+    }
+}
+
+impl Collection {
+    /// Returns the unflushed cells, and marks them as flushed.
+    pub fn take_changed(&mut self) -> Vec<Changed> {
+        match std::mem::replace(&mut self.notes.unkept, Unkept::Some(Vec::new())) {
+            Unkept::All => {
+                let count = self.trees().iter().map(|part| part.elements.len()).sum();
+                let mut changed = Vec::with_capacity(count);
+                for part in self.trees() {
+                    let elements = part.elements.iter().cloned();
+                    changed.extend(elements.map(|element| Changed::Here(part.kind, element)));
+                }
+                changed
+            }
+            Unkept::Some(mut names) => {
+                names.sort_unstable();
+                names.dedup();
+                let changed = |(kind, name): (Kind, Brief)| match self.element(kind, &name) {
+                    Some(element) => Changed::Here(kind, element.clone()),
+                    None => Changed::Gone(kind, self.prefix(kind, &name), name),
+                };
+                names.into_iter().map(changed).collect()
+            }
+        }
+    }
+}

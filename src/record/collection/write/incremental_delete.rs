@@ -1,0 +1,208 @@
+//! Incremental delete (the *sieve*). A DEL that has not seen every element of a large collection must check each one,
+//! which takes too long under a lock. The sieve scans [`CHUNK`] elements at a time without changing the collection.
+//! Commands continue, and the sieve rechecks the elements that they change. After the scan, the merge is atomic and its
+//! cost depends on the arrival's size (`docs/internals/decisions/0011-incremental-delete.md`).
+
+use crate::datatypes::ordered::Item as _;
+use crate::record::Kind;
+use crate::record::collection::{Arrival, Brief, Collection, Element};
+use crate::record::merge::Side;
+use crate::types::WallMs;
+use crate::version::{ActorTable, Floor, History};
+
+/// The number of elements to scan per lock acquisition.
+pub(in crate::record::collection) const CHUNK: usize = 1_000;
+
+/// Up to one chunk, or one element in this many, is removed in place. That is cheaper than rewriting all the others to
+/// the LSM tree.
+const IN_PLACE_RATIO: usize = 64;
+
+/// An incremental delete in progress.
+#[derive(Clone, Debug)]
+pub(in crate::record::collection) struct Sieve {
+    /// What the DEL had seen.
+    seen: History,
+    next: Next,
+    /// The cells that have changed since the last chunk.
+    changed: Vec<(Kind, Brief)>,
+    /// The most elements to remove in place. It includes an allowance for the cells that the arrival lists.
+    in_place_max: usize,
+    result: ScanResult,
+    last_progress: WallMs,
+}
+
+/// The scan's cursor.
+#[derive(Clone, Debug)]
+enum Next {
+    First,
+    /// The first element at or after this position.
+    At(Kind, u64, Brief),
+    None,
+}
+
+/// The result of the scan so far.
+#[derive(Clone, Debug)]
+enum ScanResult {
+    /// The elements to remove one by one, while there are few.
+    Removals(Vec<(Kind, Brief)>),
+    /// The surviving elements, which will replace the collection.
+    Survivors(Box<Collection>),
+}
+
+impl Sieve {
+    /// Records that a cell has changed.
+    #[cold]
+    pub(in crate::record::collection) fn note(&mut self, kind: Kind, name: &Brief) {
+        self.changed.push((kind, name.clone()));
+    }
+
+    fn is_finished(&self) -> bool {
+        matches!(self.next, Next::None)
+    }
+
+    /// Rechecks the changed cells, and scans the next chunk.
+    fn sift(&mut self, ours: &Collection, actors: &ActorTable) {
+        self.catch_up(ours, actors);
+        let from = std::mem::replace(&mut self.next, Next::None);
+        let mut ahead = ours.elements_from(&from);
+        for (kind, element) in ahead.by_ref().take(CHUNK) {
+            self.check_element(kind, element, actors);
+        }
+        if let Some((kind, element)) = ahead.next() {
+            self.next = Next::At(kind, element.prefix(), element.shared_name());
+        }
+        if matches!(&self.result, ScanResult::Removals(removals) if removals.len() > self.in_place_max)
+        {
+            let nothing = Collection::new(History::default(), 0, ours.element_key);
+            (self.result, self.next) = (ScanResult::Survivors(Box::new(nothing)), Next::First);
+        }
+    }
+
+    fn catch_up(&mut self, ours: &Collection, actors: &ActorTable) {
+        for (kind, name) in std::mem::take(&mut self.changed) {
+            if let ScanResult::Survivors(survivors) = &mut self.result {
+                survivors.take(kind, &name, |_| {});
+            }
+            if let Some(element) = ours.element(kind, &name) {
+                self.check_element(kind, element, actors);
+            }
+        }
+    }
+
+    fn check_element(&mut self, kind: Kind, element: &Element, actors: &ActorTable) {
+        let seen = element.dots().filter(|dot| self.seen.covers(*dot)).count();
+        match &mut self.result {
+            ScanResult::Removals(removals) if seen > 0 => {
+                removals.push((kind, element.shared_name()));
+            }
+            ScanResult::Survivors(survivors) if seen == 0 => {
+                survivors.place((kind, true), element.clone(), |_| {});
+            }
+            ScanResult::Survivors(survivors) if seen < element.dots().count() => {
+                let mut versions = element.versions();
+                versions.retain(|version| !self.seen.covers(version.dot));
+                survivors.set_cell(kind, element.element(), versions, actors);
+            }
+            ScanResult::Removals(_) | ScanResult::Survivors(_) => {}
+        }
+    }
+}
+
+impl Collection {
+    /// Whether an ordinary merge would scan far more cells than `arrival` has.
+    pub fn needs_sieve(&self, arrival: &Arrival) -> bool {
+        let len = self.len();
+        arrival.whole && len > CHUNK && arrival.cells.len() <= len / 16 && !self.is_partial()
+    }
+
+    /// Whether the scan for `arrival` has finished. Starts a scan if there is none, for this or any other arrival.
+    pub fn is_sifted_for(&mut self, arrival: &Arrival, now: WallMs) -> bool {
+        if let Some(sieve) = &self.notes.sieve {
+            return sieve.seen == arrival.history && sieve.is_finished();
+        }
+        self.notes.sieve = Some(Box::new(Sieve {
+            seen: arrival.history.clone(),
+            next: Next::First,
+            changed: Vec::new(),
+            in_place_max: CHUNK.max(self.len() / IN_PLACE_RATIO) + arrival.cells.len(),
+            result: ScanResult::Removals(Vec::new()),
+            last_progress: now,
+        }));
+        false
+    }
+
+    /// Whether an incremental delete is scanning or waiting for its merge.
+    pub fn has_sieve(&self) -> bool {
+        self.notes.sieve.is_some()
+    }
+
+    /// Milliseconds since the scan last advanced. `None` if there is no scan, or it belongs to `unless`.
+    pub fn sieve_idle_ms(&self, now: WallMs, unless: Option<&Arrival>) -> Option<u64> {
+        let is_own = |sieve: &Sieve| unless.is_some_and(|own| own.history == sieve.seen);
+        let sieve = self.notes.sieve.as_deref().filter(|sieve| !is_own(sieve))?;
+        Some(sieve.last_progress.0.abs_diff(now.0))
+    }
+
+    /// Cancels the incremental delete, so that its initiator must start again. Returns its state for the caller to
+    /// free.
+    #[must_use]
+    pub fn take_sieve(&mut self) -> Option<impl Send + use<>> {
+        self.notes.sieve.take()
+    }
+
+    /// Scans one chunk. Returns false if there was nothing to scan.
+    pub fn sift(&mut self, now: WallMs, actors: &ActorTable) -> bool {
+        let Some(mut sieve) = self.notes.sieve.take_if(|sieve| !sieve.is_finished()) else {
+            return false;
+        };
+        sieve.sift(self, actors);
+        sieve.last_progress = now;
+        self.notes.sieve = Some(sieve);
+        true
+    }
+
+    /// Like [`Self::merge`], for an arrival whose [scan has finished](Self::is_sifted_for). If many elements are
+    /// removed, the survivors form a new generation, and `free` gets the old one.
+    pub fn merge_sifted(
+        &mut self,
+        floor: &Floor,
+        (mut arrival, generation): (Arrival, u64),
+        actors: &ActorTable,
+        free: impl FnOnce(Self),
+    ) -> bool {
+        let Some(mut sieve) = self.notes.sieve.take() else {
+            return self.merge(floor, arrival, Floor::NONE, actors);
+        };
+        sieve.catch_up(self, actors);
+        let (removals, is_new) = match sieve.result {
+            ScanResult::Removals(removals) => (removals, false),
+            ScanResult::Survivors(mut survivors) => {
+                // Keep the cells that the arrival lists. The merge below decides on them.
+                let named = arrival.cells.iter();
+                let named = named.map(|cell| self.cell(cell.kind, &cell.element));
+                survivors.keep(named.chain(self.single.clone()).collect(), actors);
+                free(self.start_generation(*survivors, generation));
+                (Vec::new(), true)
+            }
+        };
+        let there = Side::new(&arrival.history, Floor::NONE);
+        let has_lost = self.drop_covered_of(removals, there, &arrival.cells, actors);
+        arrival.whole = false;
+        self.merge(floor, arrival, Floor::NONE, actors) || has_lost || is_new
+    }
+
+    fn elements_from<'a>(&'a self, next: &'a Next) -> impl Iterator<Item = (Kind, &'a Element)> {
+        self.trees().iter().flat_map(move |part| {
+            let len = part.elements.len();
+            let from = match next {
+                Next::First => 0,
+                Next::At(kind, ..) if *kind < part.kind => 0,
+                Next::At(kind, prefix, name) if *kind == part.kind => {
+                    part.elements.rank(*prefix, name).0
+                }
+                Next::At(..) | Next::None => len,
+            };
+            part.elements.range(from..len).map(|one| (part.kind, one))
+        })
+    }
+}
