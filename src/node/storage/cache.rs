@@ -21,7 +21,7 @@ use crate::store::table::{Entry, Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId, Token};
 
-/// Pages looked at before the least used clean entries of them go.
+/// Pages of each memtable that are sampled for eviction.
 const SAMPLE_PAGES: usize = 4;
 
 /// At least this share of the sampled clean entries is evicted, in percent.
@@ -37,7 +37,7 @@ const CLEAN_FRACTION: u64 = 8;
 /// The filters of cold keys take at most this fraction of the cache.
 const FILTER_FRACTION: u64 = 2;
 
-/// The table has so long to come back under its bound before the next command may hold it.
+/// The most steps that a command waits for the memtable to shrink to its limit before it holds the cache.
 const TURN_STEPS: usize = 200;
 const TURN_STEP: Duration = Duration::from_millis(5);
 
@@ -50,8 +50,8 @@ struct Victim {
     is_stored: bool,
 }
 
-/// Nothing is evicted while this lives: a command is gathering more keys than the cache has room for.
-/// Otherwise the first would be gone again before the last is here, for ever.
+/// Suspends eviction while a command loads more keys than the cache can hold. Otherwise the first key would always be
+/// evicted before the last one is loaded.
 #[derive(Debug)]
 pub struct CacheHold {
     durable: Arc<Durable>,
@@ -66,8 +66,8 @@ impl Drop for CacheHold {
 }
 
 impl Durable {
-    /// Waits for its turn to hold the cache: one command at a time, and the table is brought under
-    /// its bound in between, so that it grows by one command's keys at most. `None`: the node stops.
+    /// Suspends eviction for one command at a time. The memtable gets time to shrink between holders, so it exceeds its
+    /// limit by at most one command's keys. Returns `None` if the node is stopping.
     pub async fn hold_cache(self: &Arc<Self>) -> Option<CacheHold> {
         let turn = Arc::clone(&self.cache_turn).acquire_owned().await.ok()?;
         for _ in 0..TURN_STEPS {
@@ -83,7 +83,7 @@ impl Durable {
         })
     }
 
-    /// Keeps the table under its bound; warms it first. Runs until the node stops.
+    /// The cache thread: warms the memtable, then keeps it within its limit until the node stops.
     pub(super) fn cache_for_ever(self: &Arc<Self>) {
         let (mut sampler, mut scan) = (Sampler::from_system(), None);
         self.warm();
@@ -127,7 +127,8 @@ impl Durable {
         self.table_bytes() > self.limits.cache_bytes()
     }
 
-    /// Until the next look, where nobody asks for cold keys: filling a gigabyte takes a second.
+    /// The pause before the next size check. Without cold keys, only writes fill the cache, at up to a gigabyte a
+    /// second.
     fn cache_rest(&self) -> Duration {
         let room = self.limits.cache_bytes().saturating_sub(self.table_bytes());
         let is_cold = self.keyspace.may_be_cold.load(Ordering::Acquire);
@@ -153,7 +154,7 @@ impl Durable {
     /// Evicts from a locked partition, and gives the number of keys.
     pub(super) fn evict_from(&self, partition: &mut Partition, sampler: &mut Sampler) -> usize {
         if partition.given_up.is_some() {
-            // The tree is not to be asked about it yet.
+            // The tree still has stale records from before the release, so it must not be read.
             return 0;
         }
         let victims = self.victims(partition, sampler);
@@ -189,7 +190,7 @@ impl Durable {
             let pages = first..first + space.table.pages().min(SAMPLE_PAGES);
             for slot in pages.flat_map(|page| space.table.sample_page(page as u64)) {
                 let found = &slot.entry;
-                // What is being sifted would have to be read again, and leave again.
+                // Evicting a collection during an incremental delete would restart that delete each time.
                 let is_sifted = || space.standing_for(found).is_some_and(Collection::has_sieve);
                 if is_evictable(found, epoch) && !(found.is(entry::COLLECTION) && is_sifted()) {
                     clean.push((now.wrapping_sub(found.used()), database, slot));
@@ -213,7 +214,7 @@ impl Durable {
         victims.collect()
     }
 
-    /// Takes a key out that the tree has as it is.
+    /// Removes a clean key from the memtable. Returns false if it was not there.
     pub(super) fn evict_key(&self, space: &mut Space, token: Token, key: &[u8]) -> bool {
         let Some(entry) = space.table.remove(token, key) else {
             return false;
@@ -227,11 +228,11 @@ impl Durable {
                 space.expiring.remove(&(at, token));
             }
             if gone.is_doubtful() {
-                // It is in the hash tree with cells that it will not have when it comes back.
+                // The Merkle tree includes cells that the collection will not have after a reload.
                 space.hashes = Hashes::default();
             }
             free_collection(gone);
-            // Of a key that is not here all is read anyway, unless somebody wants less.
+            // A cold key is loaded in full by default.
             if space.wanted.get(key) == Some(&Lack::All) {
                 space.wanted.remove(key);
             }
@@ -244,7 +245,7 @@ impl Durable {
 }
 
 impl Durable {
-    /// Which entries of a partition, its lock held, the tree has just so.
+    /// Returns a predicate for entries whose current state is in the LSM tree. The caller holds their partition's lock.
     pub(in crate::node) fn has(&self) -> impl Fn(&Entry) -> bool + use<> {
         let epoch = self.applier.epoch.load(Ordering::Acquire);
         move |found| is_evictable(found, epoch)
@@ -256,7 +257,7 @@ pub(super) fn is_evictable(found: &Entry, epoch: u8) -> bool {
     !found.is(entry::DIRTY | entry::LOADING) && is_in_tree
 }
 
-/// A record that came from outside: its deadline into the index, its death to the forgotten.
+/// Adds a loaded or replayed record to the expiry index, or to the GC queue if it is a tombstone.
 pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
     match record::peek(entry.record()) {
         Ok(Peek::Simple(Simple {
@@ -292,7 +293,7 @@ pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
     }
 }
 
-/// The deadlines of all collections into the index.
+/// Adds every collection with a TTL to the expiry index.
 pub(super) fn index_collections(keyspace: &Keyspace, space: &mut Space) {
     let Space {
         table,

@@ -1,7 +1,5 @@
-//! The layout of collections in the LSM tree.
-//!
-//! Collections on their way into the tree and out of it: a head under the key's name, and cells behind it unless the
-//! collection is packed.
+//! The layout of collections in the LSM tree: a header under the key's name, followed by one entry per cell. A packed
+//! collection has only the header.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -19,7 +17,7 @@ use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::Database;
 use crate::version::{ActorTable, Floor};
 
-/// The head of a collection as the tree is to have it.
+/// The tree entry for a collection's header.
 pub(super) fn head_change(collection: &Collection, name: &[u8], key: &[u8]) -> Change {
     let mut head = Vec::new();
     collection.head().encode(&mut head);
@@ -28,7 +26,7 @@ pub(super) fn head_change(collection: &Collection, name: &[u8], key: &[u8]) -> C
     (name.to_vec(), Some(value))
 }
 
-/// A cell of the collection of this name and generation as the tree is to have it.
+/// The tree entry for a changed cell of the collection with this name and generation.
 pub(super) fn cell_change(
     (name, generation): (&[u8], u64),
     changed: &Changed,
@@ -52,7 +50,7 @@ pub(super) fn cell_change(
     (cell_name, value)
 }
 
-/// The same of an entry of its index by score.
+/// The tree entry for a change to a collection's score index.
 pub(super) fn index_change(
     (name, generation): (&[u8], u64),
     entry: &Indexed,
@@ -63,22 +61,22 @@ pub(super) fn index_change(
     (name, entry.is_here.then_some(value))
 }
 
-/// What the tree has under a key's name.
+/// A value read from the tree.
 pub(super) enum Found {
-    /// A record, in its bytes.
+    /// An encoded record.
     Record(Vec<u8>),
-    /// A collection, whole.
+    /// A collection, fully or partly loaded.
     Collection(Box<Collection>),
 }
 
-/// What a collection is made with when it comes from the tree.
+/// The context needed to decode a collection from the tree.
 #[derive(Clone, Copy)]
 pub(in crate::node) struct Makings<'m> {
     pub(in crate::node) element_key: &'m [u8; 16],
     pub(in crate::node) actors: &'m ActorTable,
 }
 
-/// Reads of a large collection its head and some cells; any other key is read whole. Blocks.
+/// Reads the header and the `wanted` cells of a large collection, or any other key in full. Blocks.
 pub(super) fn read_some(
     tree: &dyn Tree,
     (name, key): (&[u8], &[u8]),
@@ -102,7 +100,7 @@ pub(super) fn read_some(
     Ok(Some(Found::Collection(Box::new(collection))))
 }
 
-/// A cell that was read, and what the tree has of it.
+/// A cell's kind and name, and its encoded versions if the tree has it.
 pub(super) type Read = ((Kind, Box<[u8]>), Option<Vec<u8>>);
 
 /// Reads some cells of a collection. Blocks.
@@ -154,7 +152,7 @@ pub(super) fn unknown(error: CodecError) -> TreeError {
     TreeError::Later(error.to_string())
 }
 
-/// What stands under a key's name.
+/// The result of looking up a key's name in the tree.
 enum Looked {
     Head(Box<Head>),
     Record(Vec<u8>),
@@ -175,13 +173,13 @@ fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
     })
 }
 
-/// The head of a collection; `None`: this is a record. What does not decode was written by a later version: that tells
-/// this one nothing, least of all that there is nothing.
+/// Decodes a collection header, or returns `None` for an ordinary record. Undecodable bytes are from a later release.
+/// They are an error, and must not be treated as an absent key.
 pub(super) fn head_of(bytes: &[u8]) -> Result<Option<Head>, TreeError> {
     if Head::is(bytes) {
         return Head::decode(bytes).map(Some).map_err(unknown);
     }
-    // A string is not copied for this, however long it is.
+    // Validates a string without copying it.
     if !matches!(record::plain(bytes), Ok(Some(_))) {
         record::decode(bytes).map_err(unknown)?;
     }
@@ -202,7 +200,7 @@ pub(super) fn read(
     }
 }
 
-/// Reads all cells of a head.
+/// Reads all cells of the collection with this header.
 fn gather(
     tree: &dyn Tree,
     name: &[u8],
@@ -260,7 +258,7 @@ impl Gathered {
         restored.map_err(unknown)
     }
 
-    /// The collection, as far as its cells were found.
+    /// Returns the collection. Its causal history is truncated if cells were missing.
     pub(in crate::node) fn finish(mut self) -> Box<Collection> {
         if !self.collection.restored(&self.counts) {
             tracing::error!(
@@ -272,8 +270,8 @@ impl Gathered {
     }
 }
 
-/// What flushes have left of what the tree has under a name: of a record, or of a head, whose cells are judged
-/// as they are read.
+/// Applies the FLUSHDB marker to a stored record or header, and returns what survives. A collection's cells are checked
+/// later, when they are read.
 pub(in crate::node) fn unflushed<'a>(
     keyspace: &Keyspace,
     database: Database,

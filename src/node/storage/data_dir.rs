@@ -10,20 +10,20 @@ use crate::store::disk::{NodeDisk, RealDisk};
 use crate::store::lock::DirectoryLock;
 use crate::store::tree::{FjallConfig, FjallTree, Tree};
 
-/// The directory of the ordered tree, in that of the data.
+/// The subdirectory of the LSM tree.
 pub(super) const TREE: &str = "tree";
 
-/// That of the tree which is to take its place.
+/// The subdirectory in which a replacement tree is built.
 pub(super) const NEW_TREE: &str = "tree.new";
 
-/// See the module's head.
+/// The files of an open data directory.
 #[derive(Clone)]
 pub struct Storage {
-    /// Keeps other processes out; `None`: there are none.
+    /// Locks other processes out. `None` if no other process can reach the files.
     pub lock: Option<Arc<DirectoryLock>>,
     /// The log's directory.
     pub log: NodeDisk,
-    /// Apart from log and tree, so that neither takes it along when it is lost or put back.
+    /// The node's own files. They are separate, so that losing or restoring the log or the tree does not affect them.
     pub own: NodeDisk,
     /// The tree.
     pub tree: Arc<dyn Tree>,
@@ -33,7 +33,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// The machine's own.
+    /// Opens and locks a directory on the real file system.
     #[allow(
         clippy::useless_conversion,
         reason = "with the simulator a node's disk is one of two kinds"

@@ -1,17 +1,18 @@
 //! The disk engine. A write goes to the commit log first and to the LSM tree later (Dynamo paper, section 6.1).
 //!
 //! ```text
-//!  commands ──► table ──► stage ──► commit log ──► acknowledgement
-//!                 │                     │
-//!                 └── dirty records ────┼──► applier ──► ordered tree ──► log segments go
-//!                 ▲                     │
-//!                 └──── loader ◄── cold keys
+//!  commands ──► memtable ──► write batch ──► commit log ──► acknowledgement
+//!                ▲    │
+//!                │    └── dirty records ──► flusher ──► LSM tree
+//!                └─────── cold keys ◄────── loader ◄───────┘
 //! ```
 //!
-//! What is always true: a write is in the log as durably as `storage.durability` says before it is
-//! acknowledged; a record is in the table, dirty, until a durable ingestion holds it; a segment goes
-//! only after that. Once log or tree has failed, nothing is acknowledged until a restart. A full disk
-//! is not a failure: see `room`.
+//! Invariants:
+//!
+//! - A write is in the log, as durably as `storage.durability` requires, before it is acknowledged.
+//! - A record stays in the memtable until its ingestion is durable. Only then is its log segment deleted.
+//! - After the log or the tree fails, nothing is acknowledged until a restart. A full disk is not a failure: see
+//!   `disk_full`.
 
 mod cache;
 mod cells;
@@ -62,25 +63,24 @@ use flush::flusher::Applier;
 use metadata::watermarks::Known;
 use wal::batch::Change;
 
-/// A longer group is written in pieces, between which others have their turn: in one piece it would keep
-/// them waiting for several milliseconds.
+/// A larger group is written in pieces, so that it does not block other workers for several milliseconds.
 const LARGE_GROUP_BYTES: usize = 4 << 20;
 
-/// Operations of other nodes are refused beyond so many times the bound at which this node's own clients wait: one
-/// ingestion may be under way, and as much may come meanwhile.
+/// Writes from peers are refused at this multiple of the dirty limit, at which local clients wait. It allows for one
+/// running ingestion and as much new data again.
 const MERGED_BEYOND: u64 = 2;
 
 const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_bytes): writes are \
                          refused until there is room. Nothing was written";
 
-/// What the log's lock guards: the log, and what its entries have added up to so far.
+/// The commit log and the totals of its entries, which share one lock.
 struct Writer {
     log: Log<NodeDisk>,
     counts: Counts,
     known: Known,
 }
 
-/// Log, table's shadow and tree of one node.
+/// The disk engine of one node: the commit log, the LSM tree and their background threads.
 pub struct Durable {
     keyspace: Arc<Keyspace>,
     clock: Clock,
@@ -96,7 +96,7 @@ pub struct Durable {
     failure: OnceLock<String>,
     failed: AtomicBool,
     directory: PathBuf,
-    /// The next start is to read all of the tree, and will know it.
+    /// The marker file that makes the next start verify the tree has been written.
     noted: AtomicBool,
     disk_full: AtomicBool,
     delegation: wal::syncer::Delegation,
@@ -105,19 +105,19 @@ pub struct Durable {
     log_first: Duration,
     /// Bytes logged since free space was last looked at.
     unwatched: AtomicU64,
-    /// What it was then; `u64::MAX`: nobody has looked yet.
+    /// Free bytes at the last check, or `u64::MAX` before the first.
     seen_free: AtomicU64,
     pub(crate) limits: limits::Limits,
     cache_park: Mutex<()>,
-    /// Whose turn it is to hold the cache, and whether it is held: see [`CacheHold`].
+    /// Admits one [`CacheHold`] at a time.
     cache_turn: Arc<Semaphore>,
     cache_held: AtomicBool,
     cache_signal: Condvar,
-    /// What is on the disk was read into the table once, as far as it had room.
+    /// Cache warming has finished.
     warmed: AtomicBool,
     /// Sequence of the last appended group.
     appended: AtomicU64,
-    /// Sequence up to which the log is fsynced, for whoever waits.
+    /// Publishes the sequence number up to which the log is fsynced.
     synced: watch::Sender<u64>,
     rotating: Mutex<()>,
     /// Held by the one thread that fsyncs the log. Comes before the log's lock.
@@ -138,7 +138,7 @@ impl std::fmt::Debug for Durable {
     }
 }
 
-/// What INFO and /metrics show of log and tree.
+/// Statistics of the commit log and the LSM tree, for INFO and /metrics.
 #[derive(Clone, Debug, Default)]
 pub struct DurableReport {
     /// Bytes of log segments on disk.
@@ -153,7 +153,7 @@ pub struct DurableReport {
     pub failed: Option<String>,
     /// Too little room is left on the disk.
     pub disk_full: bool,
-    /// How much was left within the last second; `None`: nobody looks, since all has just begun or has failed.
+    /// Free disk space, at most a second old. `None` before the first check and after a failure.
     pub free_bytes: Option<u64>,
     /// Bytes of the tree on disk.
     pub tree_bytes: u64,
@@ -161,7 +161,7 @@ pub struct DurableReport {
     pub tree_entries: u64,
     /// Ingestions that compaction has not merged.
     pub tree_unmerged: u64,
-    /// The tree is being rewritten, to be rid of superseded entries.
+    /// A full compaction is running.
     pub tree_compacting: bool,
     /// Ingestions since the start.
     pub drains: u64,
@@ -179,7 +179,7 @@ impl Durable {
     /// Waits until the log is fsynced up to a group. False: it failed.
     async fn wait_synced(&self, sequence: u64) -> bool {
         let mut synced = self.synced.subscribe();
-        // The sender lives as long as self; an error cannot be.
+        // The sender lives as long as `self`, so this cannot fail.
         let reached = synced.wait_for(|at| *at >= sequence || *at == FAILED).await;
         reached.is_ok_and(|at| *at != FAILED)
     }
@@ -209,7 +209,7 @@ impl Durable {
         self.watch_tree();
     }
 
-    /// May a write be taken?
+    /// Checks that the engine accepts writes.
     #[inline]
     pub fn may_write(&self) -> Result<(), &'static str> {
         if is_planted(Wrong::FailedLogAcknowledges) {
@@ -227,8 +227,8 @@ impl Durable {
         Ok(())
     }
 
-    /// The same of one that is so long. It will be on the disk twice, in the log and in the tree, before the log lets go
-    /// of it; for short ones something is held in reserve.
+    /// Like [`Self::may_write`], for a write of `length` bytes. A large write needs twice its size, because the log and
+    /// the tree both hold it for a time. The reserve covers small writes.
     #[inline]
     pub fn may_take(&self, length: usize) -> Result<(), &'static str> {
         self.may_write()?;
@@ -239,8 +239,8 @@ impl Durable {
         Ok(())
     }
 
-    /// May what another node sends be merged? Links carry more than writes, so that it cannot wait as a client's write
-    /// does: where the tree is far behind it is refused as by a full disk, and that node gives it back later.
+    /// Checks that a write from a peer can be merged. It cannot wait like a client's write, because the link carries
+    /// other requests too. So it is refused if the flusher is far behind, and the peer delivers it later.
     pub fn may_merge(&self, length: usize) -> Result<(), &'static str> {
         self.may_take(length)?;
         if self.dirty_bytes() > self.limits.dirty_bytes().saturating_mul(MERGED_BEYOND) {
@@ -251,31 +251,31 @@ impl Durable {
         Ok(())
     }
 
-    /// Must writes wait for the applier? Not where none is taken: what has failed catches up with
-    /// nothing, and whoever writes is to hear of it.
+    /// Whether writes must wait for the flusher. False if writes are refused: a failed engine never catches up, and the
+    /// client must get the error.
     #[inline]
     pub fn holds_writes(&self) -> bool {
         self.is_behind() && self.may_write().is_ok()
     }
 
-    /// Is there more that the tree does not have than `storage.dirty_bytes` allows?
+    /// Whether the unflushed data exceeds `storage.dirty_bytes`.
     pub fn is_behind(&self) -> bool {
         self.dirty_bytes() > self.limits.dirty_bytes()
     }
 
-    /// Logical bytes of what the table has and the tree lacks.
+    /// The logical size of the unflushed records.
     fn dirty_bytes(&self) -> u64 {
         let bytes = self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed);
-        // Workers add to it and the applier takes from it, each when it is done: for a moment it may be below zero.
+        // Workers and the flusher update the total independently, so it may briefly be negative.
         bytes.max(0).cast_unsigned()
     }
 
-    /// Brings everything logged so far into the tree.
+    /// Flushes everything logged so far to the tree.
     pub async fn drain(&self) -> Result<(), String> {
         self.applier.drain().await
     }
 
-    /// The same, without waiting.
+    /// Requests a flush without waiting for it.
     pub fn drain_soon(&self) {
         self.applier.drain_soon();
     }
@@ -295,7 +295,7 @@ impl Durable {
         self.failure.get().map(String::as_str)
     }
 
-    /// For INFO and /metrics: waits for no disk.
+    /// Statistics for INFO and /metrics. Does not block on the disk.
     pub fn report(&self) -> DurableReport {
         let sizes = self.tree.sizes().unwrap_or_default();
         let synced = *self.synced.borrow();
@@ -318,7 +318,7 @@ impl Durable {
         }
     }
 
-    /// With `always` what is committed is fsynced.
+    /// Whether durability is `always`, so that a committed group is also fsynced.
     pub fn fsyncs_each_group(&self) -> bool {
         *self.durability.lock() == Durability::Always
     }
@@ -328,12 +328,12 @@ impl Durable {
         &self.tree
     }
 
-    /// The key that names long keys in the tree.
+    /// The hash key with which long keys are shortened in the tree.
     pub fn name_key(&self) -> &[u8; 16] {
         &self.name_key
     }
 
-    /// Ends the threads. What is not drained stays in the log, for the next start.
+    /// Stops the background threads. Unflushed data stays in the log for the next start.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
         self.want_sync();
@@ -346,10 +346,10 @@ impl Durable {
     }
 }
 
-/// The value of `synced` once the log has failed: no sequence gets there.
+/// The value of `synced` after a failure. No sequence number reaches it.
 const FAILED: u64 = u64::MAX;
 
-/// Changes as the log's counts take them.
+/// Whether a FLUSHDB covers this change of the key count.
 fn is_void(change: &Change, flushed: &[crate::version::Floor], actor: ActorIndex) -> bool {
     flushed
         .get(usize::from(change.database.0))

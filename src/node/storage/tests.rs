@@ -1,7 +1,4 @@
-//! Tests of the disk engine.
-//!
-//! The engine over real files: what was committed is there after any stop, drained or not; counts are
-//! right at once; cold keys come back; the cache stays under its bound.
+//! Tests of the disk engine on real files: durability across restarts, key counts, cold reads and the cache limit.
 
 mod clock;
 mod cold;
@@ -57,7 +54,7 @@ fn config(directory: &Path) -> DurableConfig {
         cache_bytes: 1 << 30,
         dirty_bytes: 1 << 30,
         reserve_bytes: 0,
-        // Some of these keep changes from the log for as long as they like.
+        // Short, because some tests hold a write batch back indefinitely.
         log_first: Duration::from_millis(10),
         segment_bytes: 1 << 20,
         partitions: 64,
@@ -93,17 +90,17 @@ impl Store {
         Self::open_with(config, |_| ())
     }
 
-    /// The same over another tree, made of the directory's own.
+    /// Opens a store with its tree wrapped by `over`.
     fn open_over(config: &DurableConfig, over: impl Fn(Arc<dyn Tree>) -> Arc<dyn Tree>) -> Self {
         Self::open_with(config, |storage| {
             storage.tree = over(Arc::clone(&storage.tree));
         })
     }
 
-    /// The same with some of the storage changed.
+    /// Opens a store after `change` has modified its storage.
     fn open_with(config: &DurableConfig, change: impl Fn(&mut Storage)) -> Self {
         let clock = Clock::System;
-        // A store that was stopped gives its lock back with the last of its fields.
+        // A stopped store releases its lock only when its last field is dropped.
         let opened =
             (0..500).find_map(
                 |_| match open_with(config.clone(), clock.clone(), &change) {
@@ -111,7 +108,7 @@ impl Store {
                         std::thread::sleep(Duration::from_millis(10));
                         None
                     }
-                    // A thread that is ending still holds the tree, whose lock is its own.
+                    // An exiting thread may still hold the tree, which has its own lock.
                     Err(OpenError::Tree(error, _)) if error.to_string().contains("Locked") => {
                         std::thread::sleep(Duration::from_millis(10));
                         None
@@ -128,8 +125,7 @@ impl Store {
         }
     }
 
-    /// Acts on a key that is in the table, or known to be missing. The cache may evict between a
-    /// load and the lock, so it is asked again, as dispatch does.
+    /// Loads a key, runs `act` and commits. Like dispatch, it retries if the key is evicted before it gets the lock.
     fn on<T>(&self, key: &str, act: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let mut act = Some(act);
         loop {
@@ -175,7 +171,7 @@ impl Store {
         self.runtime.block_on(self.durable.drain()).expect("drains");
     }
 
-    /// Stops without draining, as a crash would, and waits until the directory is free.
+    /// Stops without flushing, as in a crash, and waits for the threads to end.
     fn stop(self) {
         self.durable.stop();
         let weak = Arc::downgrade(&self.durable);
@@ -269,7 +265,7 @@ fn the_table_stays_under_its_bound_and_loses_nothing() {
     store.stop();
 }
 
-/// A placeholder stands in the table for a key that is being loaded: it hid the key from the walk.
+/// A load's placeholder must not hide its key from SCAN.
 #[test]
 fn a_walk_sees_cold_keys_and_those_being_loaded() {
     use crate::store::table::{Entry, entry};
@@ -291,7 +287,7 @@ fn a_walk_sees_cold_keys_and_those_being_loaded() {
         let key = format!("k{i}");
         let place = store.keyspace.place(key.as_bytes());
         let mut partition = store.keyspace.lock(place.partition);
-        // As an eviction does: warming may just have read the whole partition.
+        // Mimic an eviction, because warming may just have completed the partition.
         partition.complete = false;
         partition.evictions += 1;
         let table = &mut partition.space_mut(Database(0)).table;
@@ -410,7 +406,7 @@ fn a_hash_of_two_fields_goes_through_the_same_path() {
     store.stop();
 }
 
-/// Writes waited for ever for an applier that had given up.
+/// Otherwise writes would wait forever for a failed flusher.
 #[test]
 fn writes_wait_for_the_applier_only_while_it_works() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -425,7 +421,7 @@ fn writes_wait_for_the_applier_only_while_it_works() {
     store.stop();
 }
 
-/// The log's lock is held while the disk writes: whoever asked how the node is waited as long.
+/// The log's lock is held during disk writes, so status requests must not need it.
 #[test]
 fn a_report_waits_for_no_disk() {
     let directory = tempfile::tempdir().expect("a directory");

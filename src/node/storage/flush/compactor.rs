@@ -1,10 +1,11 @@
 //! Schedules full compactions of the LSM tree.
 //!
-//! When the whole tree is rewritten. Ingestions pile up superseded entries, and the tree's own levels
-//! merge them only by the gigabyte: a small store that is overwritten all day would take many times
-//! its size. So the applier counts entries against live ones after every ingestion, and past a bound
-//! a thread of its own rewrites the tree. The bound is loose while writes come and tight at rest.
-//! What is always true: a tree is rewritten only when that pays with a third of what it reads.
+//! Flushes accumulate superseded entries, and levelled compaction merges them only a gigabyte at a time. A small store
+//! that is overwritten all day would grow to many times its live size. So after each flush, the flusher compares the
+//! numbers of stored and live entries. Above a threshold, a separate thread compacts the whole tree. The threshold is
+//! high under load and low when idle.
+//!
+//! Invariant: a full compaction runs only if it can discard a third of what it reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,24 +17,25 @@ use crate::env::task;
 use crate::node::storage::Durable;
 use crate::store::tree::{TreeError, TreeSizes};
 
-/// While writes come: two thirds of what is read go. At 200 a SET paid twice as much for it.
+/// The threshold under load, at which two thirds of the entries are garbage. At 200, the compaction cost per SET was
+/// twice as high.
 pub(super) const BUSY_PERCENT: u64 = 300;
 
-/// Nothing comes at all, or somebody asked for a drain.
+/// The threshold when the node is idle, or after a requested flush.
 pub(in crate::node::storage) const REST_PERCENT: u64 = 150;
 
-/// A smaller tree is not worth it.
+/// Smaller trees are not worth compacting.
 const SMALL_BYTES: u64 = 16 << 20;
 
-/// A drain waits for a rewrite of a tree up to this size, some seconds; a larger one goes on without
-/// it, as whoever stops the node will not wait for ever. Its levels keep its garbage to a tenth.
+/// A requested flush waits for the compaction of a tree up to this size, which takes seconds. A larger tree would delay
+/// shutdown too long, and its levels already limit garbage to a tenth.
 const WAITED_FOR_BYTES: u64 = 1 << 30;
 
-/// What the applier knows of rewrites.
+/// The state of full compaction.
 #[derive(Default)]
 pub(in crate::node::storage) struct Compactor {
-    /// Entries after the last rewrite, or fewer: what another one would leave. Deleted records that
-    /// are kept for a while are among them, and no count of keys has those.
+    /// The lowest entry count since the last compaction, which estimates what another would leave. Unlike the key
+    /// count, it includes retained tombstones.
     base: AtomicU64,
     /// Entries ingested since the start.
     ingested: AtomicU64,
@@ -41,12 +43,11 @@ pub(in crate::node::storage) struct Compactor {
 }
 
 impl Compactor {
-    /// An ingestion of so many entries ended.
+    /// Counts the entries of a finished ingestion.
     pub(in crate::node::storage) fn note(&self, entries: u64) {
         self.ingested.fetch_add(entries, Ordering::Relaxed);
     }
 
-    /// Is a rewrite under way?
     pub(in crate::node::storage) fn is_running(&self) -> bool {
         self.running
             .lock()
@@ -56,7 +57,7 @@ impl Compactor {
 }
 
 impl Durable {
-    /// Starts a rewrite if the tree has more than so many entries for 100 live ones.
+    /// Starts a compaction if the tree has more than `percent` entries per 100 live ones.
     pub(in crate::node::storage) fn compact_past(self: &Arc<Self>, percent: u64) {
         let mut running = self.compactor.running.lock();
         if running.as_ref().is_some_and(|thread| !thread.is_finished()) {
@@ -78,7 +79,7 @@ impl Durable {
         }
     }
 
-    /// Leaves the tree compact, unless that takes long: while this thread waits nothing comes into the tree.
+    /// Compacts a small tree synchronously. A large one is skipped, because nothing is flushed while this thread waits.
     pub(in crate::node::storage) fn settle(&self) {
         let is_small = |sizes: TreeSizes| sizes.data_bytes <= WAITED_FOR_BYTES;
         if !self.tree.sizes().is_ok_and(is_small) {
@@ -99,13 +100,13 @@ impl Durable {
             return false;
         };
         let base = &self.compactor.base;
-        // The levels may have done what a rewrite would.
+        // Levelled compaction may already have removed entries.
         base.fetch_min(sizes.entries, Ordering::Relaxed);
         let live = self.writer.lock().counts.total();
         let live = live.max(base.load(Ordering::Relaxed));
-        // For a while both stand on the disk, the old files and the new ones.
+        // The old and the new files coexist during the compaction.
         let left_bytes = sizes.data_bytes as f64 * live as f64 / sizes.entries.max(1) as f64;
-        // Writes go on beside it; where they are refused already it is what makes room for them.
+        // Leave room for concurrent writes. If writes are already refused, the compaction is what frees space.
         let reserve = if self.disk_full.load(Ordering::Acquire) {
             self.reserve_bytes
         } else {
@@ -128,7 +129,7 @@ impl Durable {
         let Ok(sizes) = self.tree.sizes() else {
             return;
         };
-        // Those that came meanwhile lie on top of it.
+        // Entries ingested meanwhile were not compacted.
         let left = sizes.entries.saturating_sub(ingested() - before);
         self.compactor.base.store(left, Ordering::Relaxed);
         let millis = self.clock.now().duration_since(started).as_millis() as u64;

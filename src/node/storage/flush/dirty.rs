@@ -15,18 +15,18 @@ use crate::store::table::entry;
 use crate::store::tree::Change;
 use crate::types::PartitionId;
 
-/// What was taken out of a partition. Large records are not copied yet, nor cells written down: for that nobody needs
-/// the partition's lock.
+/// The dirty records taken from a partition. Large records are copied and cells are encoded later, without the
+/// partition's lock.
 #[derive(Default)]
 pub(in crate::node::storage) struct Taken {
     pub(in crate::node::storage) changes: Vec<Change>,
-    /// Which changes are to have these records, and of which keys.
+    /// Large records still to be copied: the index in `changes`, the key and the record.
     shared: Vec<(usize, Box<[u8]>, Bytes)>,
     cells: Vec<TakenCells>,
     given_up: Option<u64>,
 }
 
-/// What has changed of one collection.
+/// The changes of one collection.
 struct TakenCells {
     name: Vec<u8>,
     generation: u64,
@@ -35,7 +35,7 @@ struct TakenCells {
 }
 
 impl Durable {
-    /// What is dirty in one partition, in the order of the tree.
+    /// Takes the dirty records of one partition, sorted in tree order.
     pub(in crate::node::storage) fn collect(
         &self,
         id: PartitionId,
@@ -47,13 +47,13 @@ impl Durable {
         let taken = self.take_dirty(id, epoch, absent, sweep, collected);
         let given_up = taken.given_up;
         let mut changes = taken.written_down(&self.name_key);
-        // Tokens ascend already; only equal ones, which nobody can aim for, need more.
+        // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.take_given_up(id, given_up, &mut changes);
         changes
     }
 
-    /// The part of it that holds the partition's lock.
+    /// The step of [`Self::collect`] that holds the partition's lock.
     pub(in crate::node::storage) fn take_dirty(
         &self,
         id: PartitionId,
@@ -120,7 +120,7 @@ impl Durable {
 }
 
 impl Taken {
-    /// All of it as the tree is to have it, in no order.
+    /// Encodes everything as tree entries, unsorted.
     pub(in crate::node::storage) fn written_down(self, name_key: &[u8; 16]) -> Vec<Change> {
         let Self {
             mut changes,
@@ -145,7 +145,7 @@ impl Taken {
     }
 }
 
-/// Neither deleted nor expiring: nothing for the sweep.
+/// Whether the record has a value and no TTL, so that the sweep can ignore it.
 pub(super) fn lives_for_ever(record: &[u8]) -> bool {
     match record::peek(record) {
         Ok(Peek::Simple(Simple { expiry, value, .. })) => expiry.is_none() && value.is_some(),

@@ -1,6 +1,6 @@
-//! The flusher: moves dirty records from memory to the LSM tree. The one thread that writes to the tree. It seals the
-//! log's segment, collects what is dirty in the table partition by partition (which is the tree's order), ingests it,
-//! and only when that is durable lets the segments go.
+//! The flusher: the only thread that writes to the LSM tree. It seals the current log segment, collects the dirty
+//! records partition by partition (the tree's key order), and ingests them. It deletes the sealed segments only after
+//! the ingestion is durable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -15,15 +15,15 @@ use crate::node::storage::Durable;
 use crate::store::tree::TreeSizes;
 use crate::types::{Database, PartitionId, Token, WallMs};
 
-/// So many bytes of log make an ingestion worth its fsync and its run in the tree: some half a
-/// million small records.
+/// The log size that triggers a flush, about half a million small records. It amortizes the fsync and the new run in
+/// the tree.
 const INGEST_BYTES: u64 = 64 << 20;
 
-/// And it does not wait longer than this.
+/// The longest interval between flushes of dirty data.
 const INGEST_AFTER: Duration = Duration::from_secs(10);
 
-/// Beyond so many unmerged runs in the tree the applier waits for compaction, if memory allows. The tree
-/// has a hard bound of its own, at which writers wait.
+/// With this many unmerged runs in the tree, the flusher waits for compaction if memory allows. The tree also has a
+/// hard limit, at which writers wait.
 const UNMERGED_MAX: u64 = 24;
 
 /// How long SAVE and shutdown wait for a tree that can take no more runs.
@@ -31,19 +31,19 @@ const MERGE_WAIT: Duration = Duration::from_secs(5);
 
 const STEP: Duration = Duration::from_millis(100);
 
-/// A node at rest has had no records to ingest for so long.
+/// A node is idle after this long without dirty records.
 const REST_AFTER: Duration = Duration::from_mins(1);
 
-/// After a rewrite the tree needs some ticks to let go of the old files, each with a flush between.
+/// The ticks that the tree needs to delete its old files after a compaction, with a flush between each two.
 const SETTLING_TICKS: u32 = 4;
 
 type Waiter = oneshot::Sender<Result<(), String>>;
 
-/// The applier's own state.
+/// The flusher's state.
 pub(in crate::node::storage) struct Applier {
     /// Bytes appended to the log since the last ingestion began.
     pub(super) pending: AtomicU64,
-    /// Those of the ingestion under way.
+    /// The log bytes that the running ingestion covers.
     pub(super) ingesting: AtomicU64,
     waiters: Mutex<Vec<Waiter>>,
     /// Waiters for the ingestion under way.
@@ -51,20 +51,20 @@ pub(in crate::node::storage) struct Applier {
     signal: Condvar,
     pub(in crate::node::storage) drains: AtomicU64,
     pub(in crate::node::storage) last_drain: AtomicU64,
-    /// The ingestion under way; 0 between two.
+    /// The epoch of the running ingestion, or 0 if there is none.
     pub(in crate::node::storage) epoch: AtomicU8,
-    /// Something in the tree may be dead or expire: the sweep walks it.
+    /// The tree may hold tombstones or expiring records, so the sweep must scan it.
     pub(in crate::node::storage) sweep: AtomicBool,
     /// The tree has had cells of collections.
     pub(in crate::node::storage) cells: AtomicBool,
     pub(in crate::node::storage) walk: Mutex<Walk>,
-    /// Held while a step of the sweep changes what the tree has.
+    /// Held during each step of the sweep.
     pub(in crate::node::storage) sweeping: Mutex<()>,
-    /// See `given_up`: which partitions, and which time.
+    /// The released partitions that the running ingestion deletes, each with its release number. See `released`.
     pub(in crate::node::storage) emptied: Mutex<Vec<(PartitionId, u64)>>,
 }
 
-/// A collected entry that said "absent": to be taken out of the table once the tree agrees.
+/// A flushed "absent" marker, to be removed from the memtable once the tree has dropped the key.
 pub(in crate::node::storage) type Absent = (PartitionId, Database, Token, Box<[u8]>);
 
 impl Applier {
@@ -86,7 +86,7 @@ impl Applier {
         }
     }
 
-    /// A group of so many bytes was appended.
+    /// Counts an appended group, and wakes the flusher if a flush is now due.
     #[inline]
     pub(in crate::node::storage) fn note(&self, bytes: usize) {
         let before = self.pending.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -137,7 +137,7 @@ impl Applier {
         self.signal.notify_all();
     }
 
-    /// What could not be done is tried again when somebody asks for it, or in a second.
+    /// Waits after a failed flush, for one second or until the next request.
     fn pause(&self) {
         let mut waiters = self.waiters.lock();
         if waiters.is_empty() {
@@ -153,14 +153,14 @@ impl Applier {
         WallMs(self.last_drain.load(Ordering::Relaxed))
     }
 
-    /// The tree holds records that a flush has killed: walk it from the start.
+    /// Restarts the sweep, because the tree holds records that a FLUSHDB has deleted.
     pub(in crate::node::storage) fn sweep_all(&self) {
         let mut walk = self.walk.lock();
         walk.restart();
         self.sweep.store(true, Ordering::Release);
     }
 
-    /// The tree has got something that dies one day. Is there anything at all?
+    /// Requests another sweep if `any` flushed record needs one. Returns whether a sweep is pending.
     pub(super) fn note_mortals(&self, any: bool) -> bool {
         let mut walk = self.walk.lock();
         if any {
@@ -177,14 +177,14 @@ impl Applier {
 
     /// Bytes of log that the tree does not have.
     pub(in crate::node::storage) fn undrained(&self) -> u64 {
-        // Moved from the first to the second: read the other way round, some could be missed.
+        // Bytes move from `pending` to `ingesting`. Reading them in the opposite order could miss some.
         let pending = self.pending.load(Ordering::Acquire);
         pending + self.ingesting.load(Ordering::Acquire)
     }
 }
 
 impl Durable {
-    /// Runs until the node stops.
+    /// The flusher thread. Runs until the node stops.
     pub(in crate::node::storage) fn apply_for_ever(self: &Arc<Self>) {
         let mut last = self.clock.now();
         let mut rests_from = last + REST_AFTER;
@@ -198,7 +198,7 @@ impl Durable {
             drop(waiters);
             let is_asked = applier.serve_waiters();
             let now = self.clock.now();
-            // Writers may be held up long before the log is that long.
+            // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
             let full = applier.pending() >= INGEST_BYTES || self.is_behind();
             if self.has_dirty_records() {
                 rests_from = now + REST_AFTER;
@@ -260,17 +260,17 @@ impl Durable {
         }
     }
 
-    /// Does the table have what the tree lacks? Forgotten keys are in no group of the log.
+    /// Whether there is anything to flush. The log's size is not enough, because tombstone GC is not logged.
     pub(in crate::node::storage) fn is_dirty(&self) -> bool {
         self.has_dirty_records() || self.applier.pending() > 0
     }
 
-    /// The clock's leases keep the log busy on a node at rest; records do not come by themselves.
+    /// Distinguishes an idle node from a busy one. The log cannot, because an idle node still logs clock leases.
     fn has_dirty_records(&self) -> bool {
         self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0
     }
 
-    /// Compaction may lag; memory may not run out for its sake.
+    /// Whether a flush may start. It waits for a lagging compaction only while dirty records are within their limit.
     fn tree_has_room(&self) -> bool {
         let keeps_up = |sizes: TreeSizes| sizes.unmerged_tables < UNMERGED_MAX;
         let can_start = self.tree.is_ready() && self.has_room_for(0) && !self.stall.holds_log();

@@ -54,7 +54,7 @@ impl Durable {
         }
         let applier = &self.applier;
         let taken = applier.pending();
-        // Markers and counts are of one moment: what is flushed later a start finds in the log.
+        // Capture markers and counts at the same instant. Recovery finds any later FLUSHDB in the log.
         let capture = |writer: &Writer| {
             let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
             ([writer.counts.encode(), flushed], writer.known.clone())
@@ -110,12 +110,12 @@ impl Durable {
     /// Records in the tree how far it covers the log, and deletes those segments.
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
         let (applier, (sealed, _)) = (&self.applier, flush.sealed);
-        // A FLUSHDB may have asked for it meanwhile; the sweep itself has stood still.
+        // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
         let sweep = applier.note_mortals(flush.sweep);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.kept_floors());
         applier.epoch.store(0, Ordering::Release);
-        // How far the log is synced is noted every second, by whoever syncs it.
+        // The syncer records the fsynced position itself, every second.
         loop {
             let recorded = self.high_water.lock().record(Synced::default(), sealed);
             match recorded {
@@ -149,8 +149,8 @@ impl Durable {
         })
     }
 
-    /// What was collected was written while the log went on: before the tree keeps it the log does. Else the tree
-    /// would have, after a loss of power, one key of a transaction and not the other.
+    /// Makes the collected records durable in the log before the tree commits them. Some were written after the segment
+    /// was sealed, so a power loss could otherwise leave only part of a transaction.
     fn log_first(&self) -> Result<(), String> {
         let collected = self.keyspace.moment();
         // Milliseconds, unless a worker runs a long command or the disk is slow.
@@ -163,7 +163,7 @@ impl Durable {
         self.sync_all()
     }
 
-    /// A change that no tree takes, for an ingestion that must not end well: nothing of it is kept.
+    /// Fails the node and returns an invalid change, which makes the tree abort the whole ingestion.
     pub(super) fn given_up_for(&self, reason: &str) -> Change {
         self.fail_unless_stopping(reason);
         (Vec::new(), None)
@@ -201,7 +201,7 @@ impl Durable {
             (meta::LAST.to_vec(), Some(meta::encode_u64(last.0))),
             (meta::APPLIED.to_vec(), Some(meta::encode_u64(sealed))),
         ];
-        // Their entries go with the segments: what is kept now stands here.
+        // Hints and missed lists must outlive the log segments that hold their entries.
         if let Some(missed) = keyspace.handoff.changed_missed() {
             let missed = meta::encode_handoff(&missed);
             all.push((meta::HANDOFF.to_vec(), Some(missed)));
@@ -213,12 +213,12 @@ impl Durable {
         self.retry_while_full(|| self.tree.put_meta_all(&all))
     }
 
-    /// The tree no longer has these keys: a table that holds everything need not remember that.
+    /// Removes the "absent" markers of keys that the tree has now dropped.
     fn forget_absent(&self, absent: Vec<Absent>) {
         for (id, database, token, key) in absent {
             let mut partition = self.keyspace.lock(id);
             if !partition.complete {
-                // Whoever is reading the tree's older state must not take it for the present.
+                // Invalidates reads of the tree that began before this flush.
                 partition.evictions += 1;
             }
             let table = &mut partition.space_mut(database).table;

@@ -1,7 +1,7 @@
 //! Deletes the data of partitions that this node no longer owns.
 //!
-//! Partitions that were given up (`node::control::rebalance::release`): an entry of the log says so at once, and the
-//! next ingestion takes what the tree still has of them.
+//! A release (`node::control::rebalance::release`) is logged at once. The next ingestion deletes the partition's
+//! records from the LSM tree.
 
 use std::ops::ControlFlow;
 
@@ -12,7 +12,7 @@ use crate::store::tree::Change;
 use crate::types::PartitionId;
 
 impl Durable {
-    /// Says that nothing of a partition counts from here on. Its lock is held.
+    /// Logs the release of a partition, which voids all its earlier data. The caller holds the partition's lock.
     pub fn log_given_up(&self, partition: PartitionId) -> Result<(), LogError> {
         let entry = (EntryKind::GIVEN_UP, partition.0.to_le_bytes().to_vec());
         let emptied = |writer: &mut Writer| {
@@ -23,7 +23,7 @@ impl Durable {
         logged.or_else(LogError::queued).map(|_| ())
     }
 
-    /// What the tree has of a partition from before it was given up goes with the same ingestion.
+    /// Adds to `changes` a delete for each tree entry from before the partition's release.
     pub(super) fn take_given_up(
         &self,
         id: PartitionId,
@@ -43,7 +43,8 @@ impl Durable {
             ControlFlow::Continue(())
         });
         if let Err(error) = visited {
-            // What has come since would go with the rest next time. A start knows from the log what to do.
+            // A later attempt would also delete records written since the release. Fail, and let recovery redo the
+            // release from the log.
             let reason = format!("failed to read a released partition: {error}");
             changes.push(self.given_up_for(&reason));
             return;
@@ -53,11 +54,11 @@ impl Durable {
         self.applier.emptied.lock().push((id, time));
     }
 
-    /// The ingestion is durable: from now on the tree may be asked about these partitions again.
+    /// Allows tree reads for the released partitions again, now that the ingestion is durable.
     pub(super) fn given_up_is_gone(&self) {
         for (id, time) in std::mem::take(&mut *self.applier.emptied.lock()) {
             let mut partition = self.keyspace.lock(id);
-            // Given up again meanwhile: what the ingestion has brought in is for the next one to take.
+            // If it was released again meanwhile, the next ingestion must delete what this one wrote.
             partition.given_up = partition.given_up.filter(|last| *last != time);
         }
     }

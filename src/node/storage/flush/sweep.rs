@@ -1,7 +1,7 @@
 //! Removes expired records and old tombstones from the LSM tree.
 //!
-//! The slow walk of the applier over the tree: cold records that are flushed, forgettable or expired
-//! are in nobody's index, so somebody has to come by.
+//! No in-memory index lists cold records that have expired, can be garbage-collected or were deleted by FLUSHDB. The
+//! flusher finds them with a slow scan of the tree, the *sweep*.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -21,29 +21,29 @@ use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::{Database, PartitionId, WallMs};
 use crate::version::Floor;
 
-/// Records that the sweep of the tree looks at in one step, ten steps a second.
+/// The most records in one step. There are ten steps a second.
 const STEP_RECORDS: usize = 2_000;
 
-/// And so many bytes: it goes by long values as well.
+/// The most bytes in one step, which matters for large values.
 const STEP_BYTES: usize = 4 << 20;
 
-/// Between two walks it rests so many times as long as one took, within these bounds.
+/// The pause between two scans is this multiple of a scan's duration, within the bounds below.
 const REST_FACTOR: u32 = 9;
 const LEAST_REST: Duration = Duration::from_secs(1);
 const MOST_REST: Duration = Duration::from_mins(1);
 
-/// A walk over all of the tree, in steps.
+/// The progress of one scan of the whole tree.
 #[derive(Default)]
 pub(in crate::node::storage) struct Walk {
     from: Vec<u8>,
     began: Option<Instant>,
-    /// The next one begins then.
+    /// When the next scan may begin.
     rests_until: Option<Instant>,
-    /// There is something that dies one day, or may be forgotten one day: somebody has to come again.
+    /// Some record will expire or become collectable later, so another scan is needed.
     again: bool,
     /// A part of the tree could not be read.
     has_gaps: bool,
-    /// Which it is: a flush begins another.
+    /// Identifies the scan, so that a running step notices a restart by FLUSHDB.
     number: u64,
 }
 
@@ -56,20 +56,20 @@ impl Walk {
         };
     }
 
-    /// Something has come into the tree that needs another walk.
+    /// Requests another scan after this one.
     pub(super) fn want_again(&mut self) {
         self.again = true;
     }
 }
 
-/// What one step has met.
+/// The findings of one step.
 #[derive(Default)]
 struct Met {
-    /// The floors that the tree itself has.
+    /// The floors stored in the tree's metadata.
     kept: Floors,
     records: usize,
     bytes: usize,
-    /// The last name.
+    /// The last tree key visited.
     last: Vec<u8>,
     again: bool,
     dead: Vec<Change>,
@@ -77,15 +77,14 @@ struct Met {
 }
 
 impl Met {
-    /// Is it enough for one step?
     fn is_full(&self) -> bool {
         self.records >= STEP_RECORDS || self.bytes >= STEP_BYTES
     }
 }
 
 impl Durable {
-    /// Looks at some records of the tree that the table may not have: flushed and forgettable ones
-    /// are deleted, expired ones brought into the table, where they are reaped.
+    /// Scans the next records of the tree. Deletes collectable tombstones and records that a FLUSHDB covers. Loads
+    /// expired records into the memtable, where they are reaped.
     pub(in crate::node::storage) fn sweep_step(&self) {
         let applier = &self.applier;
         if !applier.sweep.load(Ordering::Acquire) {
@@ -122,7 +121,7 @@ impl Durable {
         });
         let next = match &visited {
             Ok(()) => met.is_full().then(|| [&*met.last, &[0]].concat()),
-            // Its other records stay until another walk; those of other partitions need not.
+            // Leave the rest of the unreadable partition to the next scan, and continue with the others.
             Err(_) => self.next_partition(from.as_slice().max(&met.last)),
         };
         if !met.dead.is_empty()
@@ -159,23 +158,22 @@ impl Durable {
         walk.rests_until = Some(now + rest);
     }
 
-    /// Where the partition behind that of a name begins; `None`: there is none.
+    /// The first tree key of the partition after that of `name`, if there is one.
     fn next_partition(&self, name: &[u8]) -> Option<Vec<u8>> {
         let next = partition_of(name).0.saturating_add(1);
         let is_there = next < self.keyspace.partition_count();
         is_there.then(|| partition_range(PartitionId(next)).0)
     }
 
-    /// How far the tree itself says that this node knows its partitions: a start reads no segment that tells of anything
-    /// before that.
+    /// The floors stored in the tree's metadata. Recovery replays no write at or below them.
     pub(in crate::node::storage) fn kept_floors(&self) -> Floors {
         let kept = self.tree.get_meta(meta::FLOORS).ok().flatten();
         let floors = kept.and_then(|bytes| meta::decode_floors(&bytes));
         floors.map(|(_, floors)| floors).unwrap_or_default()
     }
 
-    /// What says that these are dead, a flush perhaps, is on the disk before they go: else a loss of power would take
-    /// it back, and not them.
+    /// Fsyncs the log, then deletes the entries. Otherwise a power loss could undo the cause, such as a FLUSHDB, but
+    /// not the deletes.
     fn delete(&self, dead: &[Change]) -> Result<(), String> {
         self.sync_all()?;
         let deleted = self.retry_while_full(|| self.tree.ingest(&mut dead.iter().cloned()));
@@ -205,8 +203,7 @@ impl Durable {
         }
     }
 
-    /// A record has left the tree, and nobody has brought it into the table before: other owners are not to
-    /// find it in the hashes.
+    /// Removes a collected tombstone from the Merkle tree, unless it was loaded into the memtable meanwhile.
     fn unhash(&self, name: &[u8], value: &[u8]) {
         let Some(place) = parse_record_key(name) else {
             return;
@@ -215,7 +212,7 @@ impl Durable {
             return;
         };
         let mut partition = self.keyspace.lock(place.partition);
-        // Whoever is reading the tree's older state must not take it for the present.
+        // Invalidates reads of the tree that began before the delete.
         partition.evictions += 1;
         let space = partition.space_mut(place.database);
         if !Head::is(bytes)
@@ -226,12 +223,12 @@ impl Durable {
         }
     }
 
-    /// A collection that a flush has killed goes, and its cells with the next step. One past its deadline
-    /// is reaped as any key is.
+    /// Decides on a collection header. One that a FLUSHDB covers is deleted, and its cells follow in a later step. An
+    /// expired one is reaped like any other key.
     fn judge_head(&self, place: &RecordKey<'_>, key: &[u8], bytes: &[u8], now: WallMs) -> Verdict {
         if unflushed(&self.keyspace, place.database, bytes).is_some() {
             let actors = || self.keyspace.actors.lock().clone();
-            // Brought in earlier, it would only leave again.
+            // If it were loaded before the grace period ends, it would only be evicted again.
             let late = |at: WallMs| WallMs(at.0.saturating_add(self.keyspace.grace_ms()));
             let due = Head::decode(bytes).ok().and_then(|head| {
                 let fields = head.field_deadlines.map(|fields| fields.first);
@@ -280,12 +277,12 @@ impl Durable {
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
-        // A group may come into the log late: what it tells of would live again.
+        // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
         let kept = kept.get(&place.partition).unwrap_or(Floor::NONE);
         let has_ended = !decoded.has_value() && floors.is_long_past(decoded.last_deadline());
         let dead = has_ended && goes(&partition.floor) && goes(kept);
         if flushed || dead {
-            // A table that has the key decides for itself: its version is newer, and gets here.
+            // A version in the memtable is newer, and will replace this one.
             let known = partition
                 .space(place.database)
                 .and_then(|s| s.table.get(place.token, key));
@@ -303,10 +300,10 @@ impl Durable {
     }
 }
 
-/// Which life of which key the cells that the sweep meets are of.
+/// Finds the current generation of the collection that a scanned cell belongs to.
 struct Heads<'t> {
     tree: &'t dyn Tree,
-    /// A key's name, and its generation, if it is a collection. The error: a later version knows.
+    /// The last key's name, and its generation if it is a collection. An error means a format of a later release.
     last: (Vec<u8>, Result<Option<u64>, TreeError>),
 }
 
@@ -325,7 +322,7 @@ impl<'t> Heads<'t> {
         self.last = (name.to_vec(), generation);
     }
 
-    /// Is this a cell of the present life of its key? One that cannot be told stays.
+    /// Whether the cell belongs to its key's current generation. True if that cannot be determined.
     fn has(&mut self, cell: &[u8]) -> bool {
         let Some(parsed) = parse_record_key(cell) else {
             return true;
@@ -348,13 +345,13 @@ impl<'t> Heads<'t> {
 }
 
 enum Verdict {
-    /// For ever, as far as can be told.
+    /// The record needs no further visit.
     Keep,
-    /// Until its time has come.
+    /// The record must be checked again in a later scan.
     Later,
-    /// Flushed: hash trees do not have it.
+    /// Deleted by FLUSHDB, and already absent from the Merkle tree.
     Delete,
-    /// Dead below the floor.
+    /// A tombstone below the floor.
     Forget,
     Reap(Database, Vec<u8>),
 }

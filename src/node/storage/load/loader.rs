@@ -1,14 +1,13 @@
-//! Loads keys from disk on background threads.
+//! Loads cold keys on background threads, with one read per key however many commands wait for it.
 //!
-//! Cold keys: read from the tree on threads of their own, one read per key however many wait.
+//! While a key is read, the memtable holds a pinned placeholder. Every command on the key waits for it, so the key
+//! cannot be written, flushed and evicted during the read (counterexample G6).
 //!
-//! A pinned placeholder in the table stands for the key while it is read. Every command on the key
-//! waits for it, so nobody can write, ingest and evict the key behind the reader's back
-//! (counterexample G6).
+//! After a read error, the key is marked unreadable for a short time. Commands on it fail, and the commands queued
+//! behind them proceed.
 //!
-//! A key that the tree cannot give has a record for a while that nobody can read: what concerns it is
-//! refused, and what stands behind that goes on. Large collections come in part (`more`): whoever needs more
-//! of one waits as for a key that is not here, and others go on with what is.
+//! Large collections are loaded in part (`partial_load`). A command that needs more elements waits as for a cold key,
+//! while other commands use the loaded ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -32,10 +31,10 @@ use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
 use crate::types::{Database, PartitionId};
 
-/// Threads that read. Two keep a disk with little queue busy; reads of hot blocks are short.
+/// Reader threads. Two saturate a disk with a shallow queue, and reads of cached blocks are short.
 const THREADS: usize = 2;
 
-/// Jobs that may wait; beyond, whoever asks waits to ask.
+/// The capacity of the job queue. When it is full, callers wait.
 const QUEUE: usize = 4_096;
 
 /// A batch is split into jobs of this many keys, which the threads share.
@@ -44,7 +43,7 @@ const JOB_KEYS: usize = 16;
 /// Once a batch has loaded this much, it skips the keys that no command waits for yet.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Seconds after which the tree is asked again for a key that it could not give.
+/// Seconds before an unreadable key may be read again.
 const UNREADABLE_S: u32 = 1;
 
 pub(in crate::node::storage) type Job = Box<dyn FnOnce() + Send>;
@@ -52,7 +51,7 @@ pub(in crate::node::storage) type Job = Box<dyn FnOnce() + Send>;
 /// A key that is being read.
 #[derive(Default)]
 pub(in crate::node::storage) struct Waiting {
-    /// The number of the reading that counts. An earlier one has lost its placeholder, and what it brings may be old.
+    /// The number of the current read. An earlier read has lost its placeholder, so its result may be stale.
     pub(super) reading: u64,
     pub(in crate::node::storage) waiters: Vec<oneshot::Sender<()>>,
 }
@@ -60,16 +59,16 @@ pub(in crate::node::storage) struct Waiting {
 /// A key that could not be read, and the second at which it was tried.
 type Unreadable = (u32, Place, Database, Vec<u8>);
 
-/// Between two tries to read more of a collection whose cells cannot be read, until it has left the table.
+/// The pause between retries on a collection with unreadable cells, until it is evicted.
 pub(super) const FLAWED_PAUSE: Duration = Duration::from_millis(10);
 
-/// What loads have in common.
+/// The state that all loads share.
 #[derive(Default)]
 pub(in crate::node::storage) struct Loads {
-    /// Who waits for which key. Locked behind its partition.
+    /// The waiters for each key. This lock is taken after the partition's.
     pub(in crate::node::storage) waiting: Mutex<BTreeMap<(Database, Vec<u8>), Waiting>>,
     pub(in crate::node::storage) unreadable: Mutex<VecDeque<Unreadable>>,
-    /// Collections that are here in part, and whose other cells could not be read.
+    /// Partly loaded collections whose remaining cells are unreadable.
     pub(super) flawed: Mutex<Vec<Flawed>>,
     /// Partitions whose filter of cold keys is due to be built.
     pub(super) scans: Mutex<VecDeque<PartitionId>>,
@@ -78,21 +77,22 @@ pub(in crate::node::storage) struct Loads {
     pub(in crate::node::storage) is_simulated: std::sync::atomic::AtomicBool,
 }
 
-/// A key that is in the table and should not be.
+/// A partly loaded collection that must be evicted because of a read error.
 pub(in crate::node::storage) type Flawed = (Place, Database, Vec<u8>);
 
-/// What is to be read of a key.
+/// How much of a key to read.
 pub(in crate::node::storage) enum Extent {
     /// All of it.
     Whole,
-    /// Of a large collection no more than these cells, and the number under which it comes.
+    /// Only these cells, if it is a large collection, and the serial number of this load.
     Cells(Cells, u64),
-    /// More of one that came in part: which, and what.
+    /// More cells of a partly loaded collection.
     More(Coming, Lack),
 }
 
 impl Extent {
-    /// What the last command has lacked of a key, and what a batch adds to that. `None`: nothing, or it is being read.
+    /// Combines what the last command needed of a key with what the batch needs. Returns `None` if nothing is needed or
+    /// the key is already being read.
     fn take(
         partition: &mut Partition,
         (place, database, key): Named<'_>,
@@ -108,7 +108,7 @@ impl Extent {
             (Known::Partly(part), wanted) => Self::More(Coming::of(part), wanted?),
             (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
             (Known::Cold, None | Some(Lack::All)) => Self::Whole,
-            // It has left the table since: stretches are asked for once the head is here.
+            // It was evicted meanwhile. The command requests its range again once the header is loaded.
             (Known::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
             (Known::Here(_) | Known::Absent | Known::Loading, _) => return None,
         })
@@ -118,13 +118,13 @@ impl Extent {
 /// A key, and where it lives.
 pub(in crate::node::storage) type Named<'k> = (Place, Database, &'k [u8]);
 
-/// The readers, and who waits for which key.
+/// The pool of reader threads.
 pub(in crate::node::storage) struct Loader {
     jobs: mpsc::SyncSender<Job>,
     pub(in crate::node::storage) loads: Arc<Loads>,
     tree: Arc<dyn Tree>,
     name_key: [u8; 16],
-    /// How many have begun.
+    /// The number of reads started.
     readings: AtomicU64,
 }
 
@@ -236,12 +236,13 @@ impl Loader {
         key: &[u8],
     ) {
         if let Some((_, Some(job))) = self.join_or_begin(keyspace, database, key) {
-            // One for which there is no room lets go of whoever waits for it.
+            // If the queue is full, dropping the job wakes its waiters.
             let _ = self.try_submit(job);
         }
     }
 
-    /// The same of a key that is not here at all, for the sweep. Of a large collection it reads only the header.
+    /// Like [`Self::begin`], but only for a cold key, and reads only the header of a large collection. The sweep uses
+    /// it.
     pub(in crate::node::storage) fn load_detached(
         &self,
         keyspace: &Arc<Keyspace>,
@@ -263,11 +264,11 @@ impl Loader {
         );
         drop(waiting);
         drop(partition);
-        // A job for which there is no room takes its placeholder along.
+        // If the queue is full, dropping the job removes its placeholder.
         let _ = self.try_submit(self.job(vec![reading], Arc::default()));
     }
 
-    /// Reads what is wanted of a key here and now, under the lock of its partition. Blocks.
+    /// Loads a key on the calling thread, under its partition's lock. Blocks.
     pub(in crate::node::storage) fn read_in_place(
         &self,
         keyspace: &Keyspace,
@@ -275,7 +276,7 @@ impl Loader {
         of: Named<'_>,
     ) -> Result<(), CodecError> {
         let (place, database, key) = of;
-        // A reader that is at it waits for this lock, and will find that it is late.
+        // A background read of this key waits for our lock. Without its placeholder, it discards its result.
         if take_placeholder(partition.space_mut(database), place.token, key) {
             return Ok(());
         }
@@ -288,17 +289,16 @@ impl Loader {
         read.put(keyspace, partition.space_mut(database), of)
     }
 
-    /// Collections that are here in part, and whose other cells could not be read.
     pub(super) fn take_flawed(&self) -> Vec<Flawed> {
         std::mem::take(&mut self.loads.flawed.lock())
     }
 
-    /// They cannot leave the table yet.
+    /// Requeues collections that cannot be evicted yet.
     pub(super) fn keep_flawed(&self, mut flawed: Vec<Flawed>) {
         self.loads.flawed.lock().append(&mut flawed);
     }
 
-    /// A key that is not in the table is refused for a while.
+    /// Marks a key as unreadable for a short time. The key must not be in the memtable.
     pub(super) fn refuse(&self, keyspace: &Keyspace, space: &mut Space, (at, of, key): Flawed) {
         let entry = unreadable(&key);
         keyspace.add_sums(entry.bytes() as isize, 0);
@@ -307,7 +307,7 @@ impl Loader {
         self.loads.unreadable.lock().push_back((now, at, of, key));
     }
 
-    /// Forgets which keys could not be read a while ago: whoever wants one has the tree asked again.
+    /// Removes old "unreadable" markers, so that the next command on such a key reads the tree again.
     pub(in crate::node::storage) fn ask_again(&self, keyspace: &Keyspace) {
         let now = keyspace.use_clock.load(Relaxed);
         loop {
@@ -339,7 +339,7 @@ impl Loader {
     ) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         self.submit(Box::new(move || {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = sender.send(job());
         }))
         .await;
@@ -359,7 +359,7 @@ impl Loader {
         loop {
             match self.try_submit(job) {
                 Ok(()) => return,
-                // A node without threads: whoever drives it reads.
+                // Without reader threads, the caller runs the job.
                 Err(mpsc::TrySendError::Disconnected(back)) => return back(),
                 Err(mpsc::TrySendError::Full(back)) => {
                     job = back;
@@ -369,7 +369,7 @@ impl Loader {
         }
     }
 
-    /// A reading that counts from now on, with its placeholder if the key is not here at all.
+    /// Registers a new current read of a key, and inserts a placeholder if the key is cold.
     fn reading(
         &self,
         keyspace: &Arc<Keyspace>,

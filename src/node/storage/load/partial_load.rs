@@ -1,7 +1,7 @@
 //! Loads more elements of a partly loaded collection.
 //!
-//! More of a collection that came into the table in part: some cells, or all that are left. Commands on what
-//! is here go on meanwhile; what they change is later than what is read, and stays.
+//! Commands on the loaded elements continue during the read. Their changes are newer than the tree's data, and take
+//! precedence.
 
 use std::sync::atomic::Ordering;
 
@@ -20,10 +20,10 @@ use crate::store::tree::{Tree, TreeError};
 use crate::types::{Database, Token};
 use crate::version::History;
 
-/// Which collection wants more.
+/// Identifies the partly loaded collection that a read is for.
 #[derive(Clone, Copy)]
 pub(in crate::node::storage) struct Coming {
-    /// Which coming into the table it is.
+    /// Distinguishes separate loads of the same key.
     serial: Option<u64>,
     generation: u64,
 }
@@ -37,7 +37,7 @@ impl Coming {
     }
 }
 
-/// What was read of it.
+/// The result of reading more of a collection.
 pub(in crate::node::storage) enum More {
     Part(Part),
     Whole(Box<Collection>),
@@ -46,7 +46,7 @@ pub(in crate::node::storage) enum More {
 }
 
 impl More {
-    /// Reads what is lacking of the collection of this name and key. Blocks.
+    /// Reads the cells that `lack` describes. Blocks.
     pub(in crate::node::storage) fn read(
         (tree, name_key): (&dyn Tree, &[u8; 16]),
         (name, key): (&[u8], &[u8]),
@@ -64,7 +64,7 @@ impl More {
         })
     }
 
-    /// Puts it into its collection, if that is still there. The error: it is nothing.
+    /// Adds the cells to their collection, if it is still in memory. Fails if the tree no longer has the collection.
     pub(in crate::node::storage) fn put(
         self,
         keyspace: &Keyspace,
@@ -94,9 +94,8 @@ impl More {
     }
 }
 
-/// Which collection of its space wanted more, if it is still the one that came then: another may have come
-/// after it was written and evicted, and what was read is older than that. Without a number: whichever is
-/// there.
+/// The slab index of the partly loaded collection, if it still has this serial number. If it was written, evicted and
+/// loaded again meanwhile, the read is stale. A `serial` of `None` matches any.
 fn same(space: &Space, (token, key): (Token, &[u8]), serial: Option<u64>) -> Option<u32> {
     let number = space.number_of(token, key)?;
     let collection = space.collections.get(number)?;
@@ -104,7 +103,7 @@ fn same(space: &Space, (token, key): (Token, &[u8]), serial: Option<u64>) -> Opt
     (collection.is_partial() && is_it).then_some(number)
 }
 
-/// Adds all that is left of a collection, but for what a flush has killed.
+/// Adds all remaining cells to a partly loaded collection, except those that a FLUSHDB has deleted.
 pub(in crate::node::storage) fn complete(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -138,7 +137,8 @@ pub(in crate::node::storage) fn complete(
     keyspace.add_sums(collection.settle_bytes() as isize - before, 0);
 }
 
-/// A flush has left no element of a collection, which is out of the hash tree: a plain record takes its place.
+/// Replaces a collection that a FLUSHDB has emptied with a plain record. The caller has removed it from the Merkle
+/// tree.
 fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), number: Option<u32>) {
     let collection = number.and_then(|number| space.collections.remove(number));
     let Some((collection, mark)) = collection.zip(space.table.remove(token, key)) else {
@@ -165,7 +165,7 @@ fn end(keyspace: &Keyspace, space: &mut Space, (token, key): (Token, &[u8]), num
 }
 
 impl Durable {
-    /// Reads what is wanted of a key for somebody who holds its partition and cannot let go of it. Blocks.
+    /// Loads a key for a caller that cannot release the partition's lock. Blocks.
     pub(in crate::node) fn read_in_place(
         &self,
         partition: &mut Partition,
@@ -174,8 +174,8 @@ impl Durable {
         self.loader.read_in_place(&self.keyspace, partition, of)
     }
 
-    /// Collections of which the tree does not give the rest leave the table, as soon as it has what has
-    /// changed of them: then whoever wants them is refused, and waits no longer.
+    /// Replaces collections that have unreadable cells with an "unreadable" marker, once their changes are flushed.
+    /// Commands on them then fail instead of waiting.
     pub(in crate::node::storage) fn refuse_flawed(&self) {
         let mut dirty = Vec::new();
         for flawed in self.loader.take_flawed() {

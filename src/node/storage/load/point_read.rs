@@ -18,8 +18,8 @@ use crate::store::tree::Tree;
 use crate::types::{Database, Token};
 use crate::version::Floor;
 
-/// A key that is to be read. Whoever asked may go before a reader has taken the job: then the placeholder
-/// goes with it, and others who wait look for themselves.
+/// A pending read of one key. If it is dropped before it runs, it removes its placeholder and wakes the other waiters,
+/// which retry.
 pub(in crate::node::storage) struct Reading {
     pub(in crate::node::storage) keyspace: Weak<Keyspace>,
     pub(in crate::node::storage) loads: Arc<Loads>,
@@ -28,7 +28,7 @@ pub(in crate::node::storage) struct Reading {
     pub(in crate::node::storage) database: Database,
     pub(in crate::node::storage) key: Vec<u8>,
     pub(in crate::node::storage) extent: Extent,
-    /// There is no placeholder, or none any more: one that stands there by now is another's.
+    /// This read owns no placeholder. Any placeholder for the key belongs to another read.
     pub(in crate::node::storage) ended: bool,
     /// False: it is read ahead of its command, and may be skipped.
     pub(super) is_required: bool,
@@ -81,7 +81,7 @@ impl Reading {
         }
     }
 
-    /// False: the one that stood for it is gone.
+    /// Removes this read's placeholder. Returns false if it is already gone.
     fn take_placeholder(&self, space: &mut Space) -> bool {
         let waiting = self.loads.waiting.lock();
         let latest = waiting.get(&(self.database, self.key.clone()));
@@ -90,20 +90,20 @@ impl Reading {
     }
 }
 
-/// What the tree has given.
+/// The result of a read from the tree.
 pub(in crate::node::storage) enum Read {
-    /// What it has of a key that is not in the table.
+    /// The value of a cold key, if the tree has one.
     Key(Option<Found>),
-    /// Nothing of such a key.
+    /// Reading a cold key failed.
     Unreadable,
-    /// More of a collection that is.
+    /// More cells of a partly loaded collection.
     More(Coming, More),
-    /// Nothing more of one.
+    /// Reading more cells failed.
     Flawed,
 }
 
 impl Loads {
-    /// Asks the tree, and notes what it does not give. Blocks.
+    /// Reads from the tree, and records any read error. Blocks.
     pub(in crate::node::storage) fn read(
         &self,
         keyspace: &Keyspace,
@@ -154,7 +154,7 @@ impl Loads {
 }
 
 impl Read {
-    /// Puts it into the table. The error: that is none the wiser for it.
+    /// Installs the result in the memtable. Fails if a partly loaded collection gained nothing from the read.
     pub(in crate::node::storage) fn put(
         self,
         keyspace: &Keyspace,
@@ -195,26 +195,26 @@ impl Drop for Reading {
             _ => return,
         };
         for waiter in waiting.waiters {
-            // Whoever waited may have gone.
+            // The waiter may be gone.
             let _ = waiter.send(());
         }
     }
 }
 
-/// False: FLUSHALL took it away, or somebody who could not wait.
+/// Removes a key's placeholder. Returns false if FLUSHALL or a synchronous load has already removed it.
 pub(super) fn take_placeholder(space: &mut Space, token: Token, key: &[u8]) -> bool {
     let found = space.table.get(token, key);
     let pinned = found.is_some_and(|found| found.is(entry::LOADING));
     pinned && space.table.remove(token, key).is_some()
 }
 
-/// Stands for a key that the disk does not give.
+/// The marker entry for a key whose read failed.
 pub(in crate::node::storage) fn unreadable(key: &[u8]) -> Entry {
     let record = record::UNREADABLE;
     Entry::new(key, 0, record.len(), |to| to.copy_from_slice(record))
 }
 
-/// Puts into the table what the tree had for a key that is not in it. False: nothing that lives.
+/// Installs the value read for a cold key. Returns false if there is none, or a FLUSHDB has deleted it.
 pub(super) fn install_found(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -248,7 +248,7 @@ pub(super) fn install_found(
     true
 }
 
-/// Puts an entry into a table that has none of its key.
+/// Inserts an entry whose key is not in the memtable.
 pub(in crate::node::storage) fn enter(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -260,8 +260,8 @@ pub(in crate::node::storage) fn enter(
     space.table.insert(token, entry);
 }
 
-/// An entry over what a flush has left of a collection that has no element any more. It is dirty: the tree is to
-/// have it instead of the head.
+/// The entry for the record that remains after a FLUSHDB has emptied a collection. It is dirty, so that it replaces the
+/// header in the tree.
 pub(super) fn in_place_of_collection(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -293,7 +293,7 @@ fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entr
     entry
 }
 
-/// A clean entry that stands for a collection of the tree.
+/// Stores a loaded collection, and returns a clean entry that refers to it.
 fn cold_collection(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -315,7 +315,7 @@ fn cold_collection(
     entry
 }
 
-/// A clean entry over a record of the tree.
+/// A clean entry for a loaded record.
 pub(super) fn cold_entry(keyspace: &Keyspace, key: &[u8], bytes: &[u8]) -> Entry {
     let counted = match record::peek(bytes) {
         Ok(record::Peek::Simple(simple)) => simple.value.is_some(),

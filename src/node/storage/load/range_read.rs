@@ -1,6 +1,4 @@
-//! Reads ranges of a collection's elements from disk.
-//!
-//! Some cells of a collection, read from the tree: by their names, side by side, or by the index of their scores.
+//! Reads some elements of a collection from the LSM tree: by name, by range of places, or through the score index.
 
 use std::ops::ControlFlow;
 
@@ -13,19 +11,19 @@ use crate::store::key::{parse_cell_name, parse_score_entry, places_range, score_
 use crate::store::tree::{Tree, TreeError};
 use crate::version::ActorTable;
 
-/// A collection in the tree: its name, and itself without cells.
+/// A collection's name in the tree, and a collection with its generation and element key.
 type Named<'n> = (&'n [u8], &'n Collection);
 
-/// What was read.
+/// The cells that were read.
 pub(in crate::node::storage) enum Part {
-    /// Cells by their names; with marks, all members between these.
+    /// Cells read by name. If there are marks, the cells include every member between them.
     Cells(Vec<Read>, Option<(Mark, Mark)>),
-    /// All cells of a kind between two places: their names, and what the tree has of them.
+    /// The names and encoded versions of all cells of one kind between two places.
     Stretch((Kind, Places), Vec<(Box<[u8]>, Vec<u8>)>),
 }
 
 impl Part {
-    /// Reads what is lacking; `None`: that is no part. Blocks.
+    /// Reads the cells that `lack` describes. Returns `None` if it asks for the whole collection. Blocks.
     pub(in crate::node::storage) fn read(
         tree: &dyn Tree,
         of: Named<'_>,
@@ -70,8 +68,8 @@ impl Part {
     }
 }
 
-/// Gives the members of a span to `take`, and beyond its end as many as make the read worth while. Between which marks
-/// these were all.
+/// Passes the members of `span` to `take`, and reads ahead past its end to amortize the read. Returns the marks between
+/// which every member was read.
 fn read_scores(
     tree: &dyn Tree,
     (name, collection): Named<'_>,
@@ -106,7 +104,7 @@ fn read_scores(
     }
 }
 
-/// Reads so many cells or a few more: those of one step are never apart. Blocks.
+/// Reads the requested number of cells, rounded up so that no scan step is split. Blocks.
 fn read_stretch(
     tree: &dyn Tree,
     (name, collection): Named<'_>,

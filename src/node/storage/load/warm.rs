@@ -1,7 +1,6 @@
 //! Fills the cache from disk after a start.
 //!
-//! Warming: after a start a table with room is filled from the tree, so that "not in the table" comes to mean "not at
-//! all" again.
+//! Once a partition is fully loaded, a key that is not in the memtable is known to be absent without a disk read.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -18,23 +17,23 @@ use crate::store::table::entry;
 use crate::store::tree::TreeError;
 use crate::types::{Database, PartitionId, Token};
 
-/// How often a partition is read anew when keys were forgotten meanwhile.
+/// Attempts per partition. An attempt fails if keys leave the memtable meanwhile.
 const WARM_TRIES: usize = 5;
 
-/// Milliseconds that the end of a partition's warming waits for loads under way.
+/// Milliseconds to wait for running loads before a partition is marked complete.
 const LOADS_WAITED: usize = 1_000;
 
 /// Records installed under one hold of a partition's lock while warming.
 const WARM_BATCH: usize = 512;
 
 impl Durable {
-    /// Has as much been read into the table as there is room for?
+    /// Whether warming has finished.
     pub fn is_warm(&self) -> bool {
         self.warmed.load(Ordering::Acquire) || !self.keyspace.may_be_cold.load(Ordering::Acquire)
     }
 
-    /// Reads partitions into the table while there is room. A partition that is read whole without
-    /// an eviction in between is complete: the tree need not be asked about it any more.
+    /// Loads partitions until the cache is full. A partition that is loaded without a concurrent eviction becomes
+    /// complete, and needs no more tree lookups.
     pub(in crate::node::storage) fn warm(&self) {
         // Whatever was read would be evicted at once.
         if self.limits.cache_bytes() == 0 {
@@ -43,7 +42,7 @@ impl Durable {
         let started = self.clock.now();
         let mut complete = 0;
         for id in self.keyspace.partition_ids() {
-            // Keys forgotten meanwhile void a pass; a table that is full ends the warming.
+            // Retry if keys were removed meanwhile. Stop if the cache is full.
             let warmed = (0..WARM_TRIES).any(|_| self.over_bound() || self.warm_one(id));
             if !warmed || self.over_bound() || self.stopping.load(Ordering::Acquire) {
                 return;
@@ -106,12 +105,12 @@ impl Durable {
         if !went_well || !self.install_warm(id, evictions, &mut batch) {
             return false;
         }
-        // What a placeholder stands for is not in the table yet; such reads are short.
+        // Wait for keys that are still being loaded. Such reads are short.
         for _ in 0..LOADS_WAITED {
             let mut partition = self.keyspace.lock(id);
             let whole = partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
             if !whole || !is_loading(&partition) {
-                // What was loaded meanwhile may have come in part.
+                // A concurrent load may have installed only part of a collection.
                 partition.complete = whole && !has_partial(&partition);
                 return partition.complete;
             }
@@ -121,8 +120,8 @@ impl Durable {
         false
     }
 
-    /// Installs what the table does not have. The tree was opened before: with no eviction since,
-    /// what the table lacks cannot have been written meanwhile.
+    /// Installs the keys that the memtable lacks. If nothing was evicted since the scan began, such keys cannot have
+    /// been written meanwhile.
     fn install_warm(&self, id: PartitionId, evictions: u64, batch: &mut Batch) -> bool {
         let mut partition = self.keyspace.lock(id);
         if self.over_bound() || partition.evictions != evictions {
@@ -145,7 +144,7 @@ impl Durable {
 #[derive(Default)]
 struct Batch {
     keys: Vec<(Database, Token, Vec<u8>, Found)>,
-    /// A collection of which cells may still come.
+    /// The collection whose cells are being read.
     open: Option<Open>,
 }
 
@@ -164,7 +163,7 @@ impl Batch {
         }
         self.end();
         let Some(parsed) = parse_record_key(name).filter(|parsed| parsed.rest.is_empty()) else {
-            return Ok(()); // A cell of a former life.
+            return Ok(()); // A cell of an earlier generation.
         };
         let Some((key, bytes)) = parse_record_value(parsed.name, value) else {
             return Ok(());

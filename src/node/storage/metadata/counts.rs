@@ -1,20 +1,18 @@
-//! Persisted key counts.
-//!
-//! How many keys there are, per partition and database, as far as the log knows: what an ingestion
-//! stores with itself, so that DBSIZE is right at once after a restart.
+//! The number of keys per partition and database, according to the commit log. Each flush stores the counts, so DBSIZE
+//! is correct immediately after a restart.
 
 use crate::node::storage::is_void;
 use crate::node::storage::wal::batch::Change;
 use crate::types::{ActorIndex, Database, PartitionId};
 use crate::version::Floor;
 
-/// Databases that a count can be kept for: SELECT's 0 to 255.
+/// SELECT accepts 0 to 255.
 const DATABASES: usize = 256;
 
 /// Keys by partition and database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::node::storage) struct Counts {
-    /// By partition, then by database; as long as the greatest database used.
+    /// Indexed by partition, then by database up to the highest one used.
     partitions: Vec<Vec<i64>>,
 }
 
@@ -25,7 +23,7 @@ impl Counts {
         }
     }
 
-    /// Adds a worker's changes, but for those that a flush has made void meanwhile.
+    /// Adds a worker's changes, except those that a FLUSHDB has voided meanwhile.
     pub(in crate::node::storage) fn add(
         &mut self,
         changes: &[Change],
@@ -57,7 +55,7 @@ impl Counts {
         }
     }
 
-    /// The databases are empty.
+    /// Resets the counts of these databases.
     pub(in crate::node::storage) fn clear(&mut self, databases: &[Database]) {
         for of in &mut self.partitions {
             for database in databases {
@@ -68,14 +66,14 @@ impl Counts {
         }
     }
 
-    /// The partition is empty.
+    /// Resets the counts of a partition.
     pub(in crate::node::storage) fn clear_partition(&mut self, partition: PartitionId) {
         if let Some(of) = self.partitions.get_mut(usize::from(partition.0)) {
             of.clear();
         }
     }
 
-    /// How many keys there are where there are some.
+    /// The positive counts.
     pub(in crate::node::storage) fn iter(
         &self,
     ) -> impl Iterator<Item = (PartitionId, Database, u64)> {
@@ -84,8 +82,8 @@ impl Counts {
         self.all().filter_map(some)
     }
 
-    /// All counts that are not zero. One may be below it for a moment: that a key vanished came into the log
-    /// before the group of another worker which says that it appeared.
+    /// The non-zero counts. One may briefly be negative, if a key's deletion is logged before another worker logs its
+    /// creation.
     fn all(&self) -> impl Iterator<Item = (PartitionId, Database, i64)> {
         let partitions = (0..).map(PartitionId).zip(&self.partitions);
         partitions.flat_map(|(partition, of)| {

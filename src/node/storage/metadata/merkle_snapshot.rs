@@ -1,16 +1,14 @@
 //! Saves the Merkle trees at a clean shutdown.
 //!
-//! Hash trees outlive a stop that ends well: the last thing that a life writes into its log, and worth nothing once
-//! anything else stands behind it. So no start has to prove that a tree is that of its data: it reads one, or
-//! builds it anew.
+//! They are the last entries in the commit log, and any later entry invalidates them. So recovery never has to verify a
+//! tree against the data: it either loads the tree or rebuilds it.
 //!
 //! ```text
 //!   version 1 | partition 2 | for each database that has keys: database 1, leaves (varint), (number 2, hash 8) ...
 //! ```
 //!
-//! What is always true: the trees of a partition are written under its lock, when all that it holds is in the log or in
-//! the ordered tree. A change that comes later stands behind them, or they are taken back: by an entry without a
-//! partition.
+//! Invariant: a partition's trees are written under its lock, when all its data is in the log or the LSM tree. A later
+//! change either follows them in the log, or they are revoked by an entry without a partition.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -27,12 +25,12 @@ const VERSION: u8 = 1;
 /// The trees of a partition, by database.
 pub(in crate::node::storage) type Trees = Vec<(Database, HashTree)>;
 
-/// What a replay has found of them: nothing, unless the log ends with them.
+/// The Merkle trees found during replay. Empty unless the log ends with them.
 #[derive(Debug, Default)]
 pub(in crate::node::storage) struct Hashed(BTreeMap<PartitionId, Trees>);
 
 impl Hashed {
-    /// An entry with the trees of a partition.
+    /// Replays a `HASHES` entry.
     pub(in crate::node::storage) fn entry(&mut self, bytes: &[u8]) {
         match decode(bytes) {
             Some((partition, trees)) => {
@@ -42,7 +40,7 @@ impl Hashed {
         }
     }
 
-    /// Another entry stands behind them.
+    /// Discards the trees, because another entry follows them.
     #[inline]
     pub(in crate::node::storage) fn outdated(&mut self) {
         if !self.0.is_empty() {
@@ -50,7 +48,7 @@ impl Hashed {
         }
     }
 
-    /// The node begins with these.
+    /// Installs the trees in the keyspace.
     pub(in crate::node::storage) fn restore(self, keyspace: &Keyspace) {
         for (id, trees) in self.0 {
             if id.0 < keyspace.partition_count() {
@@ -61,10 +59,11 @@ impl Hashed {
 }
 
 impl Durable {
-    /// Writes the hash trees of all partitions that have them whole; of how many. Called when nothing is written any
-    /// more, and the engine was told to stop: what is written all the same makes the next start build its trees.
+    /// Logs the Merkle trees of each partition that has complete ones, and returns the number of such partitions. Call
+    /// it after writes have ended and the engine was told to stop. Any further write makes the next start rebuild the
+    /// trees.
     pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
-        // What a sweep forgets leaves the ordered tree first.
+        // The sweep updates the LSM tree before the Merkle tree, so wait for its step to end.
         let _nothing_is_swept = self.applier.sweeping.lock();
         let before = self.keyspace.moment();
         if !before.is_logged() {
@@ -73,7 +72,7 @@ impl Durable {
         let mut kept = 0;
         for id in self.keyspace.partition_ids() {
             let partition = self.keyspace.lock(id);
-            // Under the lock: an ingestion that has taken something of it has begun, and is not over.
+            // Checked under the lock, so that an ingestion that holds records of this partition is seen as running.
             let rests =
                 self.applier.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
             let Some(trees) = partition.whole_hashes(databases).filter(|_| rests) else {
@@ -139,7 +138,7 @@ mod tests {
         tree.toggle(Token(7), 0x0102_0304_0506_0708);
         tree.toggle(Token(u64::MAX), 9);
         let bytes = encode(PartitionId(258), &[(Database(3), &tree)]);
-        // Frozen: logs that were written so are read for ever.
+        // The format is frozen: existing logs must stay readable.
         assert_eq!(
             hex(&bytes),
             "010201030200000807060504030201ff030900000000000000"

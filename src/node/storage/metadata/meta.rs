@@ -1,8 +1,7 @@
-//! Persisted metadata.
+//! The encodings of persisted metadata: actors, clock leases, floors, FLUSHDB markers and policies.
 //!
-//! What the node keeps beside records: actors, leases, floors, flush markers, policies. Entries of
-//! the log first, entries of the tree's metadata once it is applied; each value begins with its
-//! format version.
+//! Each value goes to the commit log first, and to the LSM tree's metadata at the next flush. It begins with its format
+//! version.
 
 use crate::node::keyspace::policy::{Conflict, Policies, Policy};
 use crate::protocol::gc::Floors;
@@ -11,9 +10,9 @@ use crate::store::log::{Body, Entries, EntryKind, append_opaque};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId};
 use crate::version::{ActorTable, Floor};
 
-/// Names in the tree's metadata.
+/// The last log segment that was flushed. This and the following constants are keys of the tree's metadata.
 pub(in crate::node::storage) const APPLIED: &[u8] = b"applied";
-/// No write in the segments that are applied has a later name.
+/// An upper bound on the timestamps of writes in flushed segments.
 pub(in crate::node::storage) const LAST: &[u8] = b"last";
 pub(in crate::node::storage) const ACTORS: &[u8] = b"actors";
 pub(in crate::node::storage) const CEILING: &[u8] = b"ceiling";
@@ -24,12 +23,12 @@ pub(in crate::node::storage) const POLICIES: &[u8] = b"policies";
 pub(in crate::node::storage) const SWEEP: &[u8] = b"sweep";
 /// Whether the tree has had cells of collections.
 pub(in crate::node::storage) const CELLS: &[u8] = b"cells";
-/// Missed lists; of former versions, hints as well.
+/// Missed lists. Earlier releases also stored hints here.
 pub(in crate::node::storage) const HANDOFF: &[u8] = b"handoff";
-/// What names of hints begin with.
+/// The key prefix of hints.
 pub(in crate::node::storage) const HINTS: &[u8] = b"hint/";
 
-/// The last sequence of the log when a part of it or of the tree was given up as lost (`mend.rs`).
+/// The log's last sequence number at the time when part of the log or tree was accepted as lost (`recovery::salvage`).
 pub(in crate::node::storage) const GAPS: &[u8] = b"gaps";
 
 const VERSION: u8 = 1;
@@ -47,7 +46,7 @@ pub(in crate::node::storage) fn decode_u64(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(rest.try_into().ok()?))
 }
 
-/// The name of the hints of one place.
+/// The metadata key for the hints of one owner and token.
 pub(in crate::node::storage) fn hint_name(
     (owner, partition, database, token): HintPlace,
 ) -> Vec<u8> {
@@ -59,7 +58,7 @@ pub(in crate::node::storage) fn hint_name(
     name
 }
 
-/// Hints or missed lists, as the log has their entries.
+/// Encodes hints or missed lists as a sequence of log entries.
 pub(in crate::node::storage) fn encode_handoff(entries: &[(EntryKind, Vec<u8>)]) -> Vec<u8> {
     let mut out = vec![VERSION];
     for (kind, bytes) in entries {
@@ -83,7 +82,7 @@ pub(in crate::node::storage) fn decode_handoff(bytes: &[u8]) -> Option<Vec<(Entr
     Some(all)
 }
 
-/// One line of the table of actors.
+/// Encodes one row of the actor table.
 pub(in crate::node::storage) fn encode_actor(index: ActorIndex, actor: Actor) -> Vec<u8> {
     let mut out = vec![VERSION];
     out.extend_from_slice(&index.0.to_le_bytes());
@@ -142,7 +141,7 @@ fn take_floor(bytes: &mut &[u8]) -> Option<Floor> {
     Some(floor)
 }
 
-/// Floors of partitions, and whose life it is. Partitions that are known alike stand together.
+/// Encodes the floors and the actor that logs them. Partitions with equal floors are grouped.
 pub(in crate::node::storage) fn encode_floors(by: ActorIndex, floors: &Floors) -> Vec<u8> {
     let mut groups: Vec<(&Floor, Vec<PartitionId>)> = Vec::new();
     for (id, floor) in floors {
@@ -219,10 +218,10 @@ pub(in crate::node::storage) fn decode_flushed(bytes: &[u8]) -> Option<Vec<Floor
     Some(flushed)
 }
 
-/// Policies some of which have a DW: one byte more for each.
+/// The format version used if any policy sets DW. It adds one byte per policy.
 const WITH_DW: u8 = 2;
 
-/// All policies: few, so they travel together.
+/// Encodes all policies in one value, since there are few.
 pub(in crate::node::storage) fn encode_policies(policies: &Policies) -> Vec<u8> {
     let with_dw = policies.iter().any(|(_, policy)| policy.dw.is_some());
     let mut out = vec![if with_dw { WITH_DW } else { VERSION }];

@@ -1,10 +1,10 @@
 //! Persisted watermarks of tombstone garbage collection (GC).
 //!
-//! How far this node knows its partitions (`protocol::gc`), as the log says it: the sum of its entries. The
-//! tree has it as it was at the end of the last segment that is in the tree.
+//! A partition's persisted floor (`protocol::gc`) is the join of its `FLOORS` entries in the commit log. The LSM tree
+//! stores the floors as of the last flushed segment.
 //!
-//! What is always true: all that an entry rests on stands before it in the log, or is in the tree. So whatever a crash
-//! leaves of the log, what a start reads of floors is right for what it reads of keys; no clock has a part in it.
+//! Invariant: every write that a floor covers precedes it in the log, or is in the tree. So whichever prefix of the log
+//! survives a crash, the recovered floors are valid for the recovered keys. This does not depend on any clock.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,16 +18,16 @@ use crate::store::log::{EntryKind, LogError};
 use crate::types::{ActorIndex, PartitionId};
 use crate::version::Floor;
 
-/// See the module's head.
+/// The floors that have been logged.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node::storage) struct Known {
     floors: Floors,
-    /// Which life of this node has said so last.
+    /// The incarnation of this node that logged floors last.
     by: Option<ActorIndex>,
 }
 
 impl Known {
-    /// What the tree has of it, or an entry of the log.
+    /// Decodes the tree's metadata value, or a log entry.
     pub(in crate::node::storage) fn decode(bytes: &[u8]) -> Option<Self> {
         let (by, floors) = meta::decode_floors(bytes)?;
         Some(Self {
@@ -36,7 +36,7 @@ impl Known {
         })
     }
 
-    /// An entry of the log. One without floors tells of a loss: what stands before it rests on what is lost.
+    /// Replays a log entry. One without floors marks a data loss, which invalidates all earlier floors.
     pub(in crate::node::storage) fn entry(&mut self, bytes: &[u8]) -> Option<()> {
         let Self { floors, by } = Self::decode(bytes)?;
         if floors.is_empty() {
@@ -53,7 +53,7 @@ impl Known {
         }
     }
 
-    /// A partition was given up.
+    /// Drops the floor of a released partition.
     pub(in crate::node::storage) fn give_up(&mut self, partition: PartitionId) {
         self.floors.remove(&partition);
     }
@@ -62,12 +62,13 @@ impl Known {
         &self.floors
     }
 
-    /// The last life of this node; after a loss nobody's word counts.
+    /// The last incarnation that logged floors. `None` if start-up has discarded them after a loss.
     pub(in crate::node::storage) fn by(&self) -> Option<ActorIndex> {
         self.by
     }
 
-    /// What that life of a node on its own knew of those before it when it began: of all partitions the same.
+    /// The floor of the incarnations before the last one. Only for a single node, where it is the same in all
+    /// partitions.
     pub(in crate::node::storage) fn former(&self) -> Floor {
         let any = self.floors.values().next().into_iter();
         let known = any.flat_map(Floor::iter);
@@ -76,8 +77,8 @@ impl Known {
 }
 
 impl Durable {
-    /// Keeps how far this node knows its partitions. All that this rests on is in the log: see [`Moment`]. Gives the
-    /// group that says so; what others may take from it counts once that is [synced](Self::is_synced).
+    /// Logs floors. Every write that they cover must already be in the log: see [`Moment`]. Returns the group's
+    /// sequence number. The floors may be used once it is [synced](Self::is_synced).
     pub fn log_floors(&self, floors: &Floors) -> Result<u64, LogError> {
         // Floors are logged periodically, and would pile up in the backlog.
         if self.stall.holds_log() {
@@ -88,7 +89,7 @@ impl Durable {
         self.append_own(&[(EntryKind::FLOORS, bytes)], join)
     }
 
-    /// Data was lost: what the log says of this so far counts for no later life either.
+    /// Invalidates all logged floors after a data loss, for later incarnations too.
     pub fn drop_floors(&self) -> Result<u64, LogError> {
         let bytes = meta::encode_floors(self.keyspace.actor(), &Floors::new());
         let clear = |writer: &mut Writer| writer.known = Known::default();
@@ -96,7 +97,8 @@ impl Durable {
             .or_else(LogError::queued)
     }
 
-    /// Says how far this node's own writes are in the log, if they are by now: a later life knows them so far.
+    /// Logs a floor for this node's own writes up to `moment`, for later incarnations. Returns false if those writes
+    /// are not all in the log yet.
     pub fn log_own(&self, moment: &Moment) -> Result<bool, LogError> {
         if !moment.is_logged() {
             return Ok(false);
@@ -110,8 +112,8 @@ impl Durable {
         Ok(true)
     }
 
-    /// Keeps what this node has just learned of partitions, as soon as all that it rests on is in the log, and waits
-    /// for the disk. False: the log has failed, or floors were lost since there were `lost`.
+    /// Logs new floors once the writes that they cover are in the log, and waits for the fsync. Returns false if the
+    /// log has failed, or if the loss counter no longer equals `lost`.
     pub async fn keep_floors(&self, floors: &Floors, lost: u64) -> bool {
         const STEP: Duration = Duration::from_millis(1);
         let moment = self.keyspace.moment();
@@ -131,7 +133,7 @@ impl Durable {
         self.wait_synced(sequence).await
     }
 
-    /// Is a group of the log on the disk? If not, it soon will be.
+    /// Whether the group is fsynced. If not, requests an fsync.
     pub fn is_synced(&self, sequence: u64) -> bool {
         let synced = *self.synced.borrow();
         let is_synced = synced != FAILED && synced >= sequence;

@@ -3,13 +3,11 @@
 //! The node copies the readable records to a new tree, and sets the old tree aside. As after any loss, it then reports
 //! that it lacks data (`node::repair::rebuild`), until it has received that data from the other owners.
 //!
-//! Not while it serves: behind what cannot be read no walk over a partition goes on, so that it can be compared with
-//! nobody, and the next merge that meets it ends all writes. A life to which that happens leaves a note, as file
-//! systems do. If others have copies the next one reads all of the tree before it begins; else `dynamo check
-//! --accept-loss` does.
+//! A damaged tree cannot stay in use. A scan cannot pass the unreadable block, so anti-entropy fails, and the next
+//! compaction that reaches it stops all writes. A running node only leaves a marker file, as file systems do. If other
+//! nodes have copies, the next start verifies the whole tree. Otherwise `dynamo check --accept-loss` does.
 //!
-//! What is always true: the new tree is whole, and that data is lacking is on disk, before the old one leaves its
-//! place.
+//! Invariant: the new tree is complete, and the data loss is recorded on disk, before the old tree is moved.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -26,14 +24,14 @@ use crate::store::key::{append_record_value, parse_record_key, parse_record_valu
 use crate::store::log::name_aside;
 use crate::store::tree::{Readable, Tree, TreeError};
 
-/// The name of the note.
+/// The name of the marker file.
 const NOTE: &str = "unread";
 
 const TEXT: &str = "Part of this node's LSM tree was unreadable, or the tree has failed. If other nodes have \
     copies, the next start verifies the whole tree and removes this file. Otherwise see `dynamo check`.\n";
 
 impl Durable {
-    /// Leaves the note if there is reason to.
+    /// Writes the marker file after a read error or a failure of the tree.
     pub(in crate::node::storage) fn watch_tree(&self) {
         let unread = self.keyspace.sums.unreadable.load(Ordering::Relaxed) > 0;
         let is_due = unread || self.tree.failed().is_some();
@@ -46,8 +44,8 @@ impl Durable {
     }
 }
 
-/// Reads all of the tree if there is a note, and goes on with what the disk gives. Where no new tree can be made the
-/// old one stays.
+/// Verifies the tree if the marker file exists, and replaces a damaged tree with its readable part. Keeps the old tree
+/// if the copy fails.
 pub fn read_through(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
     let note = directory.join(NOTE);
     if !note.exists() {
@@ -67,8 +65,8 @@ pub fn read_through(directory: &Path, storage: Storage) -> Result<Storage, OpenE
     }
 }
 
-/// Reads all of the tree. If the disk does not give all of it, a new one is made beside it, for [`adopt`]; else there
-/// is nothing to be done. Takes its time, and as much room as the tree.
+/// Reads the whole tree. If part of it is unreadable, copies the rest to a new tree for [`adopt`] and returns true.
+/// This is slow, and needs as much free space as the tree takes.
 pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     let shown = directory.display().to_string();
     let failed = |error| OpenError::Tree(error, shown.clone());
@@ -82,14 +80,14 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     let copied = copied.and_then(|()| disown_indexes(&*made));
     drop(made);
     if copied.is_err() {
-        // It may have failed for want of the room that it takes.
+        // Free the space, in case a full disk caused the failure.
         std::fs::remove_dir_all(&place)?;
     }
     copied.map(|()| true).map_err(failed)
 }
 
-/// A gap may have taken entries of an index by score, whose members no range would show then. Sorted sets that have
-/// none are read whole, and get a new one.
+/// Marks all score indexes as missing. They may have lost entries, which would hide members from range queries. A
+/// sorted set without an index is loaded in full and gets a new one.
 pub(in crate::node::storage) fn disown_indexes(tree: &dyn Tree) -> Result<(), TreeError> {
     let mut heads = Vec::new();
     tree.visit(&[], None, &mut |name, value| {
@@ -108,7 +106,7 @@ pub(in crate::node::storage) fn disown_indexes(tree: &dyn Tree) -> Result<(), Tr
     tree.ingest(&mut heads.into_iter()).map(|_| ())
 }
 
-/// The new tree takes the place of the old one.
+/// Replaces the old tree with the one that [`salvage`] has built.
 pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
     Wholeness::mark(directory)?;
     let Storage {
@@ -118,7 +116,7 @@ pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
         tree,
         threads,
     } = storage;
-    // None of them moves while it is open.
+    // Close the tree before renaming its directory.
     drop(tree);
     let (place, new) = (directory.join(TREE), directory.join(NEW_TREE));
     let aside = name_aside(TREE, |name| directory.join(name).exists());
@@ -140,8 +138,8 @@ pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
     })
 }
 
-/// What a process has left that was killed meanwhile. Where the old tree has left its place the new one takes it;
-/// otherwise it may be half a tree, and is made again.
+/// Cleans up after an interrupted rebuild. If the old tree was already moved, the new one replaces it. Otherwise the
+/// new one may be incomplete, and is deleted.
 pub(in crate::node::storage) fn finish(directory: &Path) -> io::Result<()> {
     let (place, new) = (directory.join(TREE), directory.join(NEW_TREE));
     match (new.exists(), place.exists()) {

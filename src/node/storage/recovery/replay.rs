@@ -1,11 +1,9 @@
-//! Replays the commit log.
+//! Replays the unflushed part of the commit log into memtables.
 //!
-//! Replaying the log into tables: what the tree does not have yet. An entry is a resulting state, so
-//! replaying it twice changes nothing; two states of a key merge, as everywhere.
+//! An entry holds a resulting state, so replay is idempotent. Two states of a key are merged as usual.
 //!
-//! Workers append their groups in another order than that in which their writes changed the table. So an
-//! entry may be older than what an ingestion has brought into the tree from a segment before it: then it
-//! meets that first.
+//! Workers may append their groups in a different order than they changed the memtable. An entry can therefore be older
+//! than the record that an earlier flush wrote to the tree. Replay loads that record first and merges the two.
 
 mod install;
 mod load;
@@ -42,7 +40,7 @@ use crate::version::{ActorTable, Floor};
 /// Where a key lives.
 type Named = (PartitionId, Database, Token);
 
-/// What a replay gathers.
+/// The state that replay builds.
 pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) actors: ActorTable,
     nameless: Nameless,
@@ -50,34 +48,34 @@ pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
     pub(in crate::node::storage) ceiling: Hlc,
-    /// What former lives of a node on its own have written: the one at hand has it in its past, and does not
-    /// say so.
+    /// On a single node, the writes of earlier incarnations. The entries being replayed have them in their causal
+    /// history implicitly.
     settled: Floor,
     alone: bool,
     pub(in crate::node::storage) handoff: Restored,
-    /// How far the last life of this node knew its partitions.
+    /// The floors of the previous incarnation.
     pub(in crate::node::storage) known: Known,
-    /// Trees with which the log ends.
+    /// The Merkle trees at the end of the log.
     pub(super) hashed: Hashed,
     pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
-    /// Of these the tree has what is nobody's any more.
+    /// Released partitions, whose records in the tree are stale.
     pub(in crate::node::storage) given_up: BTreeSet<PartitionId>,
-    /// No write in the segments that are in the tree has a later name.
+    /// An upper bound on the timestamps of writes in flushed segments.
     pub(in crate::node::storage) last: Hlc,
-    /// What deltas and late entries are merged with.
+    /// Holds the records that deltas and late entries are merged with.
     tree: Arc<dyn Tree>,
-    /// Why it did not give something of that. Nothing that was replayed counts then: what is there would pass for missing.
+    /// The first read error. It invalidates the replay, because existing data would appear to be missing.
     unread: OnceCell<TreeError>,
-    /// Something was said that only a later version understands. It may be all that is left of what was acknowledged.
+    /// An entry has the format of a later release. It may be the only copy of an acknowledged write.
     pub(super) is_later: bool,
     name_key: [u8; 16],
     element_key: [u8; 16],
     sampler: Sampler,
     /// The tree has had cells of collections.
     pub(in crate::node::storage) cells: bool,
-    /// The entry at hand has a record as another node had it, and it met something here (`EntryKind::BESIDE`).
+    /// The current entry is a peer's record, logged as received, that was merged with local data (`EntryKind::BESIDE`).
     beside: bool,
-    /// Of a group that was written so.
+    /// Reassembles a large group that was written in pieces.
     pieces: Pieces,
     partitions: u16,
     scratch: Vec<u8>,
@@ -121,19 +119,19 @@ impl Replay {
         }
     }
 
-    /// What comes now was written by the life that has said last what it knows.
+    /// Updates `settled`. The following entries are from the incarnation that logged floors last.
     pub(in crate::node::storage) fn settle(&mut self) {
         if self.alone {
             self.settled = self.known.former();
         }
     }
 
-    /// A durable ceiling of an earlier life.
+    /// Raises the clock ceiling to that of an earlier incarnation.
     pub(in crate::node::storage) fn ceiling(&mut self, ceiling: Hlc) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
-    /// May a node begin with what was replayed?
+    /// Checks that the replay is complete enough for the node to start.
     pub(in crate::node::storage) fn check(&mut self, directory: &str) -> Result<(), OpenError> {
         match self.unread.take() {
             None if !self.is_later => Ok(()),
@@ -142,7 +140,7 @@ impl Replay {
         }
     }
 
-    /// Takes in one entry.
+    /// Replays one entry.
     pub(in crate::node::storage) fn entry(&mut self, entry: &EntryRef<'_>) {
         if self.unread.get().is_some() || self.is_later {
             return;
@@ -179,7 +177,7 @@ impl Replay {
         self.beside = entry.kind == EntryKind::BESIDE;
     }
 
-    /// Takes in what is no record. `None`: it is not understood, and may not be passed over.
+    /// Replays a metadata entry. Returns `None` if it is not understood and not optional.
     fn own(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
         match kind {
             EntryKind::HLC_LEASE => self.ceiling(Hlc(meta::decode_u64(bytes)?)),
@@ -245,7 +243,7 @@ impl Replay {
         if self.is_lost(bytes) {
             return;
         }
-        // It may have been staged before the flush, and logged after it.
+        // The write may have happened before a FLUSHDB, and been logged after it.
         let Some(left) = record::unflushed(bytes, self.marker(database)) else {
             return;
         };
@@ -310,24 +308,23 @@ impl Replay {
         self.arrive((partition, database, token), key, delta.into());
     }
 
-    /// Merges what concerns a collection with what is known of its key: by the log so far, else by the
-    /// tree.
+    /// Merges a collection's record or delta with the key's replayed state, or else with its state in the tree.
     fn arrive(&mut self, place: Named, key: &[u8], mut arrival: Arrival) {
-        // It was logged as it came.
+        // It was logged as received, without the FLUSHDB marker applied.
         arrival.strip(self.marker(place.1));
         self.recall(place, key, false);
         let (number, mut collection) = self.lend(place, key);
-        // A delta speaks of what has changed alone.
+        // A delta's history covers only the changed cells.
         let settled = if arrival.whole {
             &self.settled
         } else {
             Floor::NONE
         };
-        // What another node had of the key says nothing of what there is here.
+        // A peer's record does not implicitly cover this node's earlier writes.
         let theirs = if self.beside { Floor::NONE } else { settled };
         let replaced = collection.is_partial() && arrival.replaces(&collection, settled);
         if replaced {
-            // Nothing is read only to be dropped.
+            // Avoid loading cells that would only be dropped.
             drop(collection.empty(self.sampler.bits()));
         }
         self.read_for(place, key, &mut collection, &arrival);
@@ -346,7 +343,7 @@ impl Replay {
         );
     }
 
-    /// Takes out the collection of a key, with its number, or makes one of its record.
+    /// Borrows the key's collection with its slab index, or converts its record to a collection.
     fn lend(&mut self, place: Named, key: &[u8]) -> (Option<u32>, Box<Collection>) {
         let space = space_of(&mut self.spaces, place);
         let found = space.table.get(place.2, key).map(Entry::record);
@@ -359,14 +356,14 @@ impl Replay {
         (None, Box::new(made))
     }
 
-    /// What is flushed of a database, as far as the log has said so.
+    /// The database's FLUSHDB marker at this point of the log.
     fn marker(&self, database: Database) -> &Floor {
         let marker = self.flushed.get(usize::from(database.0));
         marker.unwrap_or(Floor::NONE)
     }
 }
 
-/// The database of a partition, as far as the log has spoken of it.
+/// The replayed state of one database in one partition, created on demand.
 fn space_of(
     spaces: &mut BTreeMap<PartitionId, BTreeMap<Database, Space>>,
     (partition, database, _): Named,

@@ -1,13 +1,12 @@
 //! Opens a damaged data directory.
 //!
-//! A data directory that is damaged opens again: what verifies stays, the rest is set aside beside it, and the
-//! node says from then on that it lacks data (`node::repair::rebuild`), until the other owners have given it back.
+//! Data that passes verification is kept, and the rest is set aside. The node then reports that it lacks data
+//! (`node::repair::rebuild`) until the other owners have restored it.
 //!
-//! Where others have a copy of everything the start does this by itself. A node without them refuses to start, and
-//! `dynamo check --accept-loss` is the same by hand.
+//! This is automatic at start-up if other nodes have a copy of everything. Otherwise the node refuses to start, and the
+//! operator must run `dynamo check --accept-loss`.
 //!
-//! What is always true: that data is lacking is on disk before anything is changed, so that this may be killed at any
-//! point and done again.
+//! Invariant: the loss is recorded on disk before anything is changed, so salvage can be killed and repeated.
 
 use std::fmt;
 use std::path::Path;
@@ -22,33 +21,33 @@ use crate::store::high_water::{HighWaterError, Mark, read_mark, replace_mark};
 use crate::store::log::{LogConfig, Report, SetAside, name_aside, report, set_aside};
 use crate::store::tree::TreeError;
 
-/// A volume may be away for a moment, and with it the data of several nodes. For so long it is asked again before
-/// anything is set aside: what all of them gave up nobody would have.
+/// Retries before anything is set aside. A shared volume may be briefly unavailable to several nodes, and if all of
+/// them discarded their data, no copy would remain.
 const READ_TRIES: u32 = 30;
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of a data directory that nobody serves.
+/// The result of checking a data directory offline.
 #[derive(Debug)]
 pub struct Checked {
-    /// What stands in the log.
+    /// The contents and damage of the commit log.
     pub log: Report,
-    /// What is wrong beside the log. All is well where there is none, and no damage in the log.
+    /// Problems outside the commit log.
     pub faults: Vec<String>,
     applied: u64,
     mark: Mark,
 }
 
-/// What became of it.
+/// The result of accepting a loss.
 #[derive(Debug)]
 pub struct Mended {
-    /// What was wrong, beside the log.
+    /// The problems found outside the commit log.
     pub faults: Vec<String>,
     /// What was done with the log.
     pub log: SetAside,
 }
 
 impl Checked {
-    /// Does the directory open?
+    /// Whether the directory is undamaged.
     pub fn is_whole(&self) -> bool {
         self.faults.is_empty() && self.log.damage.is_empty()
     }
@@ -72,7 +71,7 @@ impl fmt::Display for Mended {
     }
 }
 
-/// Looks at log, tree and mark. Changes nothing.
+/// Checks the commit log, the tree's metadata and the high-water mark. Changes nothing.
 pub fn check(storage: &Storage) -> Result<Checked, OpenError> {
     let mut faults = Vec::new();
     let stored = storage.tree.get_meta(meta::APPLIED);
@@ -115,13 +114,13 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
         return Ok(None);
     }
     Wholeness::mark(directory)?;
-    // Segments that the tree should have, and has not, are gone: it goes on behind them.
+    // Skip the segments that were already deleted, even if the tree has lost their records.
     let first = checked.log.segments.first().map_or(0, |it| it.segment);
     let applied = checked
         .applied
         .max(checked.mark.applied)
         .max(first.saturating_sub(1));
-    // How far the log may tell of what is lost is known in the end.
+    // Until the end of the log is known, assume that any entry may refer to lost data.
     let keep = |end: u64| {
         let kept = storage.tree.put_meta_all(&[
             (meta::APPLIED.to_vec(), Some(meta::encode_u64(applied))),
@@ -149,7 +148,7 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     Ok(Some(Mended { faults, log }))
 }
 
-/// Opens what the disk may not give for a moment. Blocks.
+/// Calls `open`, and retries after read errors, which may be transient. Blocks.
 pub fn open_patiently<T>(mut open: impl FnMut() -> Result<T, OpenError>) -> Result<T, OpenError> {
     for _ in 0..READ_TRIES {
         match open() {
@@ -169,7 +168,7 @@ pub fn open_directory(directory: &Path) -> Result<Storage, OpenError> {
     open_or_replace(directory, || Storage::of_directory(directory))
 }
 
-/// The same by way of `open`.
+/// [`open_directory`] with a replaceable `open` function, for tests.
 pub(in crate::node::storage) fn open_or_replace(
     directory: &Path,
     mut open: impl FnMut() -> Result<Storage, OpenError>,

@@ -1,5 +1,5 @@
-//! Recovery at start-up. Opening a data directory: lock it, judge log and tree, take a new actor, replay what the tree
-//! does not have, start the threads.
+//! Recovery at start-up: checks the commit log and the LSM tree, replays the unflushed entries, takes a new actor ID
+//! and starts the background threads.
 
 mod stored;
 
@@ -31,22 +31,22 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
-/// What the durable engine needs to know.
+/// The settings of the disk engine.
 #[derive(Clone, Debug)]
 pub struct DurableConfig {
     /// The data directory.
     pub directory: PathBuf,
     /// When an acknowledged write is on the disk.
     pub durability: Durability,
-    /// Logical bytes of the table.
+    /// The limit on the memtable's logical size.
     pub cache_bytes: u64,
-    /// Logical bytes of records that the tree does not have; beyond, writes wait.
+    /// The limit on the logical size of unflushed records. Above it, writes wait.
     pub dirty_bytes: u64,
     /// Free space below which writes are refused.
     pub reserve_bytes: u64,
     /// Size of a log segment.
     pub segment_bytes: u64,
-    /// How long the tree waits for changes that a worker has not handed to the log yet.
+    /// How long a flush waits for workers to log the changes that it has collected.
     pub log_first: Duration,
     /// Number of partitions, Q.
     pub partitions: u16,
@@ -56,18 +56,16 @@ pub struct DurableConfig {
     pub context_key: [u8; 16],
     /// The cluster's key for names of long keys in the tree.
     pub name_key: [u8; 16],
-    /// The node has never been one of several: all that was ever minted is here, so that the floor may
-    /// stand above every former life.
+    /// The node has never had peers. It therefore holds every write, and its floor may cover all earlier incarnations.
     pub alone: bool,
-    /// No part of what it had written is known to be missing: hash trees that its log ends with are those of
-    /// its data, and it knows its partitions as far as the log says.
+    /// No data is known to be lost, so the logged Merkle trees and floors are valid.
     pub whole: bool,
 }
 
 /// Why a data directory does not open. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it, or it cannot be made.
+    /// Another process holds the lock, or the lock cannot be created.
     #[error("{0}")]
     Lock(#[from] LockError),
     /// The log is damaged, or unreadable.
@@ -79,10 +77,10 @@ pub enum OpenError {
     /// The high-water mark is damaged.
     #[error("{0}; `dynamo check --data-dir {1}` reports the state of the data")]
     HighWater(HighWaterError, String),
-    /// The tree does not open, or does not give what the log goes on from.
+    /// The tree cannot be opened, or a record that replay needs is unreadable.
     #[error("{0}; `dynamo check --data-dir {1}` reports the state of the data")]
     Tree(TreeError, String),
-    /// The tree is older than it was.
+    /// The tree is older than the high-water mark records.
     #[error(
         "the LSM tree in {0} is older than when the node last ran: it covers the log through segment {1}, but \
          earlier covered it through {2}. It was replaced with an old copy or truncated; `dynamo check --data-dir \
@@ -101,7 +99,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Is it the data that is wrong, and would be at the next start, too?
+    /// Whether the data is damaged, so that the next start would fail too.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Log(LogError::Damaged(damage), _) => {
@@ -113,11 +111,11 @@ impl OpenError {
         }
     }
 
-    /// Is it the disk that does not give the data, as it may a moment later?
+    /// Whether this is a read error that may be transient.
     pub(in crate::node::storage) fn is_unreadable(&self) -> bool {
         match self {
             Self::Log(LogError::Damaged(damage), _) => damage.reason == Reason::Unreadable,
-            // The mark's slots are never written at once: what spoils both is the device.
+            // The mark's two slots are never written together, so damage to both points to the device.
             Self::Tree(TreeError::Unreadable(_), _)
             | Self::HighWater(HighWaterError::Damaged, _) => true,
             _ => false,
@@ -125,7 +123,7 @@ impl OpenError {
     }
 }
 
-/// Opens a data directory: its keys, and the engine behind them.
+/// Recovers a data directory, and returns its keyspace and disk engine.
 #[allow(
     clippy::too_many_lines,
     reason = "one field after the other of an engine"
@@ -200,7 +198,7 @@ pub fn open(
     replay.check(&shown)?;
     if !config.whole {
         replay.hashed.outdated();
-        // It rests on what is lost, too. This life goes without it; a later one, whole again, would have it back.
+        // The floors cover lost writes. Drop them for good, or a later start would restore them after the rebuild.
         replay.known = Known::default();
     }
     tracing::info!(
@@ -211,12 +209,12 @@ pub fn open(
     );
     let cells = replay.cells;
     let begun = Begun {
-        // An ingestion may have come to its end without the tree's metadata.
+        // A crash may have come between an ingestion and its metadata.
         stored_any: stored.any || cells,
         now,
     };
     let (keyspace, (counts, known), own_entries, ceiling) = begun.keyspace(&config, replay);
-    // A flush that only the log knows of has left its dead in the tree.
+    // A FLUSHDB that is only in the log has left dead records in the tree.
     let sweep = stored.sweep
         || keyspace
             .flushed
@@ -264,7 +262,7 @@ pub fn open(
         stopping: AtomicBool::new(false),
     });
     keyspace.floors.set_flushed(durable.kept_floors());
-    // The actor and the lease are on the disk before the first dot is minted.
+    // The actor ID and the lease must be durable before the first dot is assigned.
     let failed = |reason: String| OpenError::Io(std::io::Error::other(reason));
     durable
         .append_own(&own_entries, |_| {})
@@ -277,8 +275,8 @@ pub fn open(
     Ok((keyspace, durable))
 }
 
-/// A keyspace, what its log has added up to, the log entries that must be durable before it mints, and the ceiling
-/// that they lease.
+/// The keyspace, the log's totals, the entries that must be durable before the first write, and the clock ceiling that
+/// they lease.
 type Born = (
     Arc<Keyspace>,
     (Counts, Known),
@@ -292,7 +290,7 @@ struct Begun {
 }
 
 impl Begun {
-    /// The keyspace of this life, and the log entries that must be durable before it mints.
+    /// Builds the keyspace of the new incarnation.
     fn keyspace(self, config: &DurableConfig, replay: Replay) -> Born {
         let Replay {
             mut actors,
@@ -307,8 +305,8 @@ impl Begun {
             mut known,
             ..
         } = replay;
-        // One member, its data whole: all that former lives minted is here, live or superseded. Of others, whom a backup
-        // names, there may be more.
+        // An intact single node has seen every write of its earlier incarnations. That does not hold for actors from a
+        // restored backup.
         let mut floor = Floor::default();
         if let Some(last) = known.by().filter(|_| config.alone) {
             floor = known.former();
@@ -388,8 +386,8 @@ fn start_threads(durable: &Arc<Durable>) -> std::io::Result<()> {
     task::thread("log-sync", move || syncer.sync_for_ever())?;
     let applier = Arc::clone(durable);
     task::thread("applier", move || {
-        // Clients wait for workers. What is put into the tree is in the log already, and where too much of it waits
-        // writes are held up.
+        // Workers have priority, because clients wait for them. The data is already in the log, and backpressure limits
+        // how far the flusher lags.
         task::stand_back(task::Share::Tenth);
         applier.apply_for_ever();
     })?;

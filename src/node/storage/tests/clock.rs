@@ -4,8 +4,7 @@ use super::*;
 use crate::types::Hlc;
 use crate::version::lease_above;
 
-/// A peer that was ten minutes ahead took this node's clock along, beyond what was leased: after a crash it
-/// began below what it had written and promised.
+/// If the clock followed a peer beyond its lease, it would restart below timestamps that it had already used.
 #[test]
 fn a_restart_begins_above_what_was_given_out_after_a_peer_was_ahead() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,6 +1,4 @@
-//! Tests of races with a load from disk.
-//!
-//! Counterexamples F15 and G6: what may happen while a cold key is read from the tree.
+//! Tests of races with a load from disk (counterexamples F15 and G6).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +11,7 @@ use crate::protocol::partition_sync::Stretch;
 use crate::record::Kind;
 use crate::store::table::entry;
 
-/// Two keys of one partition and more, all of them in the tree only.
+/// A store with `keys` cold keys in one partition.
 fn cold_store(directory: &Path, keys: usize) -> Store {
     let store = Store::open(&config(directory));
     for i in 0..keys {
@@ -27,7 +25,7 @@ fn cold_store(directory: &Path, keys: usize) -> Store {
 }
 
 impl Store {
-    /// Is a placeholder in the key's place?
+    /// Whether the key has a load's placeholder.
     fn is_loading(&self, key: &str) -> bool {
         let place = self.keyspace.place(key.as_bytes());
         let partition = self.keyspace.lock(place.partition);
@@ -44,10 +42,10 @@ impl Store {
         locked.first_cold(std::iter::once(key.as_bytes())).is_none()
     }
 
-    /// The only key of its partition leaves the table, the first ever to do so. Before the partition is unlocked: is it
-    /// known that keys may be in the tree only?
+    /// Evicts the only key of a partition, as the store's first eviction. Returns `may_be_cold` as it is before the
+    /// partition is unlocked.
     fn evict_first(&self, key: &str) -> bool {
-        // At the end of warming it is said that the table has everything.
+        // Wait for warming, which clears `may_be_cold` when it ends.
         while !self.durable.warmed.load(Ordering::Acquire) {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -72,7 +70,7 @@ fn f15_while_a_cold_key_is_read_other_keys_of_its_partition_go_on() {
         .join_or_begin(&store.keyspace, Database(0), b"{tag}0");
     let (mut arrived, job) = begun.expect("it is not here");
     let job = job.expect("whoever comes first reads");
-    // The reader has not read yet: neither a cold nor a fresh neighbour waits for it.
+    // The read is still pending. Other keys, cold or new, do not wait for it.
     assert_eq!(store.get("{tag}1").as_deref(), Some("old"));
     store.set("{tag}1", "new");
     store.set("{tag}fresh", "new");
@@ -85,8 +83,8 @@ fn f15_while_a_cold_key_is_read_other_keys_of_its_partition_go_on() {
     store.stop();
 }
 
-/// F15, the other half: off the lock it must be checked again. A command that waited for its key
-/// finds the key as it is when it has the lock, not as it was when the read ended.
+/// F15: a command that waited for a load must see the key's state at the time it gets the lock, which may differ from
+/// what was read.
 #[test]
 fn f15_a_command_that_waited_looks_again() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -99,7 +97,7 @@ fn f15_a_command_that_waited_looks_again() {
     let (_, second) = join().expect("it is being read");
     assert!(second.is_none(), "one read a key, however many wait");
     job.expect("the first reads")();
-    // One of those who waited comes first and deletes; the other must not see what was read.
+    // One waiter deletes the key. The other must not see the loaded value.
     assert!(store.delete("{tag}0"));
     assert_eq!(store.get("{tag}0"), None);
     store.drain();
@@ -107,7 +105,7 @@ fn f15_a_command_that_waited_looks_again() {
     store.stop();
 }
 
-/// A command whose keys do not fit the cache together was begun again for ever.
+/// Otherwise a command whose keys exceed the cache would retry forever.
 #[test]
 fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -119,7 +117,7 @@ fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
         .runtime
         .block_on(durable.hold_cache())
         .expect("its turn");
-    // A pass that was under way when it was held may end first.
+    // Let an eviction that has already started finish.
     std::thread::sleep(Duration::from_millis(50));
     for key in &keys {
         let load = durable.load(Database(0), key.as_bytes());
@@ -127,7 +125,7 @@ fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
     }
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(here(), 50, "the cache has no room at all, and keeps them");
-    // One at a time.
+    // A second hold must wait.
     let second =
         async { tokio::time::timeout(Duration::from_millis(50), durable.hold_cache()).await };
     assert!(store.runtime.block_on(second).is_err());
@@ -143,9 +141,9 @@ fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
     store.stop();
 }
 
-/// G6: reader 1 misses K and reads the tree; a writer loads K, commits, the applier ingests, K is
-/// clean and evicted; reader 1 finds K absent and installs what it read: an acked write is lost.
-/// The placeholder stands for as long as the read lasts, and everybody else waits for it.
+/// G6: a reader reads K from the tree. Meanwhile a writer loads and changes K, which is then flushed and evicted. The
+/// reader installs its stale value, and an acknowledged write is lost. The placeholder prevents this, because all other
+/// commands wait for it.
 #[test]
 fn g6_nobody_writes_or_evicts_a_key_behind_its_readers_back() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -161,7 +159,7 @@ fn g6_nobody_writes_or_evicts_a_key_behind_its_readers_back() {
         join().expect("it is being read").1.is_none(),
         "and reads no other version"
     );
-    // Nor does a drain, or a cache that has no room at all, take the placeholder away.
+    // Neither a flush nor eviction removes the placeholder.
     store.set("{tag}other", "v");
     store.drain();
     std::thread::sleep(Duration::from_millis(100));
@@ -173,7 +171,7 @@ fn g6_nobody_writes_or_evicts_a_key_behind_its_readers_back() {
     store.stop();
 }
 
-/// What a reader brings after FLUSHALL took its placeholder away is nobody's any more.
+/// FLUSHALL removes the placeholder, so the read's result is stale.
 #[test]
 fn g6_a_read_that_was_overtaken_by_a_flush_installs_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -201,7 +199,8 @@ fn g6_a_read_that_was_overtaken_by_a_flush_installs_nothing() {
     store.stop();
 }
 
-/// The same where a script could not wait for it: the placeholder that it finds then is another reader's.
+/// A script's synchronous load removes the placeholder too. The one that the first reader then finds belongs to another
+/// read.
 #[test]
 fn g6_a_read_that_was_overtaken_in_place_installs_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -229,8 +228,7 @@ fn g6_a_read_that_was_overtaken_in_place_installs_nothing() {
     store.stop();
 }
 
-/// A key whose load was under way when warming ended was missed: the table was said to hold
-/// everything, and held a placeholder.
+/// The partition is marked complete while the key is still a placeholder.
 #[test]
 fn g6_a_walk_meets_a_key_that_is_loaded_while_warming_ends() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -250,8 +248,7 @@ fn g6_a_walk_meets_a_key_that_is_loaded_while_warming_ends() {
     store.stop();
 }
 
-/// G6, the scan: a key that moves from table to tree, or back, between the two reads of a walk is
-/// met all the same: the table is read first, the tree opened after.
+/// G6: SCAN reads the memtable first and opens the tree afterwards, so it finds a key that moves between them.
 #[test]
 fn g6_a_walk_misses_no_key_that_moves_between_table_and_tree() {
     const KEYS: usize = 300;
@@ -294,7 +291,7 @@ fn g6_a_walk_misses_no_key_that_moves_between_table_and_tree() {
     store.stop();
 }
 
-/// It was known a moment after they had left. Until then they passed for missing, and what was written superseded them.
+/// Otherwise the evicted keys would briefly appear absent, and a write would supersede them unseen.
 #[test]
 fn the_first_keys_that_leave_the_table_are_looked_for_in_the_tree_at_once() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -306,8 +303,7 @@ fn the_first_keys_that_leave_the_table_are_looked_for_in_the_tree_at_once() {
     store.stop();
 }
 
-/// Whoever had begun to compare copies before that saw what was left in the table, and took it for all: the rest was dead
-/// to the other owners.
+/// If a partition sync omitted the evicted keys, the other owners would treat them as deleted.
 #[test]
 fn a_page_has_the_keys_that_leave_the_table_while_it_is_read() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -324,7 +320,7 @@ fn a_page_has_the_keys_that_leave_the_table_while_it_is_read() {
     store.set("k", "v");
     store.drain();
     store.evict_first("k");
-    // As it was when the page was begun.
+    // Restore the flag to its value when the page was requested.
     store.keyspace.may_be_cold.store(false, Ordering::Release);
     let wanted = Wanted {
         partition: store.keyspace.place(b"k").partition,

@@ -1,7 +1,5 @@
-//! Tests of collections on disk.
-//!
-//! Collections on disk: what was committed is there after any stop, from the log, from the tree, and
-//! from both; nothing of a former life comes back.
+//! Tests that collections are recovered from the commit log, the LSM tree or both, without cells of earlier
+//! generations.
 
 use super::ingestion::open_halfway;
 use super::partial::LARGE;
@@ -107,8 +105,7 @@ fn a_collection_comes_back_from_the_log_alone() {
     assert_eq!(store.keyspace.count(Database(0)), 2);
 }
 
-/// After a flush, in whatever life, the delete of a collection was taken for flushed when the log was played back: the
-/// collection returned.
+/// Replay must not discard the delete as if the FLUSHDB marker covered it.
 #[test]
 fn what_is_deleted_after_a_flush_stays_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -144,7 +141,7 @@ fn a_collection_comes_back_from_tree_and_log() {
     store.remove("s", 0..5);
     store.push("l", 500..510);
     store.stop();
-    // Cold, with a part that only the log has.
+    // The latest changes are only in the log.
     let mut cold = config(directory.path());
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
@@ -153,7 +150,7 @@ fn a_collection_comes_back_from_tree_and_log() {
     store.drain();
     assert_eq!(store.cells(), 1_005 + 510);
     store.stop();
-    // Cold altogether, and warmed.
+    // Everything is in the tree. Read it with and without warming.
     for cache_bytes in [0, 1 << 30] {
         let mut again = config(directory.path());
         again.cache_bytes = cache_bytes;
@@ -259,8 +256,8 @@ fn a_walk_sees_cold_collections_that_have_something_to_show() {
     assert_eq!(found.keys, [(b"there".to_vec(), Kind::Set)]);
 }
 
-/// The node was killed when the tree had its first set and did not say so yet, and the set had become a string
-/// since: the cells stayed for ever.
+/// The node is killed after ingesting its first set, before the metadata records that the tree has cells. A string has
+/// replaced the set meanwhile.
 #[test]
 fn cells_that_the_tree_does_not_know_of_are_swept() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -296,8 +293,8 @@ fn cells_that_the_tree_does_not_know_of_are_swept() {
     store.stop();
 }
 
-/// A string came from another node that had never met the set which was here: the log had the string alone, and a
-/// start took it for all there was. The members were gone, and soon at all owners.
+/// The log holds only the peer's concurrent string. If replay took it for the key's full state, the members would be
+/// lost on all owners.
 #[test]
 fn what_another_node_wrote_beside_a_set_does_not_replace_it() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -342,8 +339,7 @@ fn what_another_node_wrote_beside_a_set_does_not_replace_it() {
     }
 }
 
-/// A hint told of one write from before a flush and of one from after it. The log had it as it came, and after a kill the
-/// first lived again.
+/// A hint holds one write from before a FLUSHDB and one from after it, and is logged as received.
 #[test]
 fn what_a_flush_has_killed_of_a_delta_stays_dead() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -377,13 +373,13 @@ fn what_a_flush_has_killed_of_a_delta_stays_dead() {
     store.stop();
 }
 
-/// Whoever needed any key of the partition stood still until all cells of a new set were written down.
+/// Otherwise flushing a large set would block every key of its partition.
 #[test]
 fn a_large_collection_is_written_down_while_others_have_the_lock() {
     const MEMBERS: u32 = 5_000;
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open_with(&config(directory.path()), |storage| {
-        // Nobody else takes it.
+        // No flusher may take the dirty records first.
         storage.threads = false;
     });
     store.add("s", 0..MEMBERS);
@@ -398,7 +394,7 @@ fn a_large_collection_is_written_down_while_others_have_the_lock() {
     store.stop();
 }
 
-/// The log has what a delete with a context had seen, and nothing of what it left.
+/// The log records the delete's context, but not the members that survive it.
 #[test]
 fn what_a_context_has_missed_of_a_large_set_outlives_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -410,7 +406,7 @@ fn what_a_context_has_missed_of_a_large_set_outlives_a_restart() {
         let context = read(&store).history().clone();
         store.add(&key, seen..seen + unseen);
         store.stop();
-        // By now all of it is below the floor.
+        // After the restart, the floor covers all members.
         let store = Store::open(&config(directory.path()));
         drop(read(&store));
         store.on(&key, |l| {

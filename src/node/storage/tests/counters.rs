@@ -1,6 +1,4 @@
-//! Tests of counters across restarts.
-//!
-//! Counters over the lives of their node: nothing is lost, and where it is alone nothing gathers.
+//! Tests that counters keep their value across restarts, and do not grow on a single node.
 
 use super::*;
 use crate::datatypes::string::parse_integer;
@@ -55,14 +53,14 @@ fn a_counter_does_not_grow_with_the_lives_of_its_node() {
         assert_eq!(store.get("set"), Some((100 + counted).to_string()));
         assert_eq!(store.get("expiring"), Some((1 + counted).to_string()));
         assert_eq!(store.increment_field("hash"), (counted + life + 1) as i64);
-        // From the tree, and from the log.
+        // Alternate between recovery from the tree and from the log.
         if life % 2 == 0 {
             store.drain();
         }
         store.stop();
     }
-    // A digit more, and what the allocator makes of it; a run that stayed would take twice that.
-    // The size of a packed hash includes its clock, which gains 12 bytes with each life. A run takes about 30.
+    // Allow 8 bytes for an extra digit and allocator rounding. A leftover counter run would take at least twice that,
+    // and about 30 in a packed hash. Such a hash also includes its clock, which gains 12 bytes per restart.
     let clocks = [0, 0, 0, 12 * (LIVES - 2)];
     for ((second, last), clock) in sizes[1].iter().zip(&sizes[LIVES - 1]).zip(clocks) {
         assert!(

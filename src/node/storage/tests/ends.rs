@@ -1,6 +1,4 @@
-//! Tests of partial reads of large lists.
-//!
-//! Large lists that are on disk: whoever takes from an end reads that end, and a step of a scan reads what it shows.
+//! Tests that list pops and scan steps load only the range of a large collection that they need.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -68,8 +66,7 @@ impl Store {
     }
 }
 
-/// What `fill` has made is on disk, and none of it is in the table: what comes stays as long as the second is held.
-/// The third: bytes of all of it.
+/// Returns a store in which the data from `fill` is cold, a cache hold, and the data's size when fully loaded.
 fn on_disk(directory: &Path, fill: impl FnOnce(&Store)) -> (Store, impl Sized, i64) {
     let store = Store::open(&config(directory));
     fill(&store);
@@ -83,7 +80,7 @@ fn on_disk(directory: &Path, fill: impl FnOnce(&Store)) -> (Store, impl Sized, i
     (store, hold, whole)
 }
 
-/// A run of pushes and pops on a list that leaves the table whenever it may, against a queue.
+/// Runs random pushes and pops on a list that is evicted as often as possible.
 #[test]
 fn a_list_in_part_is_a_list() {
     for seed in 1..=3u64 {
@@ -156,8 +153,8 @@ fn a_list_in_part_is_a_list() {
     }
 }
 
-/// LMOVE from an end to the same end, as often as it takes to use up what is known there: the element was put
-/// behind the last of the other end, and stood in the middle from then on.
+/// Repeats LMOVE on one end until the loaded range there is used up. The element must not be positioned next to the
+/// other end's loaded range.
 #[test]
 fn what_is_put_back_stands_where_it_was() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -180,7 +177,6 @@ fn what_is_put_back_stands_where_it_was() {
     store.stop();
 }
 
-/// What LPUSH, LPOP and LINDEX cost when a large list is on disk: an end of it.
 #[test]
 fn an_end_of_a_cold_list_comes_alone() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -194,8 +190,8 @@ fn an_end_of_a_cold_list_comes_alone() {
     store.stop();
 }
 
-/// SSCAN of a set that is on disk, members added and taken away meanwhile: every member that stays is shown, and
-/// no step reads much more than it shows.
+/// Members are added and removed during an SSCAN. It returns every member that stays, and no step loads much more than
+/// it returns.
 #[test]
 fn a_scan_reads_step_by_step() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -215,7 +211,7 @@ fn a_scan_reads_step_by_step() {
             let bytes = store.table_bytes();
             assert!(bytes * 10 < whole, "{bytes} of {whole} bytes");
         }
-        // Those with an odd number go, and others come.
+        // Remove a member whose number ends in 0 or 1, and add a new one.
         if steps % 10 == 0 {
             store.change_one("s", steps + (steps / 10) % 2, false);
             store.change_one("s", LARGE * 3 + steps, true);

@@ -1,6 +1,4 @@
-//! Tests of persisted GC watermarks.
-//!
-//! What a node knows of its partitions outlives it, and what it supersedes is superseded in every life.
+//! Tests that floors survive a restart, and that superseded versions stay superseded.
 
 use super::order::Worker;
 use super::*;
@@ -20,7 +18,7 @@ fn a_value_of_a_former_life_is_overwritten_for_good() {
         store.set("k", value);
         store.stop();
     }
-    // The tree has had none of it: all three are in the log.
+    // Nothing was flushed, so all three writes are replayed.
     let store = Store::open(&config(directory.path()));
     let record = store.on("k", |l| l.record(b"k")).expect("decodes");
     assert_eq!(record.sibling_count(), 1, "{record:?}");
@@ -49,7 +47,7 @@ fn what_is_known_comes_back_from_log_and_tree() {
     store.durable.log_floors(&floors).expect("there is room");
     store.stop();
     for _ in 0..2 {
-        // First from the log, then from the tree; who writes now has another name.
+        // First from the log, then from the tree. Each start has a new actor.
         let store = Store::open(&several);
         assert_ne!(store.keyspace.actor(), by);
         assert!(floor_of(&store, by).iter().all(|known| *known == Some(at)));
@@ -59,8 +57,7 @@ fn what_is_known_comes_back_from_log_and_tree() {
     }
 }
 
-/// A node that had lost data went without its floors until it was whole again, and had them back with the next start: a
-/// write that it had lost, and that somebody brought later as a hint, was dead by them.
+/// If the old floors returned after the rebuild, a lost write that arrives later as a hint would be treated as deleted.
 #[test]
 fn what_was_known_before_a_loss_does_not_come_back() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -74,7 +71,7 @@ fn what_was_known_before_a_loss_does_not_come_back() {
     let floors: Floors = ids.map(|id| (id, floor.clone())).collect();
     store.durable.log_floors(&floors).expect("there is room");
     store.stop();
-    // First by the log alone, as after a kill; then by the tree.
+    // Recover from the log first, as after a kill, and then from the tree.
     for (whole, drained) in [(false, false), (true, true), (true, false)] {
         several.whole = whole;
         let store = Store::open(&several);
@@ -87,7 +84,7 @@ fn what_was_known_before_a_loss_does_not_come_back() {
     }
 }
 
-/// A node that is one of several, and whose workers' groups come into the log as the test wants it.
+/// Opens a store as a member of a cluster.
 fn one_of_several(directory: &Path) -> Store {
     let mut several = config(directory);
     several.alone = false;
@@ -95,13 +92,13 @@ fn one_of_several(directory: &Path) -> Store {
 }
 
 impl Store {
-    /// As a node does every second.
+    /// Logs the floor of the node's own writes, as housekeeping does every second.
     fn tell_own(&self) -> bool {
         let told = self.durable.log_own(&self.keyspace.moment());
         told.expect("there is room")
     }
 
-    /// A key as it is here once another owner has shown its copy: the rule of every exchange.
+    /// The result of merging another owner's copy of a key, as in a partition sync.
     fn merged_with(&self, key: &str, theirs: &Record) -> Record {
         let ours = self.on(key, |l| l.record(key.as_bytes()));
         let partition = self
@@ -117,7 +114,7 @@ impl Store {
     }
 }
 
-/// The same of a loss that was noticed while the node ran: by its next start it may be whole again.
+/// The rebuild may have finished by the next start, so the log itself must invalidate the floors.
 #[test]
 fn what_was_known_before_a_loss_counts_for_no_later_life() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -132,15 +129,15 @@ fn what_was_known_before_a_loss_counts_for_no_later_life() {
     store.stop();
 }
 
-/// The loss was noted under the name that had lost something. A node on its own has nobody to get anything back from, and
-/// counts as whole again: its next start took that name for a life of which all is here.
+/// A single node has no peer to rebuild from, so it counts as complete again. Its next start assumes that it has all
+/// writes of the actor that logged floors last.
 #[test]
 fn who_has_lost_memory_says_so_under_its_new_name() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
     config.node.data_dir = directory.path().to_string_lossy().into_owned();
     config.storage.reserve_bytes = 0;
-    // The last one gives its locks back when its threads have ended.
+    // The previous node releases its locks when its threads have ended.
     let open = || {
         let opened = (0..500).find_map(|_| {
             let opened = Node::open(config.clone(), Clock::System).ok();
@@ -167,9 +164,8 @@ fn who_has_lost_memory_says_so_under_its_new_name() {
     stop(node);
 }
 
-/// A write that was in the table and in no log went to other owners by a repair; its node was killed, took it for
-/// dead at its start because others' later writes were in the log, and took from everybody both it and what
-/// it had replaced.
+/// Repair sends an unlogged write to other owners, and the node is killed. If its recovered floor covered that write,
+/// all owners would drop both the write and the value that it replaced.
 #[test]
 fn what_was_not_logged_in_time_is_not_taken_for_dead() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -181,7 +177,7 @@ fn what_was_not_logged_in_time_is_not_taken_for_dead() {
     store.stage(&mut slow, "k", set).expect("sets");
     let sent = store.on("k", |l| l.record(b"k")).expect("decodes");
     for _ in 0..3 {
-        // Much later, while that worker still waits.
+        // Time passes, and the slow worker still has not committed.
         let later = store.keyspace.clock.last().0 + (5_000 << 16);
         assert!(store.keyspace.clock.observe(Hlc(later)));
         store.set("other", "v");
@@ -194,7 +190,7 @@ fn what_was_not_logged_in_time_is_not_taken_for_dead() {
     store.stop();
 }
 
-/// What another owner knows was taken over for good at once, while what made it right was in memory alone.
+/// A floor learned from another owner must not be durable before the writes that it covers.
 #[test]
 fn what_is_learned_waits_for_what_it_rests_on() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -224,7 +220,7 @@ fn what_is_learned_waits_for_what_it_rests_on() {
     store.stop();
 }
 
-/// Who wrote what is in a backup, and is no more.
+/// Actors that exist only in a backup.
 const GONE: Actor = Actor(7);
 const LATER: Actor = Actor(8);
 
@@ -234,7 +230,7 @@ const STRING: Saved = (Kind::String, "", "restored");
 const MEMBER: Saved = (Kind::Set, "member-9", "");
 
 impl Store {
-    /// Takes in what a backup has of a key that these have written, one after the other.
+    /// Merges a backup's record of a key, which the actors `by` wrote in this order.
     fn restore(&self, key: &str, (kind, element, value): Saved, by: &[Actor]) {
         let (mut record, mut actors) = (Record::default(), Vec::new());
         for (place, by) in (0..).zip(by) {
@@ -262,15 +258,15 @@ impl Store {
         assert_eq!(absorbed, Ok(Absorbed::Changed { hidden: false }));
     }
 
-    /// How many versions a key has, of whatever.
+    /// The number of versions in all cells of a key.
     fn versions(&self, key: &str) -> usize {
         let record = self.on(key, |l| l.record(key.as_bytes()));
         record.expect("decodes").dots().count()
     }
 }
 
-/// The actors of a backup stand behind the present life's in the table. That passed for a former one, and what it had
-/// written over restored keys for dead.
+/// A backup's actors follow the current one in the actor table. Replay must not conclude that the current one is an
+/// earlier incarnation.
 #[test]
 fn what_is_written_over_a_restored_key_outlives_a_kill() {
     for is_drained in [false, true] {
@@ -289,8 +285,8 @@ fn what_is_written_over_a_restored_key_outlives_a_kill() {
     }
 }
 
-/// What had not come by the next start was taken for forgotten; and where a later backup had a key anew, neither value
-/// stayed.
+/// The floor must not cover a backup's actors. Otherwise their writes that are restored after a restart would be
+/// treated as deleted.
 #[test]
 fn one_backup_follows_the_other_whatever_lives_are_between() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -313,7 +309,7 @@ fn one_backup_follows_the_other_whatever_lives_are_between() {
     store.stop();
 }
 
-/// After a kill it counted as a state of this node's own: what it did not name of former lives was gone.
+/// Unlike the node's own records, a restored one does not implicitly supersede the writes of earlier incarnations.
 #[test]
 fn what_is_restored_takes_nothing_away() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -332,7 +328,7 @@ fn what_is_restored_takes_nothing_away() {
     store.stop();
 }
 
-/// A node that has lost data has its former lives' writes back from a backup. After a kill they were dead.
+/// The backup holds lost writes of this node's own earlier incarnation.
 #[test]
 fn what_is_restored_after_a_loss_outlives_a_kill() {
     let directory = tempfile::tempdir().expect("a directory");

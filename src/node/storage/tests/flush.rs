@@ -1,7 +1,6 @@
-//! Tests of a FLUSHDB that arrives late.
+//! Tests of a FLUSHDB marker that arrives late.
 //!
-//! A node hears late of a flush, when it has writes from before it and from after it: in the table, in the log alone,
-//! or in the tree alone.
+//! The node already has writes from before and after the FLUSHDB: in memory, only in the log, or only in the tree.
 
 use super::hashes::roots;
 use super::partial::LARGE;
@@ -65,7 +64,7 @@ fn dots(store: &Store) -> Vec<Dot> {
     record.iter().flat_map(Record::dots).collect()
 }
 
-/// What the flush stages is not committed: the marker alone has to do.
+/// Applies a marker without committing the write batch. The logged marker must suffice.
 fn hear_marker(store: &Store, marker: Floor) {
     let mut stage = store.keyspace.stage(true);
     let mut locked = Locked::new(&store.keyspace, Database(0), store.clock.wall(), &mut stage);
@@ -81,8 +80,8 @@ fn hear_marker(store: &Store, marker: Floor) {
         .add_sums(stage.table_bytes, stage.dirty_bytes);
 }
 
-/// A key of one kind is flushed, and `later` happens, before the node hears of the flush. `check` is given what
-/// `later` has made.
+/// Writes a key, runs `later`, and then delivers a marker that covers only the first write. Passes the record from
+/// `later` to `check`.
 fn hears_late(
     (old, course): ((Kind, &'static str), Course),
     later: impl Fn(&Store) -> Record,
@@ -119,7 +118,7 @@ fn hears_late(
     is_hashed_right(store, &several);
 }
 
-/// With one more write of the key the hash trees are what they are when they are built anew.
+/// Checks that, after one more write, the Merkle trees equal freshly built ones.
 fn is_hashed_right(store: Store, config: &DurableConfig) {
     roots(&store);
     store.set("k", "last");
@@ -171,8 +170,7 @@ fn what_was_removed_after_it_stays_removed() {
     }
 }
 
-/// Which cells of a set that is here in part a flush has killed is seen when all are read. Left without any it went on
-/// counting; and if it left the table before, the hash tree kept those that were killed.
+/// Only a full load shows which cells the marker covers. The set may turn out empty, or be evicted first.
 #[test]
 fn a_large_set_in_doubt_comes_out_right() {
     for (is_removed, is_evicted) in [(true, false), (false, true)] {

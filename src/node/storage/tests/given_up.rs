@@ -1,6 +1,4 @@
-//! Tests of released partitions.
-//!
-//! A partition that other nodes own is let go: from the table, the log and the tree, and for good.
+//! Tests that a released partition is permanently removed from the memtable, the log and the tree.
 
 use super::ingestion::open_halfway;
 use super::*;
@@ -10,7 +8,7 @@ fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
     let store = Store::open(&config);
-    // Some of it in the tree, some in the log alone.
+    // Some keys are in the tree, and some only in the log.
     for i in 0..20 {
         store.set(&format!("{{gone}}{i}"), "old");
         store.set(&format!("{{here}}{i}"), "old");
@@ -30,7 +28,7 @@ fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
     };
     is_gone(&store, 0);
     store.stop();
-    // Only the log says so yet; then the node owns the partition again.
+    // The release is only in the log so far. Then the node owns the partition again.
     let store = Store::open(&config);
     is_gone(&store, 0);
     store.set("{gone}0", "new");
@@ -40,7 +38,7 @@ fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
     store.drain();
     is_gone(&store, 1);
     store.stop();
-    // Now the tree alone knows.
+    // Now everything is read from the tree.
     let mut cold = config.clone();
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
@@ -51,8 +49,7 @@ fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
     assert_eq!(left.expect("readable").len(), 1);
 }
 
-/// It was let go of, something came to it all the same, and it was let go of again while that went into the tree:
-/// there it stayed, and was found when the partition came back.
+/// The second release happens while the write is being flushed.
 #[test]
 fn what_comes_between_two_partings_goes_with_the_second() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,6 +1,4 @@
-//! Tests of persisted hints.
-//!
-//! Hints in the tree: written once, and there after a start that has no log of them.
+//! Tests that hints are written to the LSM tree once, and outlive their log segments.
 
 use super::*;
 use crate::node::storage::metadata::meta;
@@ -9,7 +7,7 @@ use crate::record;
 use crate::types::NodeId;
 
 impl Store {
-    /// Keeps what a key holds for another node.
+    /// Stores the key's record as a hint for another node.
     fn hint(&self, key: &str) {
         let record = self
             .on(key, |l| l.record(key.as_bytes()))
@@ -47,7 +45,7 @@ impl Store {
     }
 }
 
-/// Every ingestion wrote all of them anew: a quarter of a gigabyte every ten seconds on a node at rest.
+/// Rewriting all hints in each flush could cost an idle node a quarter of a gigabyte every ten seconds.
 #[test]
 fn hints_go_to_the_tree_once() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,6 +1,4 @@
 //! Tests of Merkle trees over records on disk.
-//!
-//! Hash trees over records that are on the disk alone: the same as over those in the table.
 
 use super::*;
 use crate::node::keyspace::expiry::forget;
@@ -58,10 +56,10 @@ fn cold_records_are_in_the_tree_as_hot_ones_are() {
     assert_eq!(roots(&store), hot);
     store.stop();
     let mut cold = config(directory.path());
-    // Not the only member: nothing is forgotten.
+    // As a cluster member, the node retains its tombstones.
     (cold.cache_bytes, cold.alone) = (0, false);
     let store = Store::open(&cold);
-    // Some are loaded and changed while the trees grow.
+    // A loaded key must not be hashed twice.
     assert_eq!(store.get("k3").as_deref(), Some("v"));
     assert_eq!(roots(&store), hot);
     assert_eq!(store.get("{tag}5").as_deref(), Some("v"));
@@ -96,11 +94,11 @@ fn trees_outlive_a_stop_after_which_nothing_was_written() {
             change.add(format!("member-{n}").as_bytes());
         });
     });
-    // Who has no trees keeps none.
+    // No trees have been built yet, so none are logged.
     assert_eq!(store.durable.log_hashes(2).expect("logs"), 0);
     let before = roots(&store);
     store.drain();
-    // Some is in the log alone.
+    // This write is only in the log.
     store.set("k3", "newer");
     let before = {
         let now = roots(&store);
@@ -113,7 +111,7 @@ fn trees_outlive_a_stop_after_which_nothing_was_written() {
 
     let store = Store::open(&config);
     assert_eq!(present(&store), before);
-    // They are kept in step with what was never in the table, collections too.
+    // Recovered trees track writes to cold keys, including collections.
     store.delete("k7");
     store.set("k8", "new");
     store.on("s", |l| {
@@ -134,14 +132,14 @@ fn trees_outlive_a_stop_after_which_nothing_was_written() {
     store.set("k9", "new");
     store.stop();
 
-    // The log does not end with them.
+    // A write follows the trees in the log.
     let store = Store::open(&config);
     assert!(present(&store).iter().all(|root| *root == UNREADY));
     assert_ne!(roots(&store), changed);
     store.stop();
 }
 
-/// A tombstone that is forgotten is in no group of the log: until the ordered tree has let go of it, a start finds it.
+/// Tombstone GC is not logged, so a restart would find the tombstone again until the next flush.
 #[test]
 fn what_was_forgotten_and_may_come_back_keeps_its_tree_from_being_kept() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -168,7 +166,7 @@ fn what_was_forgotten_and_may_come_back_keeps_its_tree_from_being_kept() {
     store.stop();
 }
 
-/// All pages of a stretch, one after the other.
+/// Concatenates all pages of a range.
 fn held(store: &Store, mut stretch: Stretch, items: usize) -> HeldPage {
     let actors = store.keyspace.actors.lock().entries().to_vec();
     let mut stage = Stage::unlogged();
@@ -218,7 +216,7 @@ fn a_page_of_some_leaves_has_what_lies_in_them() {
     config.cache_bytes = 0;
     let store = Store::open(&config);
     assert_eq!(held(&store, stretch(), 7), some);
-    // Some are in the table.
+    // Load some of the keys.
     let known = some.keys.iter().step_by(3);
     known.for_each(|(_, key)| {
         store.get(&String::from_utf8_lossy(key));

@@ -1,6 +1,4 @@
-//! Tests of the score index on disk.
-//!
-//! The index by score of a large sorted set: the tree has it as long as it has the set, and no longer.
+//! Tests of the on-disk score index of a large sorted set.
 
 use std::ops::ControlFlow;
 
@@ -24,7 +22,7 @@ impl Store {
         });
     }
 
-    /// Entries of the index, and heads that say that there is one.
+    /// Flushes, then counts the index entries and the headers that declare an index.
     fn indexed(&self) -> (u32, u32) {
         self.drain();
         self.in_tree()
@@ -54,7 +52,7 @@ fn it_begins_when_the_set_is_large_follows_it_and_goes_with_it() {
     for score in [2.0, 3.0] {
         store.score(500..LARGE + 1, score);
     }
-    // What the log alone has moves in the index after a start.
+    // Replayed score changes update the index too.
     store.stop();
     let store = Store::open(&config(directory.path()));
     store.score(0..10, 4.0);
@@ -98,7 +96,7 @@ fn a_head_with_landmarks_still_opens() {
     let mut again = Vec::new();
     head.encode(&mut again);
     assert_eq!(hex(&again), frozen);
-    // Of its 300 members 100 stand before the score 1, and 200 before the member `m` of that score.
+    // Of its 300 members, 100 rank below score 1, and 200 below the member `m` with that score.
     let set = Collection::from_head_alone(head, Floor::NONE, 1, [0; 16]).expect("it has a digest");
     let from = Mark::before(score_prefix(1.0), b"m");
     let span = Span::between(from, Mark::END).limited(false, 128);

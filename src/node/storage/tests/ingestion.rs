@@ -19,7 +19,7 @@ pub(super) fn open_flawed(config: &DurableConfig) -> (Store, Arc<AtomicBool>, Me
     (store, is_damaged, meanwhile)
 }
 
-/// The same over a sound tree, for what happens between an ingestion and the metadata that tells of it.
+/// Opens an undamaged store with a hook that runs between an ingestion and its metadata.
 pub(super) fn open_halfway(config: &DurableConfig) -> (Store, Halfway) {
     let halfway = Halfway::default();
     let store = Store::open_over(config, |tree| {
@@ -33,8 +33,8 @@ pub(super) fn open_halfway(config: &DurableConfig) -> (Store, Halfway) {
     (store, halfway)
 }
 
-/// A write that came in after the log's segment was sealed went into the tree, which is durable, while the log had it in
-/// memory alone: a loss of power left half of a transaction.
+/// A write made after the segment is sealed may be flushed too. If the log were not fsynced first, a power loss could
+/// leave half of a transaction.
 #[test]
 fn what_the_tree_keeps_the_log_has_kept_before() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -63,7 +63,7 @@ fn what_the_tree_keeps_the_log_has_kept_before() {
     store.stop();
 }
 
-/// The ingestion went on without it, and the next one took what had come since for what was given up.
+/// If the ingestion continued, the next one would delete the writes made since the release.
 #[test]
 fn a_partition_that_cannot_be_cleared_loses_nothing_new() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -88,7 +88,7 @@ fn a_partition_that_cannot_be_cleared_loses_nothing_new() {
     }
 }
 
-/// Clients had all descriptors for a moment, and the node took no writes until a restart.
+/// For example, clients may briefly use up all file descriptors.
 #[test]
 fn an_ingestion_that_cannot_begin_is_no_failure() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -111,7 +111,7 @@ fn an_ingestion_that_cannot_begin_is_no_failure() {
     store.stop();
 }
 
-/// The log took it, and left no room for the tree to have it, too: that had failed then, at each start again.
+/// Otherwise the log would leave no room to flush the write, even after a restart.
 #[test]
 fn a_long_write_is_refused_where_it_does_not_fit_twice() {
     const MB: usize = 1 << 20;
@@ -128,8 +128,6 @@ fn a_long_write_is_refused_where_it_does_not_fit_twice() {
     store.stop();
 }
 
-/// It began all the same, and once the disk was full the tree had failed until somebody had found room and had started
-/// the node anew.
 #[test]
 fn an_ingestion_waits_until_it_fits_on_the_disk() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -11,14 +11,14 @@ use crate::store::tree::{Change, Pair, Pairs, Tree, TreeError, TreeSizes, Visit}
 
 const MERGE_BYTES: u64 = 1 << 40;
 
-/// It takes no more ingestions than it must, and counts how often it is looked after, and asked for a key.
+/// A tree that reports a compaction backlog, and counts ticks and reads.
 struct Lagging {
     tree: Arc<dyn Tree>,
     ticks: Arc<AtomicU64>,
     reads: Arc<AtomicU64>,
-    /// What it says of its sizes, if that is not true.
+    /// Sizes to report instead of the real ones.
     sizes: Option<TreeSizes>,
-    /// It is not rewritten while somebody holds this.
+    /// Compaction waits while this is locked.
     held: Arc<Mutex<()>>,
     /// The next ingestions find the disk full after so many changes each.
     full_after: Mutex<Vec<usize>>,
@@ -95,7 +95,7 @@ impl Tree for Lagging {
     }
 
     fn compact(&self) -> Result<(), TreeError> {
-        // Not for ever: a test that fails is to end.
+        // Time out, so that a failing test ends.
         let _turn = self.held.try_lock_for(Duration::from_secs(10));
         self.tree.compact()
     }
@@ -116,13 +116,13 @@ fn open_lagging(config: &DurableConfig) -> (Store, Arc<AtomicU64>) {
     (store, ticks)
 }
 
-/// The applier took a core for itself, and swept the tree without a pause, beside the compaction that all waited for.
+/// A spinning flusher would take a core from the compaction that it waits for.
 #[test]
 fn the_applier_rests_while_compaction_lags() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, ticks) = open_lagging(&config(directory.path()));
     store.set("k", "v");
-    // As much as makes an ingestion due.
+    // Enough bytes to make a flush due.
     store.durable.applier.note(1 << 30);
     let before = ticks.load(Ordering::Relaxed);
     std::thread::sleep(Duration::from_secs(1));
@@ -131,7 +131,7 @@ fn the_applier_rests_while_compaction_lags() {
     store.stop();
 }
 
-/// A merge, or the next ingestion, took what was left of the disk: then the tree had failed, at each start again.
+/// Otherwise a compaction or a flush could fill the disk.
 #[test]
 fn room_is_kept_for_what_the_tree_will_write_by_itself() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -144,7 +144,7 @@ fn room_is_kept_for_what_the_tree_will_write_by_itself() {
     store.stop();
 }
 
-/// Whoever watches a node heard of its disk when writes were refused already.
+/// Operators need to see free space before writes are refused.
 #[test]
 fn the_room_on_the_disk_is_told_while_it_is_watched() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -162,8 +162,7 @@ fn the_room_on_the_disk_is_told_while_it_is_watched() {
     store.stop();
 }
 
-/// While the old files and the new ones both stood on the disk there was too little room for writes: all were refused
-/// until the rewrite was over.
+/// Old and new files coexist during a compaction, which could push free space below the reserve.
 #[test]
 fn a_tree_is_rewritten_where_that_costs_no_writes() {
     const GB: u64 = 1 << 30;
@@ -180,12 +179,12 @@ fn a_tree_is_rewritten_where_that_costs_no_writes() {
             ..Lagging::over(&storage.tree)
         });
     });
-    // One of four entries is live: a rewrite takes a quarter.
+    // One entry in four is live, so the new files take a quarter of the size.
     store.set("k", "v");
     let rooms = [
         (MERGE_BYTES + 2 * GB, true),
         (MERGE_BYTES + GB / 2, false),
-        // Too little already: nobody writes.
+        // Writes are already refused.
         (2 * GB, true),
     ];
     for (room, pays) in rooms {
@@ -197,8 +196,7 @@ fn a_tree_is_rewritten_where_that_costs_no_writes() {
     store.stop();
 }
 
-/// BGSAVE, or a stop, in the middle of the rewrite of a large tree: nothing came into it until that was over, and writes
-/// waited.
+/// Otherwise BGSAVE or a shutdown would stall flushes, and therefore writes, until the compaction ends.
 #[test]
 fn a_drain_does_not_wait_for_the_rewrite_of_a_large_tree() {
     const GB: u64 = 1 << 30;
@@ -226,7 +224,7 @@ fn a_drain_does_not_wait_for_the_rewrite_of_a_large_tree() {
     store.stop();
 }
 
-/// Once a cluster had had any hash, a start after a kill asked the tree for each key of the log, one after the other.
+/// This must hold even if the tree contains collections.
 #[test]
 fn a_start_asks_the_tree_for_nothing_that_the_log_has_whole() {
     let directory = tempfile::tempdir().expect("a directory");

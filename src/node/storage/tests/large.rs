@@ -1,6 +1,4 @@
-//! Tests of large values.
-//!
-//! Large values: copied ahead of the lock, shared, logged in pieces.
+//! Tests of large values, which are copied before locking, shared, and logged in pieces.
 
 use super::*;
 

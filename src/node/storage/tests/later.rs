@@ -1,7 +1,6 @@
-//! Tests of data that a later version wrote.
+//! Tests of data that a later release wrote.
 //!
-//! People go back to this version when a later one fails them. What that has written, and this one does not understand,
-//! never passes for missing.
+//! After a downgrade, data in an unknown format must never be treated as absent.
 
 use super::*;
 use crate::node::keyspace::Place;
@@ -12,7 +11,7 @@ use crate::types::{PartitionId, Token};
 /// The head of a collection, with a flag that this version does not know.
 const LATER_HEAD: &[u8] = &[2, 0x80, 0];
 
-/// Stops a store, and puts this in the place of what its tree has of a key.
+/// Stops a store, and overwrites the key's value in its tree.
 fn rewrite(store: Store, config: &DurableConfig, key: &str, value: &[u8]) {
     let Place { partition, token } = store.keyspace.place(key.as_bytes());
     store.stop();
@@ -24,7 +23,7 @@ fn rewrite(store: Store, config: &DurableConfig, key: &str, value: &[u8]) {
     ingested.expect("taken in");
 }
 
-/// The same, and opens it again. Nothing happens there by itself.
+/// Like [`rewrite`], then reopens the store without background threads.
 fn rewritten(store: Store, config: &DurableConfig, key: &str, value: &[u8]) -> Store {
     rewrite(store, config, key, value);
     Store::open_with(config, |storage| storage.threads = false)
@@ -37,7 +36,7 @@ fn refusal(config: DurableConfig) -> OpenError {
     opened.map(drop).expect_err("it is not understood")
 }
 
-/// A GET on another node deleted the key: this one said that it had nothing of it, and knew its partition.
+/// If this node reported the key as absent under its floor, a GET on another node would delete it.
 #[test]
 fn a_key_of_which_only_a_later_version_knows_is_refused() {
     for value in [&[4, 0, 0][..], LATER_HEAD] {
@@ -54,7 +53,7 @@ fn a_key_of_which_only_a_later_version_knows_is_refused() {
     }
 }
 
-/// The sweep took them for those of a former life of the key.
+/// The cells must not be mistaken for those of an earlier generation.
 #[test]
 fn cells_stay_whose_head_only_a_later_version_knows() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -75,8 +74,7 @@ fn cells_stay_whose_head_only_a_later_version_knows() {
     store.stop();
 }
 
-/// What the later one had acknowledged was passed over. This node went on saying that it knew all its own writes, and so it
-/// was dead at all owners.
+/// The floor would cover a skipped write, so all owners would treat it as deleted.
 #[test]
 fn a_log_that_only_a_later_version_understands_is_refused() {
     let place = (PartitionId(0), Database(0), Token(0));
@@ -115,7 +113,7 @@ fn a_log_that_only_a_later_version_understands_is_refused() {
     }
 }
 
-/// That was taken for a disk that fails: a member asked it for half a minute, and read through all of its tree.
+/// This must not count as a disk error, which causes 30 s of retries and a scan of the whole tree.
 #[test]
 fn a_log_that_goes_on_from_what_only_a_later_version_understands_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -150,7 +148,7 @@ fn store_later_element(config: &DurableConfig, members: u32) -> Store {
     store
 }
 
-/// The collection was served without the element, which then counted as deleted.
+/// If the collection were served without the element, the element would count as deleted.
 #[test]
 fn a_collection_with_an_element_of_a_later_version_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,7 +1,4 @@
-//! Tests of salvaging a damaged data directory.
-//!
-//! Damage is accepted: what verifies is there, what is lost comes back from others, and nothing goes by the name of
-//! somebody else.
+//! Tests of salvaging a damaged data directory: intact data is kept, and no write is attributed to the wrong actor.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +17,7 @@ fn of_several(directory: &Path) -> DurableConfig {
     }
 }
 
-/// Flips a bit where these bytes stand in the log.
+/// Flips a bit in the first occurrence of these bytes in the log.
 fn harm(directory: &Path, bytes: &[u8]) {
     let segments = fs::read_dir(directory.join("log")).expect("a log");
     for path in segments.map(|entry| entry.expect("readable").path()) {
@@ -61,7 +58,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Stops it, and is the one who closes its tree: until then that still removes files of its own.
+/// Stops the store and closes its tree on this thread. An open tree may still delete files.
 fn close(store: Store) {
     let tree = Arc::clone(&store.durable.tree);
     store.stop();
@@ -75,8 +72,7 @@ fn life(store: &Store) -> Actor {
     actors.actor(store.keyspace.actor()).expect("named")
 }
 
-/// The group was lost that gives an actor its place: whoever came next took that place, and with it the writes of
-/// the lost one.
+/// If the next actor took the lost index, it would inherit the lost actor's writes.
 #[test]
 fn nobody_takes_the_place_of_an_actor_whose_name_is_lost() {
     for alone in [true, false] {
@@ -109,7 +105,7 @@ fn nobody_takes_the_place_of_an_actor_whose_name_is_lost() {
     }
 }
 
-/// A thread of the store that was stopped may still put something there.
+/// Retries, because a thread of the stopped store may still create files.
 fn remove(directory: &Path) {
     let mut gone = 0;
     for _ in 0..500 {
@@ -126,7 +122,7 @@ fn remove(directory: &Path) {
     panic!("{} does not go", directory.display());
 }
 
-/// A volume was away while several nodes started: each set its tree aside, and nobody had the data.
+/// If several nodes on one volume set their trees aside, no copy would remain.
 #[test]
 fn a_tree_that_cannot_be_read_for_a_moment_stays() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -185,7 +181,7 @@ fn an_older_tree_and_one_that_does_not_open_are_accepted() {
         let store = Store::open(&of_several(path));
         assert_eq!(store.get("a").as_deref(), kept);
         assert_eq!(store.get("b"), None, "lost with the tree");
-        // Its actor had its name in the segments that are gone.
+        // Its actor was recorded in the lost segments.
         assert_eq!(store.get("c"), None);
         store.set("d", "4");
         store.drain();

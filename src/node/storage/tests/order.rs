@@ -1,17 +1,17 @@
 //! Tests of replaying log entries that are out of order.
 //!
-//! Workers append their groups in another order than that in which their writes changed the table, and a
-//! log may hold several lives.
+//! Workers may append their groups in a different order than they changed the memtable, and a log may span several
+//! incarnations.
 
 use super::counters::add_one;
 use super::*;
 use crate::env::rng::Sampler;
 use crate::node::keyspace::expiry::forget;
 
-/// A worker, as far as the log knows: what it has written since its last group.
+/// A worker's uncommitted writes.
 pub(super) struct Worker {
     stage: Stage,
-    /// Which of a key's writes these were.
+    /// For each write, the key's index and the index in its list of states.
     wrote: Vec<(usize, usize)>,
 }
 
@@ -57,8 +57,7 @@ impl Store {
     }
 }
 
-/// A worker's group may come into the log after a later write of another worker's, and after the segment
-/// that holds that one has gone into the tree: alone in the log, the older write hid the newer one.
+/// An older write may be logged after the newer one was flushed, and so be the only one that is replayed.
 #[test]
 fn a_group_that_comes_late_hides_no_later_write() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -127,8 +126,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
     store.stop();
 }
 
-/// What a later life writes over an earlier one's has that in its past, though it does not say so: alone,
-/// a node knows of all former lives.
+/// On a single node, a write implicitly has all earlier incarnations in its causal history.
 #[test]
 fn two_lives_in_one_log_make_no_siblings() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -142,7 +140,7 @@ fn two_lives_in_one_log_make_no_siblings() {
         assert!(store.members("members").is_empty(), "life {life}");
         store.add("members", 0..2);
         assert!(store.delete("members"));
-        // What one life has added, the next one deletes, and the third does not find.
+        // One incarnation adds the key, the next deletes it, and the third must not find it.
         assert_eq!(store.members("left").len(), usize::from(life % 3 == 1));
         assert_eq!(store.delete("left"), life % 3 == 1);
         if life % 3 == 0 {
@@ -158,14 +156,14 @@ fn two_lives_in_one_log_make_no_siblings() {
     }
 }
 
-/// What a key was after each write of this life, and which of them was acknowledged last.
+/// A key's state after each write of this incarnation, and the index of the last acknowledged one.
 struct Lived {
     states: Vec<Option<String>>,
     acknowledged: usize,
 }
 
-/// Workers write the same keys and commit in any order, with ingestions between; then the process is killed,
-/// again and again. A key is as its last acknowledged write left it, or a later one.
+/// Workers write the same keys and commit in random order, with flushes and kills in between. Each key must recover to
+/// its last acknowledged state or a later one.
 #[test]
 fn nothing_acknowledged_is_lost_in_whatever_order_groups_come_into_the_log() {
     const KEYS: usize = 6;

@@ -1,7 +1,4 @@
-//! Tests of partly loaded collections.
-//!
-//! Large collections that are on disk: whoever names a member reads that member, and whatever else is done to
-//! them in between, they are what they would be if all of them were here.
+//! Tests that a partly loaded collection reads only the requested members, and behaves like a fully loaded one.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +23,7 @@ pub(super) fn next(state: &mut u64, bound: u64) -> u64 {
 }
 
 impl Store {
-    /// Acts on a set of which these members are known, as a command does that names them.
+    /// Loads these members of a set, then runs `act`.
     pub(super) fn on_members<T>(
         &self,
         key: &str,
@@ -40,7 +37,7 @@ impl Store {
         self.on_what_is_here(key, lacks, act)
     }
 
-    /// Acts on a key as soon as it lacks nothing.
+    /// Loads the key until `lacks` returns false, then runs `act` and commits.
     pub(super) fn on_what_is_here<T>(
         &self,
         key: &str,
@@ -98,7 +95,7 @@ impl Store {
         })
     }
 
-    /// What other owners compare, as far as it is known here.
+    /// The digest that replicas compare, computed without loading members.
     fn digest(&self, key: &str) -> Option<u64> {
         let actors: Vec<Actor> = self.keyspace.actors.lock().entries().to_vec();
         let place = self.keyspace.place(key.as_bytes());
@@ -113,7 +110,7 @@ impl Store {
     }
 }
 
-/// What SISMEMBER, SADD and SCARD cost when a large set is on disk: what they name, not what it holds.
+/// Covers SISMEMBER, SADD, SREM and SCARD.
 #[test]
 fn a_member_of_a_cold_set_comes_alone() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -125,7 +122,7 @@ fn a_member_of_a_cold_set_comes_alone() {
     let mut cold = config(directory.path());
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
-    // Nothing leaves while it is held, and nothing is warmed.
+    // The hold prevents eviction, and the zero cache size prevents warming.
     let hold = store.runtime.block_on(store.durable.hold_cache());
     assert!(store.has("s", 7) && !store.has("s", LARGE));
     assert_eq!(store.card("s"), LARGE as usize);
@@ -138,7 +135,7 @@ fn a_member_of_a_cold_set_comes_alone() {
     assert!(bytes * 20 < whole, "{bytes} of {whole} bytes");
     let changed = store.digest("s");
     assert!(digest.is_some() && digest != changed);
-    // Then somebody wants all of it.
+    // Now load the whole set.
     let members: BTreeSet<u32> = store.members("s").into_iter().collect();
     assert_eq!(members, (0..=LARGE).filter(|m| *m != 9).collect());
     assert_eq!(store.digest("s"), changed);
@@ -146,8 +143,7 @@ fn a_member_of_a_cold_set_comes_alone() {
     store.stop();
 }
 
-/// An owner that is asked for digests reads heads. It once began all reads and then waited for each by asking again,
-/// which was to ask for all of a set whose head had come meanwhile.
+/// A digest request needs only headers. Waiting for each key with a second load would read the whole set.
 #[test]
 fn heads_that_are_read_together_come_alone() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -178,13 +174,13 @@ fn heads_that_are_read_together_come_alone() {
     store.stop();
 }
 
-/// A run of everything that can happen to a set that is mostly on disk, against a set that is not.
+/// Runs random operations, flushes and restarts.
 #[test]
 fn a_set_in_part_is_a_set() {
     for seed in 1..=4u64 {
         let directory = tempfile::tempdir().expect("a directory");
         let mut small = config(directory.path());
-        // A set in part fits, the whole does not: it leaves as soon as it may.
+        // Only part of the set fits, so a fully loaded set is soon evicted.
         small.cache_bytes = 60_000;
         let mut store = Store::open(&small);
         store.add("s", 0..LARGE);
@@ -222,7 +218,7 @@ fn a_set_in_part_is_a_set() {
     }
 }
 
-/// A flush that does not concern all of a set which is mostly on disk: what it has killed there stays dead.
+/// The marker covers the members on disk, but not the one in memory.
 #[test]
 fn a_flush_takes_what_is_not_here_too() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -234,7 +230,7 @@ fn a_flush_takes_what_is_not_here_too() {
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
     let hold = store.runtime.block_on(store.durable.hold_cache());
-    // Another life of the node has written it, and this one a member more.
+    // The previous incarnation wrote the set. This one adds a member.
     assert!(store.change_one("s", LARGE, true));
     let (mine, last) = (store.keyspace.actor(), store.keyspace.clock.last());
     let actors = 0..store.keyspace.actors.lock().len() as u32;
@@ -256,8 +252,8 @@ fn a_flush_takes_what_is_not_here_too() {
     store.stop();
 }
 
-/// Another owner has no such set, and says how far it knows the partition: of members that are on disk alone
-/// this is true as well. The set was taken for one without any, and the other owner never got it.
+/// Another owner lacks the set, and its floor applies to the unloaded members too. The set must not be mistaken for an
+/// empty one.
 #[test]
 fn a_set_in_part_is_not_refuted_as_an_empty_one() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -288,7 +284,7 @@ fn a_set_in_part_is_not_refuted_as_an_empty_one() {
     store.stop();
 }
 
-/// A read finds that another owner has deleted it: that needs none of the members that are on disk alone.
+/// Another owner's delete covers the set's clock, so no member needs to be loaded.
 #[test]
 fn a_set_in_part_is_deleted_by_its_clock() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -323,8 +319,7 @@ fn a_set_in_part_is_deleted_by_its_clock() {
     store.stop();
 }
 
-/// A set comes in part while its partition is read into the table: who comes later would not ask any more
-/// whether something is missing.
+/// The set is partly loaded during warming. Commands on a complete partition would not check for missing members.
 #[test]
 fn a_partition_with_a_set_in_part_is_not_all_here() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -338,7 +333,7 @@ fn a_partition_with_a_set_in_part_is_not_all_here() {
         let parts = space.collections.iter().filter(|set| set.is_partial());
         (partition.complete, parts.count())
     };
-    // As the cache evicts it.
+    // Mimic an eviction.
     {
         let mut partition = store.keyspace.lock(place.partition);
         (partition.complete, partition.evictions) = (false, partition.evictions + 1);
@@ -372,8 +367,7 @@ fn a_partition_with_a_set_in_part_is_not_all_here() {
     store.stop();
 }
 
-/// What the log had of a large set brought all of it back: after a kill a node could need more memory than it had
-/// ever had, at every start.
+/// Otherwise recovery could need more memory than the running node did.
 #[test]
 fn a_start_reads_of_a_large_set_what_the_log_names() {
     let directory = tempfile::tempdir().expect("a directory");

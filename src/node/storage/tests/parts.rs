@@ -3,7 +3,7 @@
 use super::*;
 use crate::version::Floor;
 
-/// A worker: it keeps what it knows from one group to the next.
+/// A worker, whose write batch remembers string versions across commits.
 struct Worker(Stage);
 
 impl Worker {
@@ -11,7 +11,7 @@ impl Worker {
         Self(store.keyspace.stage(true))
     }
 
-    /// Gives a string a new part; how many bytes does the log take for it?
+    /// Overwrites part of the string, commits, and returns the number of bytes logged.
     fn put(&mut self, store: &Store, at: usize, part: &[u8]) -> usize {
         self.write(store, at, part);
         self.commit(store)
@@ -52,7 +52,7 @@ fn a_part_is_logged_for_what_it_is_and_is_there_after_a_crash() {
         for n in 0..20_u8 {
             let at = 100_000 - 4_000 * usize::from(n) - 4;
             let part = [life + 1, n, n, 9];
-            // Who has not written the last version logs all of the next one.
+            // A worker that did not write the previous version logs the full value.
             let (worker, is_next) = match n {
                 7 | 8 => (&mut other, n == 8),
                 9 => (&mut one, false),
@@ -75,7 +75,6 @@ fn a_part_is_logged_for_what_it_is_and_is_there_after_a_crash() {
     store.stop();
 }
 
-/// The next version of a string whose deadline has passed has nothing of it.
 #[test]
 fn a_part_of_what_has_expired_is_a_part_of_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -95,7 +94,7 @@ fn a_part_of_what_has_expired_is_a_part_of_nothing() {
     store.stop();
 }
 
-/// A flush stands in the log before a group that was written under its keys.
+/// The patch is written before the FLUSHDB, but logged after it.
 #[test]
 fn a_flush_leaves_nothing_of_a_part_that_is_logged_after_it() {
     for drained in [false, true] {
@@ -118,7 +117,7 @@ fn a_flush_leaves_nothing_of_a_part_that_is_logged_after_it() {
         let logged = store.durable.log_flush(&[Database(0)], &[]);
         logged.expect("logs");
         worker.commit(&store);
-        // Whatever was known of the string is forgotten.
+        // The worker no longer has a base version, so it logs full values.
         assert!(worker.put(&store, 3_000, &[b'z'; 100]) > 3_000);
         assert!(worker.put(&store, 10, b"z") > 3_000);
         assert!(worker.put(&store, 20, b"z") < 200);

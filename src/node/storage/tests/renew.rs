@@ -1,6 +1,4 @@
-//! Tests of rebuilding a damaged LSM tree.
-//!
-//! Trees that the disk does not give whole: what it gives stays, whenever the process is killed.
+//! Tests that rebuilding a damaged LSM tree keeps its readable data, even if the process is killed meanwhile.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +14,7 @@ fn value_of(key: usize) -> String {
     format!("{key} {}", "v".repeat(200))
 }
 
-/// A store that was stopped gives its lock back with the last of its fields.
+/// Retries until the stopped store has released its lock.
 pub(super) fn opened(directory: &Path) -> Storage {
     let open = |_| {
         let opened = Storage::of_directory(directory);
@@ -41,8 +39,7 @@ fn harm(directory: &Path) {
     fs::write(longest, bytes).expect("written");
 }
 
-/// A block of the tree is damaged: keys were refused for ever, no exchange of their partition ended, and the next merge
-/// ended all writes, after each start again.
+/// Without a rebuild, one damaged block would permanently break reads, partition syncs and compaction.
 #[test]
 fn what_can_be_read_of_a_damaged_tree_stays() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -56,7 +53,7 @@ fn what_can_be_read_of_a_damaged_tree_stays() {
     assert!(salvage(path, &storage).expect("there is room"));
     assert!(path.join("tree.new").exists());
     drop(storage);
-    // Killed before the new tree was in its place: that is made again.
+    // The process was killed before it adopted the new tree, so the copy is repeated.
     let storage = opened(path);
     assert!(!path.join("tree.new").exists() && !Wholeness::is_marked(path));
     assert!(salvage(path, &storage).expect("there is room"));
@@ -76,13 +73,13 @@ fn what_can_be_read_of_a_damaged_tree_stays() {
     store.stop();
 }
 
-/// A disk that had failed for a moment: its tree is read once more, and stays as it is.
+/// The error was transient, so the tree passes verification and is kept.
 #[test]
 fn after_a_read_that_failed_the_next_start_reads_all_of_the_tree() {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, note) = (directory.path(), directory.path().join("unread"));
     let store = Store::open_with(&config(path), |storage| {
-        // Each second passes when this test says so.
+        // The test calls `each_second` itself.
         storage.threads = false;
     });
     store.durable.each_second();
@@ -97,8 +94,7 @@ fn after_a_read_that_failed_the_next_start_reads_all_of_the_tree() {
     drop(storage);
 }
 
-/// A volume was away for half a second, and with it the data of several nodes: each gave up what it had there, and nobody
-/// had it.
+/// If several nodes on one volume discarded data during a short outage, no copy would remain.
 #[test]
 fn what_the_disk_gives_a_moment_later_stays() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -122,7 +118,7 @@ fn what_the_disk_gives_a_moment_later_stays() {
     assert!(!salvage(directory.path(), &storage).expect("readable"));
 }
 
-/// The old tree had left its place when the process was killed.
+/// The process was killed after it had moved the old tree aside.
 #[test]
 fn a_new_tree_takes_its_place_with_the_next_start() {
     let directory = tempfile::tempdir().expect("a directory");

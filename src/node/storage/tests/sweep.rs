@@ -12,7 +12,7 @@ use crate::node::storage::metadata::meta;
 use crate::store::key::partition_range;
 use crate::version::Floor;
 
-/// The sweep looks ten times a second.
+/// Waits up to ten seconds for a condition. The sweep takes ten steps a second.
 pub(super) fn soon(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..1_000 {
         if holds() {
@@ -47,7 +47,7 @@ fn flush(keyspace: &Keyspace, durable: &Durable, now: WallMs) {
     durable.log_flush(&[Database(0)], &[]).expect("logs");
 }
 
-/// The end of the ingestion took back what the flush had asked for: the disk was never freed.
+/// The end of the ingestion must not cancel the sweep that FLUSHDB has requested.
 #[test]
 fn a_flush_during_an_ingestion_is_swept() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -65,13 +65,12 @@ fn a_flush_during_an_ingestion_is_swept() {
     let flushed = store.durable.tree().get_meta(meta::FLUSHED);
     let flushed = flushed.expect("readable").expect("written");
     let flushed = meta::decode_flushed(&flushed).expect("markers");
-    // The log has the marker, and may not be on the disk yet: alone the tree would be half flushed.
+    // The marker may not be fsynced in the log yet. If only the tree had it, the FLUSHDB would be half applied.
     assert!(flushed.iter().all(Floor::is_empty));
     soon("the flushed records stay", || store.entries() == 0);
     store.stop();
 }
 
-/// Only flushed collections went: one that had expired on the disk alone counted for ever.
 #[test]
 fn a_cold_collection_goes_after_its_deadline() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -101,8 +100,7 @@ fn a_cold_collection_goes_after_its_deadline() {
     store.stop();
 }
 
-/// The tree had let go of a delete while the log still told of an older write, whose group had come late: after a kill
-/// the key was back.
+/// The older write was logged late. Without the tombstone, replay would resurrect the key.
 #[test]
 fn a_delete_stays_in_the_tree_while_the_log_tells_of_an_older_write() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -115,7 +113,7 @@ fn a_delete_stays_in_the_tree_while_the_log_tells_of_an_older_write() {
     assert!(store.delete("k"));
     store.drain();
     store.commit(&mut late);
-    // As a node on its own does after ten seconds.
+    // A single node does this after ten seconds.
     let keyspace = &store.keyspace;
     keyspace.raise_own_floor(keyspace.clock.last());
     let place = keyspace.place(b"k");
@@ -135,7 +133,7 @@ fn a_delete_stays_in_the_tree_while_the_log_tells_of_an_older_write() {
     store.stop();
 }
 
-/// One deadline, long past, had the tree read for ever: some hundred megabytes a second on a node at rest.
+/// An endless sweep would read hundreds of megabytes a second on an idle node.
 #[test]
 fn the_walk_ends_when_nothing_dies_any_more() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -159,7 +157,7 @@ fn the_walk_ends_when_nothing_dies_any_more() {
     store.stop();
 }
 
-/// After a loss of power the marker was gone, and half of what it had flushed.
+/// Otherwise a power loss could undo the marker after half of its keys were deleted.
 #[test]
 fn a_flush_is_on_the_disk_before_the_tree_lets_go_of_anything() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -182,7 +180,7 @@ fn a_flush_is_on_the_disk_before_the_tree_lets_go_of_anything() {
     store.stop();
 }
 
-/// It read the same stretch ten times a second, for ever, and what stood behind it stayed.
+/// Retrying the damaged range forever would leave all later partitions unswept.
 #[test]
 fn the_walk_passes_over_a_partition_that_cannot_be_read() {
     let directory = tempfile::tempdir().expect("a directory");

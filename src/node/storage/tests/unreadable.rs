@@ -11,13 +11,13 @@ use crate::node::keyspace::merge::{Incoming, NotAbsorbed};
 use crate::record::{CodecError, Kind};
 use crate::store::tree::{Change, Pair, Pairs, Tree, TreeError, TreeSizes, Visit};
 
-/// A tree of which a block is damaged: that of the keys that contain "bad".
+/// A tree in which keys that contain "bad" are unreadable.
 pub(super) struct Flawed {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) is_damaged: Arc<AtomicBool>,
-    /// What happens as the next ingestion begins.
+    /// A hook that runs when the next ingestion begins.
     pub(super) meanwhile: Meanwhile,
-    /// What happens when it is in the tree, and the metadata is to say so.
+    /// A hook that runs after the ingestion, before its metadata is written.
     pub(super) halfway: Halfway,
 }
 
@@ -111,8 +111,7 @@ impl Tree for Flawed {
     }
 }
 
-/// The key was loaded again and again, for ever: a client's command hung, and a peer's operation held up all
-/// that came behind it.
+/// Retrying the load forever would hang the client, or block a peer's link.
 #[test]
 fn a_key_that_the_disk_does_not_give_is_refused_until_it_does() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -163,7 +162,7 @@ fn a_key_that_the_disk_does_not_give_is_refused_until_it_does() {
         })
     });
     assert_eq!(taken, Err(NotAbsorbed::Damaged(CodecError::Unreadable)));
-    // Nothing of this reaches the tree; and the disk is asked again.
+    // The marker is never flushed, and the read is retried later.
     store.drain();
     is_damaged.store(false, Ordering::Relaxed);
     store.keyspace.use_clock.fetch_add(10, Ordering::Relaxed);
@@ -178,7 +177,6 @@ fn a_key_that_the_disk_does_not_give_is_refused_until_it_does() {
     store.stop();
 }
 
-/// The same of a member of a large set that is here in part.
 #[test]
 fn a_member_that_the_disk_does_not_give_is_refused_too() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -225,8 +223,7 @@ fn a_member_that_the_disk_does_not_give_is_refused_too() {
     store.stop();
 }
 
-/// Some hundred milliseconds without the disk were enough: what the log had of a set began it anew, and since the node took
-/// itself for whole, the other owners took all other members for removed.
+/// If replay recreated the set from the log alone, the other owners would treat its other members as removed.
 #[test]
 fn a_start_takes_nothing_for_missing_that_the_disk_does_not_give() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -259,8 +256,7 @@ fn a_start_takes_nothing_for_missing_that_the_disk_does_not_give() {
     store.stop();
 }
 
-/// A connection that breaks takes along what it was about to ask for: the placeholder stayed, and everybody
-/// else waited for it until a restart.
+/// A broken connection drops its job. A leftover placeholder would block the key until a restart.
 #[test]
 fn a_load_that_nobody_wants_any_more_is_left_to_others() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -13,7 +13,7 @@ use crate::store::log::{EntryKind, LogError, append_opaque, pieces};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId};
 
-/// A rotation is over by then; else a large group is written at once.
+/// How long a large group waits for a segment rotation. After that, it is written in one piece.
 const ROTATES_WITHIN: Duration = Duration::from_millis(100);
 
 impl Durable {
@@ -26,7 +26,7 @@ impl Durable {
                 sequence
             }
             Err(LogError::Full(_)) => {
-                // Everything that rests on this group is logged behind it.
+                // The group is in the backlog, so every entry that depends on it is logged after it.
                 stage.logged_group();
                 return Committed::No;
             }
@@ -48,7 +48,7 @@ impl Durable {
         }
     }
 
-    /// One group as one write, unless that would keep the others waiting.
+    /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
     fn append(&self, stage: &Stage) -> Result<u64, LogError> {
         let mut sequence = None;
         if stage.log.len() > LARGE_GROUP_BYTES
@@ -56,7 +56,7 @@ impl Durable {
         {
             let mut pieces = pieces(&stage.log).peekable();
             while let Some(piece) = pieces.next() {
-                // With the last piece the group exists, and its changes count.
+                // The group takes effect with its last piece.
                 let is_last = pieces.peek().is_none();
                 let changes = if is_last { &*stage.changes } else { &[] };
                 sequence = Some(self.append_group(1, &piece, changes)?);
@@ -68,7 +68,7 @@ impl Durable {
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
         self.applier.note(stage.log.len());
-        // A fast writer fills a small disk between two looks a second apart.
+        // A fast writer could fill a small disk between two of the checks that run every second.
         let unwatched = self
             .unwatched
             .fetch_add(stage.log.len() as u64, Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Durable {
         let flushed = self.keyspace.flushed.load();
         let counts = &mut writer.counts;
         counts.add(changes, &flushed, self.keyspace.actor());
-        // Whoever waits has the next turn, not the next piece.
+        // Let a waiting worker append before our next piece.
         MutexGuard::unlock_fair(writer);
         Ok((sequence, is_written))
     }
@@ -138,8 +138,8 @@ impl Durable {
         }
     }
 
-    /// FLUSHDB, FLUSHALL: called with every partition locked. The marker is in the log before
-    /// anyone can write again; `left`: keys above the marker, which go on counting.
+    /// Logs the markers of FLUSHDB or FLUSHALL. The caller holds all partition locks, so the markers precede any new
+    /// write. `left` counts the keys that survive.
     pub fn log_flush(
         &self,
         databases: &[Database],
@@ -160,14 +160,14 @@ impl Durable {
         logged.map(|_| ())
     }
 
-    /// Keeps a line of the table of actors: it is in the log before a record that uses it.
+    /// Logs a row of the actor table. It must precede any record that uses it.
     pub fn log_actor(&self, index: ActorIndex, actor: Actor) -> Result<(), LogError> {
         let entry = (EntryKind::ACTOR, meta::encode_actor(index, actor));
         let logged = self.append_own(&[entry], |_| {});
         logged.or_else(LogError::queued).map(|_| ())
     }
 
-    /// Keeps the policies: they outlive a restart.
+    /// Logs the policies, so that they survive a restart.
     pub fn log_policies(&self) -> Result<(), LogError> {
         let policies = self.keyspace.policies.load();
         let entry = (EntryKind::POLICY, meta::encode_policies(&policies));

@@ -1,12 +1,11 @@
 //! Waits until all open write batches are in the commit log.
 //!
-//! What is in the table and not in the log yet. A worker's changes wait in its stage while it runs a long command or
-//! the disk is slow, for as long as that takes; meanwhile other nodes may have them, and other workers' later
-//! changes are in the log. So whoever says what this node knows for good first waits for what was there at a
-//! [`Moment`].
+//! A worker's changes stay in its batch for as long as a long command or a slow disk takes. Meanwhile peers may receive
+//! them, and other workers may log later changes. So before a floor is persisted, the batches that were open at its
+//! [`Moment`] must be logged.
 //!
-//! What is always true: a change is staged under the lock under which the table was changed; from then on until its
-//! group is in the log the group's number is odd.
+//! Invariant: a change is added to the batch under the same lock as it is applied to the memtable. From then until its
+//! group is logged, the batch's counter is odd.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,19 +17,19 @@ use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
 use crate::types::Hlc;
 
-/// The groups of one stage, counted: odd while there is one.
+/// The group counter of one write batch. It is odd while a group is open.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Groups(Arc<AtomicU64>);
 
 impl Groups {
-    /// A group has its first entry. Whoever takes the partition's lock next sees it.
+    /// Opens a group. The next holder of the partition's lock sees this.
     #[inline]
     pub(in crate::node) fn begin(&self) {
         let number = self.0.load(Ordering::Relaxed);
         self.0.store(number | 1, Ordering::Relaxed);
     }
 
-    /// It is in the log.
+    /// Marks the group as logged.
     #[inline]
     pub(in crate::node) fn end(&self) {
         let number = self.0.load(Ordering::Relaxed);
@@ -38,14 +37,14 @@ impl Groups {
     }
 }
 
-/// The groups of all stages whose entries go to the log, and how many there were of stages that are gone.
+/// The counters of all logged write batches, and the total number of groups of dropped batches.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Staged(Mutex<(Vec<Groups>, u64)>);
 
 impl Staged {
     fn join(&self) -> Groups {
         let (all, gone) = &mut *self.0.lock();
-        // A stage that went with something in it is remembered: that never comes into the log.
+        // Keep the counter of a batch that was dropped with an open group, which will never be logged.
         all.retain(|groups| {
             let number = groups.0.load(Ordering::Acquire);
             let is_needed = Arc::strong_count(&groups.0) > 1 || number % 2 == 1;
@@ -57,7 +56,7 @@ impl Staged {
         groups
     }
 
-    /// How many groups there have been, and those that are not in the log.
+    /// The total number of groups, and the open ones.
     fn under_way(&self) -> (u64, Vec<(Groups, u64)>) {
         let (all, gone) = &*self.0.lock();
         let (mut sum, mut under_way) = (*gone, Vec::new());
@@ -72,27 +71,27 @@ impl Staged {
     }
 }
 
-/// A moment in the life of a keyspace, and what was not in the log then.
+/// A point in time, with the groups that were still open then.
 #[derive(Debug, Default)]
 pub struct Moment {
-    /// Everything that this node has named up to here was in the table.
+    /// All of this node's writes up to this timestamp were in the memtable.
     pub at: Hlc,
-    /// Groups until then.
+    /// The number of groups opened so far.
     pub groups: u64,
     under_way: Vec<(Groups, u64)>,
 }
 
 impl Moment {
-    /// Is everything in the log by now that was in the table then?
+    /// Whether all groups that were open have been logged.
     pub fn is_logged(&self) -> bool {
         let is_over =
             |(groups, number): &(Groups, u64)| groups.0.load(Ordering::Acquire) != *number;
         self.under_way.iter().all(is_over)
     }
 
-    /// The same, or what is missing never will be: its stage is gone, as those of a worker that has ended.
+    /// Like [`Self::is_logged`], but ignores dropped batches, such as that of a worker that has ended.
     pub fn is_settled(&self) -> bool {
-        // One is in the list of all, one here.
+        // `Staged` holds one reference, and this moment another.
         const OURS: usize = 2;
         let is_over = |(groups, number): &(Groups, u64)| {
             groups.0.load(Ordering::Acquire) != *number || Arc::strong_count(&groups.0) <= OURS
@@ -102,7 +101,7 @@ impl Moment {
 }
 
 impl Keyspace {
-    /// A stage for changes of this keyspace; `logged`: they go to a log.
+    /// Creates a write batch. If `logged`, its entries go to the commit log.
     pub fn stage(&self, logged: bool) -> Stage {
         let mut stage = Stage::unlogged();
         stage.notices = Notices::of(&self.tracking);
@@ -112,15 +111,15 @@ impl Keyspace {
         stage
     }
 
-    /// Now. No partition is locked.
+    /// The current moment. The caller must hold no partition lock.
     pub fn moment(&self) -> Moment {
         let at = self.clock.last();
-        // Whoever has named a write by then has staged it when the lock is free.
+        // A write with an earlier timestamp is in its batch by the time its lock is released.
         self.partition_ids().for_each(|id| drop(self.lock(id)));
         self.moment_at(at)
     }
 
-    /// The same, unless it would have to wait for a long script.
+    /// Like [`Self::moment`], but returns `None` instead of waiting for a long script.
     pub(crate) fn moment_unless_busy(&self) -> Option<Moment> {
         let at = self.clock.last();
         let is_free = self
@@ -160,7 +159,7 @@ mod tests {
         fixture.stage.logged_group();
         fixture.stage.clear();
         fixture.set("k", "w", None);
-        // The next group is not that one.
+        // The moment does not wait for the next group.
         assert!(moment.is_logged() && !fixture.keyspace.moment().is_logged());
     }
 

@@ -1,8 +1,7 @@
 //! `Stage`: the write batch of one worker.
 //!
-//! What the commands of one worker have changed since its last group commit: entries for the log,
-//! and the sums that other threads see only per group. Filled under partition locks, without one of
-//! its own.
+//! It holds the log entries and size changes of the worker's commands since its last group commit. Other threads see
+//! them only per group. It is filled under partition locks, and has no lock of its own.
 
 use bytes::Bytes;
 
@@ -21,45 +20,45 @@ use crate::store::log::{
 };
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, Token};
 
-/// What one pass may put in, but for its last command: the node's sums know of it, and its log and links have all but
-/// its beginning, only when the pass is over.
+/// A pipeline batch ends after the command that exceeds this size. The node's totals, the log and the peer links catch
+/// up only when the batch ends.
 const PASS_BYTES: usize = 16 << 20;
 
-/// A key appeared (+1) or vanished (−1) with the write of this hybrid time.
+/// A change of the key count: a write has created or deleted a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Where.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// In which database.
+    /// The key's database.
     pub database: Database,
     /// +1 or −1.
     pub by: i8,
-    /// When: a flush after it makes it void.
+    /// The write's timestamp. A later FLUSHDB voids the change.
     pub at: Hlc,
 }
 
-/// What is staged of a changed key.
+/// The form in which a write is logged and replicated.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape<'a> {
-    /// All of its record.
+    /// The full record.
     Record(&'a [u8]),
-    /// What has changed.
+    /// Only the changes.
     Delta(&'a [u8]),
 }
 
 /// Staged writes of one worker.
 #[derive(Debug)]
 pub struct Stage {
-    /// Entries for the log, encoded, but for large records; stays empty when there is no log.
+    /// The encoded log entries, without the bytes of large records. Empty if there is no log.
     pub log: Vec<u8>,
     left_out: LeftOut,
-    /// Bytes that waited when the last pass was over.
+    /// [`Self::waiting_bytes`] at the end of the last pipeline batch.
     waited: usize,
-    /// Values that the command at hand has copied before it locked its partitions.
+    /// Large values that the running command copied before it took its locks.
     pub ahead: Ahead,
     /// How many entries.
     pub entries: u32,
-    /// Counts to be kept beside them.
+    /// The entries' changes to the key counts.
     pub changes: Vec<Change>,
     /// Change of the table's logical bytes.
     pub table_bytes: isize,
@@ -70,16 +69,15 @@ pub struct Stage {
     /// Is there a log?
     pub logged: bool,
     groups: Groups,
-    /// Long strings, of which parts may be changed.
+    /// Tracks long strings, so that partial writes can be logged as patches.
     pub parts: Parts,
-    /// Chance for sampling: eviction, RANDOMKEY, LFU.
+    /// Random numbers for eviction, RANDOMKEY and LFU.
     pub sampler: Sampler,
-    /// The cache engine could not make room for the write at hand.
+    /// The cache engine could not make room for the current write.
     pub(in crate::node::storage) is_full: bool,
-    /// Who is to be told, once the command is over, that something has come into its key.
+    /// The blocked clients to wake after the command, because their key has received data.
     pub invited: Vec<Waiter>,
-    /// PUBLISH as the command at hand has run it on this node: EXEC and scripts run on one, and the others are
-    /// to be told.
+    /// PUBLISH commands that EXEC or a script has run locally, and that must be forwarded to the other nodes.
     pub published: Vec<OwnedArgv>,
     /// The events that the running command has emitted. `None`: notifications are off.
     pub(crate) events: Option<Vec<Event>>,
@@ -89,9 +87,9 @@ pub struct Stage {
     pub(crate) is_in_script: bool,
     /// A buffer in which packed collections are encoded.
     pub(in crate::node) packed: Vec<u8>,
-    /// Who minted last, by its own name.
+    /// Caches the index and ID of the actor that assigned the last dot.
     pub(in crate::node) minted_by: Option<(ActorIndex, u64)>,
-    /// What goes to other nodes; `None` in a cluster of one.
+    /// The writes to replicate. `None` on a single node.
     pub fanout: Option<Box<Fanout>>,
     /// Set while commands run on a transaction's copies.
     pub(crate) draft: Option<Box<Draft>>,
@@ -103,7 +101,7 @@ impl Stage {
         Self::sampling(Sampler::from_system())
     }
 
-    /// The same with this source of random numbers.
+    /// Like [`Self::unlogged`], with the given source of random numbers.
     pub(in crate::node) fn sampling(sampler: Sampler) -> Self {
         Self {
             log: Vec::new(),
@@ -137,17 +135,17 @@ impl Stage {
         self.draft.get_or_insert_default()
     }
 
-    /// Its groups go to a log, and are counted here.
+    /// Enables logging, with this group counter.
     pub(super) fn log_as(&mut self, groups: Groups) {
         (self.logged, self.groups) = (true, groups);
     }
 
-    /// Its group is in the log.
+    /// Marks the open group as logged.
     pub(super) fn logged_group(&self) {
         self.groups.end();
     }
 
-    /// One entry more.
+    /// Counts an entry. The first one opens a group.
     #[inline]
     fn count(&mut self) {
         if self.entries == 0 {
@@ -156,7 +154,7 @@ impl Stage {
         self.entries += 1;
     }
 
-    /// Notes one record as it now is.
+    /// Adds the new state of a record.
     #[inline]
     #[allow(
         clippy::too_many_arguments,
@@ -194,7 +192,7 @@ impl Stage {
         self.noted((partition, database), change, at);
     }
 
-    /// The same of a record that is shared: none of it is copied now.
+    /// Like [`Self::record`], but keeps a reference to a large record instead of copying it.
     #[cold]
     pub(in crate::node) fn shared(
         &mut self,
@@ -227,7 +225,7 @@ impl Stage {
         self.noted((partition, database), change, at);
     }
 
-    /// Notes what has changed of a long string, where its last version is known. False: all of it is to be noted.
+    /// Adds a long string as a patch of its previous version. Returns false if the full record is needed.
     #[cold]
     fn patched(&mut self, named: Named<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
         let place = (named.partition, named.database, named.token);
@@ -249,14 +247,14 @@ impl Stage {
         true
     }
 
-    /// Puts large records where they belong in `log`: before it is written.
+    /// Copies the large records into `log`. Call this before appending it.
     pub(in crate::node) fn complete(&mut self) {
         if !self.left_out.is_empty() {
             self.log = self.left_out.put_in(std::mem::take(&mut self.log));
         }
     }
 
-    /// Notes one changed key.
+    /// Adds a changed key, as a record or a delta.
     pub fn shaped(
         &mut self,
         (partition, database, token): (PartitionId, Database, Token),
@@ -304,8 +302,7 @@ impl Stage {
         }
     }
 
-    /// Does what is noted from now on go to other nodes? Only writes of commands do: reaping and merging
-    /// change this copy alone.
+    /// Sets whether the following changes are replicated. Commands' writes are. Reaping and merging are local.
     #[inline]
     pub fn fan_out(&mut self, on: bool) {
         if let Some(fanout) = &mut self.fanout {
@@ -314,14 +311,14 @@ impl Stage {
         }
     }
 
-    /// What is noted from now on was written with a context: it keeps its dots.
+    /// Sets whether the following writes have an explicit context, so that they must not be restamped.
     pub(in crate::node) fn exact(&mut self, exact: bool) {
         if let Some(fanout) = &mut self.fanout {
             fanout.exact = exact;
         }
     }
 
-    /// Adds an entry that is no record of this node's own: a hint, a note.
+    /// Adds an entry that is not a local record, such as a hint or a missed key.
     pub fn own(&mut self, kind: EntryKind, bytes: &[u8]) {
         self.writes += 1;
         if self.logged {
@@ -330,19 +327,19 @@ impl Stage {
         }
     }
 
-    /// Does anybody take what is noted now: a log, or other nodes?
+    /// Whether changes have a consumer: the log, other nodes or a transaction's draft.
     #[inline]
     pub(in crate::node) fn is_heard(&self) -> bool {
         self.logged || self.is_writing() || self.draft.is_some()
     }
 
-    /// Is what is noted now a write, which goes to other nodes?
+    /// Whether changes are currently replicated.
     #[inline]
     pub(in crate::node) fn is_writing(&self) -> bool {
         self.fanout.as_ref().is_some_and(|fanout| fanout.on)
     }
 
-    /// Has the command at hand, before which there were so many writes, done what others may have seen?
+    /// Whether the running command has had a visible effect. `writes` is the write count before the command.
     #[inline]
     pub fn has_acted(&self, writes: u64) -> bool {
         self.writes != writes || !self.published.is_empty()
@@ -354,20 +351,20 @@ impl Stage {
         self.log.len() + self.left_out.bytes() + fanout
     }
 
-    /// A pass is over, and the node's sums know of it.
+    /// Ends a pipeline batch, after the node's totals have been updated.
     pub fn end_pass(&mut self) {
         self.waited = self.waiting_bytes();
         self.notices.publish();
     }
 
-    /// Is the pass at hand to end with this command, before which there were so many writes: since it has put in what
-    /// others wait for, or much has been put in by now? Short commands may make long values.
+    /// Whether the pipeline batch must end after this command, because it wakes a blocked client or the batch is large.
+    /// Even short commands can create large values. `writes` is the write count before the command.
     #[inline]
     pub fn ends_pass(&self, writes: u64) -> bool {
         !self.invited.is_empty() || self.writes != writes && self.is_long()
     }
 
-    /// Has it put in much?
+    /// Whether the pipeline batch has exceeded its size limit.
     #[inline]
     pub fn is_long(&self) -> bool {
         let dirty = self.dirty_bytes.max(0).cast_unsigned();

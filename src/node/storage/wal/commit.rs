@@ -1,6 +1,4 @@
-//! Group commit and write admission.
-//!
-//! What stands between a staged write and its acknowledgement, and the waits of connections.
+//! Group commit, write admission, and the other storage operations of [`Node`] that work with either engine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,21 +17,21 @@ use crate::node::{HeldPage, Locked, Node, Stage, Wanted};
 use crate::protocol::anti_entropy::Row;
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 
-/// What became of a group.
+/// The outcome of a group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Committed {
     /// It is as durable as the settings promise: acknowledge.
     Yes,
-    /// The log failed: acknowledge nothing of it.
+    /// The log has failed or the disk is full. No write of the group may be acknowledged.
     No,
 }
 
-/// What a write is answered whose marker could not be logged.
+/// The error reply for a change that could not be logged.
 pub const LOG_FAILED: &str = "NOQUORUM W=1 not met (acked 0): the log could not be written; the change \
                           may still become visible";
 
 impl Node {
-    /// Takes on a changed configuration: CONFIG SET.
+    /// Applies a configuration that CONFIG SET has changed.
     pub fn apply(&self, config: Config) {
         let eviction = &self.keyspace.eviction;
         match &self.durable {
@@ -62,7 +60,7 @@ impl Node {
         self.config.store(Arc::new(config));
     }
 
-    /// Keeps the policies: they outlive a restart. The error is the reply.
+    /// Persists the policies. The error is the client's reply.
     pub fn keep_policies(&self) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.log_policies().map_err(|_| LOG_FAILED),
@@ -70,7 +68,7 @@ impl Node {
         }
     }
 
-    /// Our index of an actor that a peer has named, kept before anything uses it.
+    /// Returns the local index of an actor. A new actor is logged before any record can use it.
     pub fn intern_actor(&self, actor: Actor) -> Result<ActorIndex, &'static str> {
         let mut actors = self.keyspace.actors.lock();
         let (index, new) = actors.intern(actor);
@@ -82,8 +80,8 @@ impl Node {
         Ok(index)
     }
 
-    /// If this node has lost memory, another actor mints from now on (counterexample F1): what it takes
-    /// for the unbroken past of the present one has gaps.
+    /// Switches to a new actor if the node has lost some of its own writes (counterexample F1). New writes of the old
+    /// actor would claim a gapless history.
     #[inline]
     pub fn renew_actor(&self) {
         if self.keyspace.is_forgetful() {
@@ -95,22 +93,21 @@ impl Node {
     fn take_new_actor(&self) {
         match self.intern_actor(Actor(rng::random_u64())) {
             Ok(actor) => {
-                // It has gone on saying that it knew all that it had written, to itself and in its log: what it has lost
-                // would be dead by that.
+                // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
                 self.note_loss();
                 self.keyspace.renew(actor);
                 if let Some(durable) = &self.durable {
-                    // Under the new name: a later life takes whoever spoke last for one that has lost nothing. Where the log
-                    // fails the next start finds the loss noted.
+                    // Log this under the new actor, because recovery assumes that the last actor to log floors has lost
+                    // nothing. If the log fails, the next start still finds the loss marker.
                     let _ = durable.drop_floors();
                 }
             }
-            // Until then each write claims itself alone, which is safe.
+            // Until this succeeds, each write's history claims only its own dot, which is safe.
             Err(error) => tracing::error!(error, "failed to persist a new actor ID"),
         }
     }
 
-    /// This node has lost data: until it has all of it back it says so, vouches for nothing and takes nothing for dead.
+    /// Records a data loss. Until it is rebuilt, the node reports the loss, is not authoritative and has no floors.
     pub fn note_loss(&self) {
         self.keyspace.drop_floors();
         if let Err(error) = self.wholeness.lose() {
@@ -149,7 +146,7 @@ impl Node {
         self.keyspace.may_be_cold.load(Ordering::Relaxed)
     }
 
-    /// Does what a key lacked when it was looked at last: brings it from the tree into the table, or sifts its elements.
+    /// Makes a key ready for a retry: loads what the last attempt lacked, or advances its incremental delete.
     pub async fn load(&self, database: Database, key: &[u8]) {
         if let Some(durable) = &self.durable {
             durable.load(database, key).await;
@@ -157,21 +154,21 @@ impl Node {
         self.sift(database, key).await;
     }
 
-    /// The same of several keys at once.
+    /// Loads several keys from disk together.
     pub async fn load_each(&self, keys: &BTreeSet<(Database, Box<[u8]>)>) {
         if let Some(durable) = &self.durable {
             durable.load_each(keys).await;
         }
     }
 
-    /// Begins to bring a key in, and does not wait; given up where the disk is busy.
+    /// Starts loading a key without waiting. Does nothing if the readers' queue is full.
     pub fn load_soon(&self, database: Database, key: &[u8]) {
         if let Some(durable) = &self.durable {
             durable.load_soon(database, key);
         }
     }
 
-    /// Keeps keys that were brought in from leaving before the command that needs them has run.
+    /// Suspends eviction, so that loaded keys stay in memory until their command has run.
     pub async fn hold_cache(&self) -> Option<CacheHold> {
         match &self.durable {
             Some(durable) => durable.hold_cache().await,
@@ -179,7 +176,8 @@ impl Node {
         }
     }
 
-    /// Must a command wait now that writes, or `tells` others something (CLIENT PAUSE)?
+    /// Whether a command must wait for CLIENT PAUSE or for the flusher. `tells` marks a command such as PUBLISH, which
+    /// is paused like a write.
     #[inline]
     pub fn holds(&self, write: bool, tells: bool) -> bool {
         let paused =
@@ -192,7 +190,7 @@ impl Node {
                     .is_some_and(|durable| durable.holds_writes()))
     }
 
-    /// Does a CLIENT PAUSE last? The time is looked at only while there is one.
+    /// Whether CLIENT PAUSE is in effect. Reads the clock only if a pause is set.
     #[inline]
     pub fn is_paused(&self) -> bool {
         let pause = &self.paused_until;
@@ -202,7 +200,7 @@ impl Node {
         }
         let lasts = self.mono_ms() < until;
         if !lasts {
-            // Unless it has just been prolonged.
+            // Clear the pause, unless it has just been extended.
             let _ = pause.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
         lasts
@@ -213,16 +211,16 @@ impl Node {
         sleep(Duration::from_millis(5)).await;
     }
 
-    /// Evicts what the cache engine holds beyond its bound, as much as may go in one go.
+    /// Evicts a limited number of keys if the cache engine is above its memory limit.
     #[inline]
     pub fn make_room(&self, stage: &mut Stage) -> Room {
         self.make_room_for(0, stage)
     }
 
-    /// The same before a write of this length.
+    /// Like [`Self::make_room`], before a write of `length` bytes.
     #[inline]
     fn make_room_for(&self, length: usize, stage: &mut Stage) -> Room {
-        /// Well under a millisecond.
+        /// This many evictions take well under a millisecond.
         const MOST: usize = 500;
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
         if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, stage) <= bound {
@@ -238,7 +236,7 @@ impl Node {
         room
     }
 
-    /// May a write of this length be taken? The error is the reply. The cache engine makes room first.
+    /// Admits a write of `length` bytes, or returns the error reply. The cache engine evicts first.
     #[inline]
     pub fn may_write(
         &self,
@@ -253,8 +251,8 @@ impl Node {
         has_room(denyoom, stage)
     }
 
-    /// The same for a command of a script, for which room was made before it began: it holds partitions, and whoever
-    /// evicts locks any.
+    /// Admits a write inside a script. Eviction ran before the script: it may lock any partition, and the script
+    /// already holds some.
     pub fn may_write_in_script(&self, denyoom: bool, stage: &Stage) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.may_write(),
@@ -262,7 +260,7 @@ impl Node {
         }
     }
 
-    /// May what another node sends be merged, which is so long?
+    /// Admits a write of `length` bytes from a peer.
     pub fn may_merge(&self, length: usize, stage: &mut Stage) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.may_merge(length),
@@ -270,7 +268,7 @@ impl Node {
         }
     }
 
-    /// Does this node take no write at all, whatever its memory?
+    /// Whether the disk engine refuses all writes.
     pub fn refuses_writes(&self) -> bool {
         let durable = self.durable.as_ref();
         durable.is_some_and(|durable| durable.may_write().is_err())
@@ -302,7 +300,7 @@ impl Node {
         self.slowlog_all.load(Ordering::Relaxed)
     }
 
-    /// Is a committed group on the disk, too?
+    /// Whether a committed group is also fsynced.
     pub fn fsyncs_each_group(&self) -> bool {
         let durable = self.durable.as_ref();
         durable.is_some_and(|durable| durable.fsyncs_each_group())
@@ -316,7 +314,7 @@ impl Node {
         }
     }
 
-    /// Brings everything logged so far into the tree.
+    /// Flushes everything logged so far to the tree.
     pub async fn drain(&self) -> Result<(), String> {
         match &self.durable {
             Some(durable) => durable.drain().await,
@@ -324,7 +322,7 @@ impl Node {
         }
     }
 
-    /// A page of what this node holds, read where it may block. `None`: it could not be read.
+    /// Reads a page of keys and digests, on a reader thread if it may need the disk. Returns `None` on a read error.
     pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
         let node = Arc::clone(self);
         let job = move || {
@@ -333,12 +331,12 @@ impl Node {
         };
         match self.durable.as_ref().filter(|_| self.may_be_cold()) {
             Some(durable) => durable.run_blocking(job).await.flatten(),
-            // Once in its life a node may read some of the tree here: when the first keys leave the table just now.
+            // This can block on the tree only if the node's first eviction happens just now.
             None => job(),
         }
     }
 
-    /// The same, here. What is not in the table any more when its partition is locked comes from the tree.
+    /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from the tree.
     pub fn held_now(&self, wanted: &Wanted, stage: &mut Stage) -> Option<HeldPage> {
         let actors = self.keyspace.actors.lock().entries().to_vec();
         let now = self.clock.wall();
@@ -346,20 +344,19 @@ impl Node {
         locked.held(wanted, self.durable.as_deref(), &actors)
     }
 
-    /// Hashes of this node's trees, as another owner compares them; none of what lacks data: that is
-    /// repaired anyway.
+    /// The Merkle hashes that another owner has requested. Partitions that are being rebuilt have none.
     pub fn hashes(&self, rows: &[Row]) -> Vec<u64> {
         let databases = self.config.load().client.databases;
         let lacks = |partition| self.wholeness.lacks(partition);
         self.keyspace.hashes(rows, databases, lacks)
     }
 
-    /// Was there a life of this node that its data does not know, or knows as it was before it came to this time?
-    /// Then the data is older than it was, or gone.
+    /// Whether the data was lost or rolled back: a peer has seen incarnation `life` at time `last`, but the data does
+    /// not reach that far.
     pub fn has_forgotten(&self, life: Actor, last: Hlc) -> bool {
         let index = self.keyspace.actors.lock().index(life);
-        // What its log and tree know of was there before this life's actor. No life shows a time that is not leased on
-        // disk first.
+        // Recovered actors precede the current one in the table. No incarnation reveals a time before leasing it on
+        // disk.
         last > self.keyspace.leased || index.is_none_or(|index| index > self.keyspace.actor())
     }
 

@@ -1,10 +1,11 @@
 //! Fsyncs the commit log.
 //!
-//! Making the log durable. With `always` the worker that committed a group fsyncs it in its own thread,
-//! if nobody else is at it, or else waits for who is and then looks again. A thread of its own does
-//! the rest: the fsync per second (`everysec`); rotation of full segments; the clock's lease; the
-//! high-water mark; free space. There is one fsync at a time, and it serves every group that was
-//! appended before it began. After a slow fsync, workers leave the next one to that thread too, and go on serving.
+//! One fsync runs at a time, and covers every group appended before it began. With `always`, the committing worker
+//! fsyncs on its own thread, or waits for the running fsync and checks again. After a slow fsync, workers delegate the
+//! next one to the sync thread and keep serving.
+//!
+//! The sync thread also handles the `everysec` fsync, segment rotation, the clock's lease, the high-water mark and the
+//! check of free space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,7 +64,7 @@ impl Durable {
         self.publish_synced(0);
     }
 
-    /// What the thread does each second, for whoever drives a node without threads.
+    /// Runs the sync thread's periodic work, for a node without threads.
     pub fn each_second(&self) {
         let asked = std::mem::take(&mut *self.sync_wanted.lock());
         if !self.failed.load(Ordering::Acquire)
@@ -84,8 +85,7 @@ impl Durable {
                 periodic |= self.write_lease(ceiling)?;
             }
         }
-        // A large group stays in one segment; the next look finds its end. A segment that cannot be made yet is tried
-        // again then.
+        // Do not split a large group across segments. A skipped or failed rotation is retried in a second.
         if second_is_over && !self.rotating.is_locked() && self.writer.lock().log.is_full() {
             let _ = self.rotate(|_| ());
         }
@@ -102,9 +102,10 @@ impl Durable {
         Ok(())
     }
 
-    /// Makes a group durable, here or by waiting for whoever is at it. False: the log has failed.
+    /// Makes a group durable, by fsyncing or by waiting for another thread's fsync. Returns false if the log has
+    /// failed.
     pub(super) async fn sync_through(&self, sequence: u64) -> bool {
-        // From before the look at the lock: whoever holds it then will tell this receiver.
+        // Subscribe before trying the lock, so that its holder's notification is not missed.
         let mut synced = self.synced.subscribe();
         loop {
             let at = *synced.borrow_and_update();
@@ -131,7 +132,7 @@ impl Durable {
         }
     }
 
-    /// One fsync, off the log's lock, of all that is appended by now, except a backlog.
+    /// Fsyncs everything appended so far, except a backlog, without holding the log's lock.
     pub(in crate::node::storage) fn sync_now(&self) -> Result<Synced, String> {
         let mine = self.syncing.lock();
         let result = self.sync_holding(&mine);
@@ -142,7 +143,7 @@ impl Durable {
         result
     }
 
-    /// What it gives is to be published once the lock is free: who found it taken looks again then.
+    /// The caller must publish the result after it releases the lock, so that waiters retry.
     fn sync_holding(&self, _mine: &MutexGuard<'_, ()>) -> Result<Synced, String> {
         let handle = self.writer.lock().log.sync_handle();
         if handle_is_current(*self.synced.borrow(), handle.synced().sequence) {
@@ -162,8 +163,7 @@ impl Durable {
         Ok(synced)
     }
 
-    /// Tells everyone who waits, also if this is no news: the lock is free again, which somebody
-    /// with a later group has to know.
+    /// Wakes all waiters, even without progress: a worker with a later group must learn that the lock is free.
     pub(in crate::node::storage) fn publish_synced(&self, sequence: u64) {
         self.synced.send_modify(|at| *at = (*at).max(sequence));
     }
@@ -173,7 +173,8 @@ impl Durable {
         self.lease_for(ceiling, Hlc(0));
     }
 
-    /// The same for a peer's time. On a full disk the clock reaches that time before writes resume.
+    /// Like [`Self::lease`], to follow a peer's `time`. On a full disk, the clock reaches that time before writes
+    /// resume.
     pub(crate) fn lease_for(&self, ceiling: Hlc, time: Hlc) {
         let mut unleased = self.stall.unleased.lock();
         *unleased = time.max(*unleased);
@@ -196,9 +197,8 @@ impl Durable {
         Ok(true)
     }
 
-    /// Seals the segment in use and goes on in the next; the slow half without the lock. `capture`
-    /// looks at what the log has added up to at the seal. Gives the sealed segment. After an error the node has
-    /// failed, or all is as it was.
+    /// Seals the current segment and starts the next, doing the slow work without the log's lock. `capture` reads the
+    /// log's totals at the seal. Returns the sealed segment. An error either fails the node or changes nothing.
     pub(in crate::node::storage) fn rotate<T>(
         &self,
         capture: impl FnOnce(&Writer) -> T,
@@ -209,7 +209,7 @@ impl Durable {
                 LogError::Full(_) => self.publish_synced(0),
                 LogError::Io(_) => {
                     tracing::warn!(reason, "failed to start a new log segment; will retry");
-                    // Who waits for an fsync has found it taken.
+                    // Wake workers that found the fsync lock taken.
                     self.publish_synced(0);
                 }
                 _ => self.fail(&reason),
@@ -231,14 +231,14 @@ impl Durable {
         }
         let captured = capture(&writer);
         drop(writer);
-        // While nothing newer is written nobody else would sync it.
+        // Nothing else would fsync the new segment until the next write.
         let synced = next.sync()?;
         drop(syncing);
         self.publish_synced(synced.sequence);
         Ok((sealed, captured))
     }
 
-    /// The log lets go of segments whose records are in the tree. Workers write to it meanwhile.
+    /// Deletes the flushed segments up to `segment`, without blocking appends.
     pub(in crate::node::storage) fn unlink_through(&self, segment: u64) -> Result<(), LogError> {
         loop {
             let Some(spent) = self.writer.lock().log.spent(segment) else {
@@ -249,19 +249,19 @@ impl Durable {
         }
     }
 
-    /// Room on the disk; `None`: it does not tell.
+    /// The free disk space, if it can be determined.
     pub fn free_bytes(&self) -> Option<u64> {
         self.disk.free_space().ok()
     }
 
-    /// Room below which writes are refused: what is held in reserve, and what is written by itself, whether writes come
-    /// or not. That is what the tree lacks, and what it takes for a while to merge itself.
+    /// The free space below which writes are refused: the configured reserve, plus the space that pending flushes and
+    /// compactions need.
     pub fn reserve_bytes(&self) -> u64 {
         let merge_bytes = self.tree.sizes().map_or(0, |sizes| sizes.merge_bytes);
         self.reserve_bytes + merge_bytes + self.dirty_bytes()
     }
 
-    /// Is there room for all that the tree lacks, and for so much more?
+    /// Whether the disk has room for all unflushed records and `more` bytes.
     pub(in crate::node::storage) fn has_room_for(&self, more: u64) -> bool {
         let needed = self.dirty_bytes() + more;
         self.free_bytes().is_none_or(|free| free >= needed)

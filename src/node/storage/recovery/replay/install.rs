@@ -11,7 +11,7 @@ use crate::store::table::{Entry, entry};
 use crate::types::{Database, Token};
 use crate::version::{ActorTable, Floor};
 
-/// Puts a record into the table that has none of this key.
+/// Inserts a dirty record whose key is not in the memtable.
 pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
     let state = entry::DIRTY | counted(bytes);
     let fill = |to: &mut [u8]| to.copy_from_slice(bytes);
@@ -19,7 +19,7 @@ pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
     space.table.insert(token, entry);
 }
 
-/// A collection takes its place in the table again, or what is left of it does.
+/// Returns a borrowed collection to the memtable, as a plain record if it has no elements left.
 pub(super) fn put_back(
     space: &mut Space,
     (database, token, key): (Database, Token, &[u8]),
@@ -69,7 +69,7 @@ pub(super) fn put_back(
     }
 }
 
-/// Takes out of a table what a flush kills.
+/// Removes everything that a FLUSHDB marker covers.
 pub(super) fn flush(
     space: &mut Space,
     (database, marker): (Database, &Floor),
@@ -105,7 +105,7 @@ pub(super) fn flush(
         } else if !collection.is_partial() {
             collection.strip(marker, actors);
         } else if !collection.is_above(marker) {
-            // Which of the others it has killed is seen when all of them are read.
+            // Only a full load can show which of the unloaded cells the marker covers.
             collection.doubt();
         }
         put_back(space, (database, token, &key), (None, collection), actors);

@@ -1,7 +1,7 @@
 //! Reads from the LSM tree the keys that replay needs.
 //!
-//! What the tree has of the keys that the log speaks of. Of a large collection no more is read than its entries name:
-//! what the node changed in part comes back in part, or a start would need more memory than the node has had.
+//! For a large collection, only the cells that the log entries name are read. Otherwise recovery could need more memory
+//! than the running node did.
 
 use std::time::Duration;
 
@@ -15,14 +15,16 @@ use crate::record::{self, Collection};
 use crate::store::key::append_record_key;
 use crate::store::tree::TreeError;
 
-/// A disk that fails for a moment is asked again.
+/// Retries for transient read errors.
 const READ_TRIES: u32 = 5;
 const READ_PAUSE: Duration = Duration::from_millis(50);
 
 impl Replay {
-    /// Brings in what the tree has of a key that the log has not spoken of yet. `is_after`: for a record that is later
-    /// than all of that. It has in it what this node had of the key, and nothing is read; but what another node has
-    /// written is logged as it came where it met something, and that may live on.
+    /// Loads a key from the tree before its first entry is replayed.
+    ///
+    /// `is_after` means that the entry is newer than everything in the tree. It then includes the key's earlier state,
+    /// so no read is needed. The exception is a peer's record that was logged as received: local data may survive
+    /// beside it.
     pub(super) fn recall(&mut self, place: Named, key: &[u8], is_after: bool) {
         if is_after && !self.beside {
             return;
@@ -48,7 +50,7 @@ impl Replay {
         }
     }
 
-    /// What the tree has of a key; of a large collection, its head.
+    /// Reads a key from the tree. For a large collection, reads only the header.
     pub(super) fn in_tree(&self, place: Named, key: &[u8]) -> Option<Found> {
         let (name, none) = (self.name_of(place, key), Cells::new());
         let read = insist(|| {
@@ -62,7 +64,7 @@ impl Replay {
         })
     }
 
-    /// Reads into a collection that is here in part what an arrival is to be merged with.
+    /// Loads the cells of a partly loaded collection that are needed to merge `arrival`.
     pub(super) fn read_for(
         &self,
         place: Named,
@@ -102,7 +104,7 @@ impl Replay {
     }
 
     fn give_up(&self, error: TreeError) {
-        // The first one says enough.
+        // Keep the first error.
         let _ = self.unread.set(error);
     }
 
@@ -120,7 +122,7 @@ impl Replay {
     }
 }
 
-/// What the log has of a key rests on what is read.
+/// Retries a read, because replay cannot continue without its result.
 fn insist<T>(read: impl Fn() -> Result<T, TreeError>) -> Result<T, TreeError> {
     for _ in 0..READ_TRIES {
         if let Ok(found) = read() {

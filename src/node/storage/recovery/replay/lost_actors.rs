@@ -1,7 +1,7 @@
 //! Replays entries whose actor was recorded in a lost part of the log.
 //!
-//! Actors whose line of the table stood in a part of the log that is lost. Entries go by its place: without a name
-//! there all later actors would take the place of another one, and two writes one name.
+//! Entries refer to actors by their index in the actor table. A lost row needs a substitute. Otherwise all later actors
+//! would shift to wrong indexes, and two writes could share a dot.
 
 use std::collections::BTreeSet;
 
@@ -14,28 +14,28 @@ use crate::record::collection::delta::Delta;
 use crate::types::{Actor, ActorIndex};
 use crate::version::History;
 
-/// Places in the table of actors that belong to nobody known.
+/// The indexes in the actor table whose actor ID is lost.
 #[derive(Debug, Default)]
 pub(super) struct Nameless {
     places: BTreeSet<ActorIndex>,
-    /// Something of the log before what is read now is lost.
+    /// Part of the log before the current entry is lost.
     is_possible: bool,
 }
 
 impl Replay {
-    /// What comes now stood in the log when a part of it was lost, or did not.
+    /// Sets whether the following entries were already in the log when part of it was lost.
     pub(in crate::node::storage) fn has_gaps(&mut self, gaps: bool) {
         self.nameless.is_possible = gaps;
     }
 
-    /// An actor has this place.
+    /// Replays one row of the actor table.
     pub(super) fn meet(&mut self, index: ActorIndex, actor: Actor) {
         self.name_all_before(index);
         self.actors.intern(actor);
     }
 
-    /// Who stood there and is gone gets a name, the same at each start. A node on its own goes by it: nobody else
-    /// knows another one.
+    /// Fills the missing rows before `index` with substitute IDs, which are the same at each start. A single node keeps
+    /// their writes, because no peer knows the original IDs.
     fn name_all_before(&mut self, index: ActorIndex) {
         while self.actors.len() < index.0 as usize {
             let place = (self.actors.len() as u32).to_le_bytes();
@@ -47,14 +47,14 @@ impl Replay {
         }
     }
 
-    /// Does a record tell of somebody whose name is lost? Then it is lost with it: others know it by that name.
+    /// Whether a record refers to a lost actor. It must then be dropped, because peers know it under the original ID.
     #[inline]
     pub(super) fn is_lost(&mut self, record: &[u8]) -> bool {
         self.nameless.is_possible
             && record::decode(record).is_ok_and(|record| self.is_nameless(record.history()))
     }
 
-    /// Does the entry of a hint?
+    /// Whether a hint entry refers to a lost actor.
     pub(super) fn is_lost_hint(&mut self, entry: &[u8]) -> bool {
         if !self.nameless.is_possible {
             return false;
@@ -68,7 +68,7 @@ impl Replay {
         }
     }
 
-    /// Does a history?
+    /// Whether a history refers to a lost actor.
     pub(super) fn is_nameless(&mut self, history: &History) -> bool {
         if !self.nameless.is_possible {
             return false;

@@ -8,8 +8,8 @@ use crate::store::table::Content;
 use crate::version::Dot;
 
 impl Replay {
-    /// Makes whole what was logged of a string. The version that it changes stands before it in the log, or in the tree,
-    /// unless it was overwritten or flushed since, or lost with a part of the log.
+    /// Applies a logged patch. Its base version is earlier in the log or in the tree, unless it was overwritten,
+    /// deleted by FLUSHDB or lost with part of the log.
     pub(super) fn patch(&mut self, place: Named, key: &[u8], patch: &[u8], change: i8) {
         let Ok(patch) = Patch::decode(patch) else {
             self.is_later = true;
@@ -20,7 +20,7 @@ impl Replay {
         if marker.is_some_and(|marker| marker.covers(patch.made)) {
             return;
         }
-        // Thousands of them may change one string: each in its place.
+        // Edit in place, because one string may have thousands of patches.
         let spaces = self.spaces.get_mut(&partition);
         let space = spaces.and_then(|of| of.get_mut(&database));
         if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, true))
@@ -36,7 +36,7 @@ impl Replay {
         }
     }
 
-    /// The value of a version, by the log so far, else by the tree.
+    /// The value of a version, from the replayed state or else from the tree.
     fn value_of(&self, place: Named, key: &[u8], version: Dot) -> Option<Vec<u8>> {
         let (partition, database, token) = place;
         let space = self.spaces.get(&partition).and_then(|of| of.get(&database));
@@ -66,7 +66,7 @@ fn in_record(bytes: &[u8], version: Dot) -> Option<Vec<u8>> {
     Some(record.version(version)?.value.as_ref()?.to_vec())
 }
 
-/// Beside a string that has not seen it.
+/// The value of a string version that is concurrent with a collection.
 fn in_collection(collection: &Collection, version: Dot) -> Option<Vec<u8>> {
     let strings = collection.versions(Kind::String, b"");
     let found = strings.iter().find(|one| one.dot == version)?;

@@ -5,7 +5,7 @@ use crate::store::table::entry;
 use crate::types::Hlc;
 use crate::version::Floor;
 
-/// Is it later than every write up to this one? A version's name is greater than all that its writer has met.
+/// Whether the record is newer than every write up to `last`. A dot's timestamp exceeds all that its writer has seen.
 pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
     match record::peek(bytes) {
         Ok(Peek::Simple(simple)) => simple.dot.hlc > last,
@@ -21,14 +21,14 @@ pub(super) fn counted(bytes: &[u8]) -> u8 {
     if value { entry::COUNTED } else { 0 }
 }
 
-/// The join of two states into `out`; false when the present one has it all.
+/// Merges two states into `out`. Returns false if `present` already includes the other.
 pub(super) fn joined(present: &[u8], bytes: &[u8], settled: &Floor, out: &mut Vec<u8>) -> bool {
     if let (Ok(Peek::Simple(old)), Ok(Peek::Simple(new))) =
         (record::peek(present), record::peek(bytes))
         && old.dot.actor == new.dot.actor
     {
-        // One actor's unbroken past: the later state contains the earlier. Equal dots: a value
-        // dropped past its deadline is the later state.
+        // With one actor and no gaps, the later state includes the earlier. For equal dots, the state whose expired
+        // value was dropped is the later one.
         let newer = new.dot.hlc > old.dot.hlc || (new.dot == old.dot && new.value.is_none());
         if newer {
             out.extend_from_slice(bytes);

@@ -10,7 +10,7 @@ use crate::store::tree::Tree;
 use crate::types::Hlc;
 use crate::version::{ActorTable, Floor};
 
-/// What the metadata of the tree says.
+/// The decoded metadata. See `meta` for the fields.
 pub(super) struct Stored {
     pub(super) applied: u64,
     pub(super) last: Hlc,
@@ -23,7 +23,7 @@ pub(super) struct Stored {
     pub(super) sweep: bool,
     pub(super) cells: bool,
     pub(super) handoff: Vec<(EntryKind, Vec<u8>)>,
-    /// Up to this sequence the log may tell of what is lost.
+    /// Log entries up to this sequence number may refer to lost data.
     pub(super) gaps: u64,
     pub(super) any: bool,
 }
@@ -41,7 +41,7 @@ impl Stored {
         let applied = get(meta::APPLIED)?;
         let any = applied.is_some();
         let last = match get(meta::LAST)? {
-            // From before this was kept: any write may be older than what the tree has.
+            // An earlier release did not store this, so any logged write may be older than the tree's record.
             None if any => u64::MAX,
             found => or_default(found, meta::decode_u64, "last")?,
         };
@@ -78,7 +78,7 @@ impl Stored {
     }
 }
 
-/// A value of the metadata; what was never written has its default.
+/// Decodes a metadata value, or returns the default if it is absent.
 fn or_default<T: Default>(
     bytes: Option<Vec<u8>>,
     decode: impl FnOnce(&[u8]) -> Option<T>,
