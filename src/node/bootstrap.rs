@@ -22,15 +22,15 @@ use crate::session::{Clients, PubSub};
 use crate::types::{Actor, Hlc};
 use crate::version::{ActorTable, Floor, lease_above};
 
-/// A command or a disk that takes longer than this is none to wait for.
+/// The longest that a flush waits for a slow command or disk to log its changes.
 const LOG_FIRST: Duration = Duration::from_secs(10);
 
-/// A node's part in its cluster, as far as its data is concerned.
+/// The node's role in its cluster, as far as it affects opening the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// It is the first: its file says what the cluster begins with.
+    /// The node creates the cluster, so its configuration provides the initial policies.
     pub founds: bool,
-    /// It has never been one of several.
+    /// The node has never had peers.
     pub alone: bool,
     /// Others have copies of all that it owns.
     pub has_copies: bool,
@@ -39,20 +39,19 @@ pub struct Part {
 /// Why a node does not start. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// The directory's own file is unreadable.
+    /// The identity file is unreadable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Log or tree do not open.
+    /// The commit log or the LSM tree cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The policies of the file could not be kept.
+    /// The configured policies could not be persisted.
     #[error("{0}")]
     Policies(&'static str),
 }
 
 impl Node {
-    /// Opens the data of a node that founds a cluster of its own, or makes a fresh one: for tests, and
-    /// for whoever has no peers.
+    /// Opens or creates the data of a one-node cluster, for tests and for nodes without peers.
     pub fn open(config: Config, clock: Clock) -> Result<Arc<Self>, BootError> {
         let founds = config.storage.engine == Engine::Memory
             || !Identity::is_in(Path::new(&config.node.data_dir));
@@ -74,7 +73,7 @@ impl Node {
         )
     }
 
-    /// Opens the data of a node that knows who it is.
+    /// Opens the data of a node with the given identity.
     pub fn open_as(
         identity: &Identity,
         config: Config,
@@ -89,7 +88,7 @@ impl Node {
         Self::open_on(identity, config, clock, part, storage)
     }
 
-    /// The same, on what `storage` makes of the data directory, if there is a durable engine.
+    /// Like [`Self::open_as`], but the disk engine opens its files with `storage`.
     pub fn open_on(
         identity: &Identity,
         config: Config,
@@ -120,7 +119,7 @@ impl Node {
             }
         };
         let started = clock.wall();
-        // In memory alone nothing of it outlives the process.
+        // The memory engine persists nothing, not even a loss marker.
         let keeps = durable.is_some();
         let transactions = super::transaction::Transactions::new(keyspace.partition_count());
         let node = Arc::new(Self {
@@ -181,7 +180,7 @@ impl Node {
         node.apply(config);
         let has_none = node.keyspace.policies.load().is_empty();
         if founds && has_none && !policies.is_empty() {
-            // What the cluster begins with; who joins one learns its policies.
+            // Only the first node uses its configured policies. A joining node learns the cluster's.
             node.keyspace.policies.store(Arc::new(policies));
             node.keep_policies().map_err(BootError::Policies)?;
         }
@@ -211,7 +210,7 @@ impl DurableConfig {
     }
 }
 
-/// Opens data of which others have copies: what is damaged is set aside, and comes back from them.
+/// Opens replicated data. Damaged parts are set aside, and later rebuilt from the other owners.
 fn open_or_mend(
     config: DurableConfig,
     clock: &Clock,
@@ -240,7 +239,7 @@ fn open_or_mend(
     }
 }
 
-/// Something may have been given up since the directory was looked at.
+/// Rereads the loss marker, which salvage may have written since `config` was built.
 fn as_marked(config: DurableConfig) -> DurableConfig {
     DurableConfig {
         whole: !Wholeness::is_marked(&config.directory),

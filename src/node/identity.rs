@@ -1,7 +1,6 @@
 //! The node ID and the cluster's keys.
 //!
-//! Who a node is: its id, and the cluster's keys, in a file of the data directory that is written
-//! once, atomically, and read at every start.
+//! They are stored in one file of the data directory, which is written once, atomically, and read at every start.
 
 use std::path::{Path, PathBuf};
 
@@ -12,24 +11,24 @@ use crate::types::{ClusterId, NodeId};
 const FILE: &str = "node.toml";
 const VERSION: i64 = 1;
 
-/// Where a node that belongs to no cluster yet keeps its id.
+/// The file that holds the ID of a node that has not joined a cluster yet.
 const ASKING: &str = "asking.id";
 
-/// What a cluster's data is made with: the same on every member.
+/// The parameters fixed at a cluster's creation. They are the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founded {
     /// Number of partitions, Q.
     pub partitions: u16,
-    /// Key of tokens.
+    /// The hash key for tokens.
     pub token_key: [u8; 16],
-    /// Key of contexts.
+    /// The key that authenticates causal contexts.
     pub context_key: [u8; 16],
-    /// Key of names of long keys in the tree.
+    /// The hash key with which long keys are shortened in the LSM tree.
     pub name_key: [u8; 16],
 }
 
 impl Founded {
-    /// A new cluster's.
+    /// Random parameters for a new cluster.
     pub fn random(partitions: u16) -> Self {
         let key = || rng::random_u128().to_le_bytes();
         Self {
@@ -41,7 +40,7 @@ impl Founded {
     }
 }
 
-/// What never changes.
+/// The permanent identity of a node and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The node.
@@ -50,26 +49,26 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// Number of partitions, Q.
     pub partitions: u16,
-    /// Key of tokens.
+    /// The hash key for tokens.
     pub token_key: [u8; 16],
-    /// Key of contexts.
+    /// The key that authenticates causal contexts.
     pub context_key: [u8; 16],
-    /// Key of names of long keys in the tree.
+    /// The hash key with which long keys are shortened in the LSM tree.
     pub name_key: [u8; 16],
 }
 
-/// Why the identity was not had.
+/// Why the identity could not be read or saved.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file or its directory cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// The system's word.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The file says something else than it should.
+    /// The file's contents are invalid.
     #[error(
         "{0}: not a valid node identity file (format version 1); the data cannot be read without it"
     )]
@@ -87,7 +86,7 @@ impl Identity {
         )
     }
 
-    /// A node's in a cluster.
+    /// The identity of a node in the given cluster.
     pub fn made(node: NodeId, cluster: ClusterId, founded: &Founded) -> Self {
         Self {
             node,
@@ -99,7 +98,7 @@ impl Identity {
         }
     }
 
-    /// What the cluster's data is made with.
+    /// The cluster's fixed parameters.
     pub fn founded(&self) -> Founded {
         Founded {
             partitions: self.partitions,
@@ -127,8 +126,8 @@ impl Identity {
         }
     }
 
-    /// The id under which a node asks to be taken into a cluster. It is durable before anybody hears it: a
-    /// node that dies before it is answered may be a member already, and asks again as the same one.
+    /// The ID with which the node requests to join. It is persisted before it is sent: a node that crashes before the
+    /// reply may already be a member, and must retry with the same ID.
     pub fn asking(directory: &Path) -> Result<NodeId, IdentityError> {
         let path = directory.join(ASKING);
         let io = |source| IdentityError::Io {
@@ -146,7 +145,7 @@ impl Identity {
         Ok(id)
     }
 
-    /// Keeps it in a data directory, for ever.
+    /// Saves the identity in a data directory.
     pub fn keep(&self, directory: &Path) -> Result<(), IdentityError> {
         let path = directory.join(FILE);
         let io = |source| IdentityError::Io {
@@ -189,7 +188,7 @@ impl Identity {
         let number = |name: &str| u128::from_str_radix(table.get(name)?.as_str()?, 16).ok();
         let key = |name: &str| number(name).map(u128::to_le_bytes);
         let node = number("node")?;
-        // Data made before there were clusters: the node founded its own.
+        // Files from before cluster support have no cluster ID, so the node's ID is used.
         let cluster = match table.get("cluster") {
             Some(_) => number("cluster")?,
             None => node,
@@ -209,8 +208,7 @@ impl Identity {
 mod tests {
     use super::*;
 
-    /// A node was admitted, died before it had kept its name, and was refused from then on: the name was taken,
-    /// and the cluster waited for an id that nobody had.
+    /// With a new ID, an admitted node would find its name taken, and the cluster would wait for the old ID forever.
     #[test]
     fn who_asks_again_is_the_same() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -1,7 +1,6 @@
 //! `Node`: the state that all threads share.
 //!
-//! A running node: its keys, its settings, who is connected, what it counts. Commands see this and
-//! nothing below it.
+//! It holds the keys, settings, clients and counters. Commands reach the lower layers only through it.
 //!
 //! - `keyspace`: partitions, locking, reads, writes, merging, expiry and eviction.
 //! - `storage`: group commit, the commit log, flushing, loading and recovery.
@@ -87,19 +86,19 @@ pub const REDIS_VERSION: &str = "7.2.4";
 /// One node.
 #[derive(Debug)]
 pub struct Node {
-    /// For ever.
+    /// The node's permanent ID.
     pub id: NodeId,
     /// The cluster that it belongs to.
     pub cluster: ClusterId,
     /// All keys.
     pub keyspace: Arc<Keyspace>,
-    /// Log and tree; `None`: the memory engine.
+    /// The disk engine, or `None` with the memory engine.
     pub durable: Option<Arc<Durable>>,
     founded: Founded,
     began: Instant,
-    /// When workers asked and heard each peer.
+    /// The last request to and reply from each peer.
     pub pulses: Pulses,
-    /// What has been noticed of other nodes.
+    /// The observed state of peers.
     pub others: Others,
     /// Partitions that are read for backups.
     pub backups: backup::Backups,
@@ -107,43 +106,43 @@ pub struct Node {
     pub faults: Faults,
     /// The cluster as this node sees it.
     pub view: ArcSwap<View>,
-    /// Told each time that there is a newer one.
+    /// Notified when `view` changes.
     pub viewed: Notify,
-    /// What workers have for the seat machine.
+    /// Events from workers for the seat machine.
     pub seats: SeatNews,
-    /// What commands have said for the whole cluster.
+    /// Changes of cluster settings, queued for the control task.
     pub facts: Facts,
-    /// How much background work is done at a time.
+    /// The throttle for background work.
     pub pacing: Pacing,
-    /// What becomes of partitions that this node takes over.
+    /// The progress of partition transfers.
     pub transfers: Transfers,
-    /// What operators ask of the cluster.
+    /// The queue of operator requests.
     pub desk: Desk,
-    /// It has given up its seats, and may be stopped.
+    /// The node has handed over its seats, and can be stopped.
     pub drained: std::sync::atomic::AtomicBool,
     /// Settings; CONFIG SET swaps in a new snapshot.
     pub config: ArcSwap<Config>,
-    /// Held by whoever makes a new snapshot of settings or policies from the present one.
+    /// Serializes read-modify-write updates of the settings and policies.
     pub changing: parking_lot::Mutex<()>,
-    /// The gate to time.
+    /// The source of time.
     pub clock: Clock,
     /// When the node started.
     pub started: WallMs,
     /// Random, hex: INFO's `run_id`.
     pub run_id: String,
-    /// Who is connected.
+    /// The connected clients.
     pub clients: Clients,
-    /// Who listens to what.
+    /// Pub/sub subscriptions.
     pub pubsub: PubSub,
-    /// What anti-entropy has found, and is asked for.
+    /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,
-    /// Does it hold all that it has acknowledged?
+    /// Tracks whether the node has lost acknowledged data.
     pub wholeness: Wholeness,
-    /// What has been counted.
+    /// Counters for INFO and /metrics.
     pub stats: Stats,
     /// Connections in MONITOR.
     pub monitors: Monitors,
-    /// Who has been guessing passwords.
+    /// The rate limiter for failed AUTH attempts.
     pub guesses: Guesses,
     /// ACL users.
     pub(crate) users: clients::users::Users,
@@ -155,23 +154,24 @@ pub struct Node {
     pub slowlog: SlowLog,
     /// LATENCY.
     pub latency: Events,
-    /// What EVALSHA knows.
+    /// The script cache, for EVALSHA.
     pub scripts: clients::script_cache::Scripts,
-    /// What FCALL knows.
+    /// The function libraries, for FCALL.
     pub(crate) functions: clients::functions::Functions,
     /// Locks and counters of transactions across partitions.
     pub(crate) transactions: transaction::Transactions,
-    /// Set once: the node is to stop.
+    /// Notified to request a shutdown.
     pub stopping: Notify,
     /// The node is stopping.
     pub draining: std::sync::atomic::AtomicBool,
-    /// And ends each connection with its next reply.
+    /// The next step of a shutdown: each connection closes after its next reply.
     pub closing: std::sync::atomic::AtomicBool,
-    /// At the very end: nothing more is run for other nodes. Whoever serves one listens, until that one has gone.
+    /// The last step of a shutdown: no more forwarded commands are run. Each task that serves a peer holds a receiver
+    /// until the peer disconnects.
     pub parting: tokio::sync::watch::Sender<bool>,
-    /// `slowlog.slower_than_us` is so low that every command is looked at.
+    /// `slowlog.slower_than_us` is so low that every command must be checked.
     pub slowlog_all: std::sync::atomic::AtomicBool,
-    /// CLIENT PAUSE holds until this millisecond of [`Node::mono_ms`], 0 if there is none; see `paused_all`.
+    /// When CLIENT PAUSE ends, in [`Node::mono_ms`], or 0 without a pause. See also `paused_all`.
     pub paused_until: AtomicU64,
     /// CLIENT PAUSE holds reads too.
     pub paused_all: std::sync::atomic::AtomicBool,
@@ -183,7 +183,7 @@ impl Node {
         self.clock.now().duration_since(self.began).as_millis() as u64
     }
 
-    /// The same in microseconds.
+    /// Like [`Self::mono_ms`], in microseconds.
     pub fn mono_us(&self) -> u64 {
         self.clock.now().duration_since(self.began).as_micros() as u64
     }
@@ -202,7 +202,7 @@ impl Node {
         writes.saturating_sub(seen.1)
     }
 
-    /// What the cluster's data is made with: a node that joins needs it.
+    /// The cluster's fixed parameters, which a joining node needs.
     pub fn founded(&self) -> &Founded {
         &self.founded
     }

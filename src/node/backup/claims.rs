@@ -1,11 +1,12 @@
 //! Removes from a backup the data that another replica knows to be deleted.
 //!
-//! What one copy of a partition knows to be dead of another. Who has forgotten a delete tells it by a floor alone
-//! (`protocol::gc`), and records are saved without one. So where a backup has several copies, or hints beside one,
-//! each version that a copy claims is named in a record of its own: a past without versions, which merges as any record.
+//! Once a tombstone is collected, only the replica's floor implies the delete (`protocol::gc`), and saved records have
+//! no floor. A replica *claims* a version if its floor covers the version and it does not hold it. If a backup has
+//! several copies of a partition, or hints, the claimed versions of each key are saved in an extra record. That record
+//! has a history but no versions, and merges like any other.
 //!
-//! What is always true: a copy claims nothing before all of it was seen. Whatever took the place of a version that it
-//! claims is in it then, and in the backup.
+//! Invariant: a copy claims nothing until it has been read completely. Whatever superseded a claimed version is then in
+//! the backup too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +15,20 @@ use crate::store::log::{SavedRef, append_saved};
 use crate::types::{Actor, Database, Hlc};
 use crate::version::{ActorTable, Dot, History};
 
-/// What a version is called on every node.
+/// A dot in its cluster-wide form.
 type Name = (Actor, Hlc);
 
 /// A key and its database.
 type Key = (Database, Vec<u8>);
 
-/// A copy, as far as it was seen.
+/// The part of one copy that has been read.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Those that are live there, tombstones too.
+    /// The live versions of each key, including tombstones.
     versions: BTreeMap<Key, BTreeSet<Name>>,
-    /// Up to where it knows what each actor has written. Empty: it claims nothing.
+    /// The copy's floor. While it is empty, the copy claims nothing.
     floor: BTreeMap<Actor, Hlc>,
-    /// It has records of a later format: it may have what it seems to lack.
+    /// Some records have a later format, so the copy may hold versions that it seems to lack.
     is_unclear: bool,
 }
 
@@ -40,7 +41,7 @@ impl Seen {
     }
 }
 
-/// Copies of one partition, seen one after the other. The first is what hints have of it.
+/// Compares the copies of one partition, which are read in turn. The hints count as the first copy.
 #[derive(Debug, Default)]
 pub struct Claims {
     before: Vec<Seen>,
@@ -48,13 +49,13 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// What is seen from now on is of another copy.
+    /// Starts the next copy.
     pub fn begin(&mut self) {
         self.before.push(std::mem::take(&mut self.present));
     }
 
-    /// Sees a record. Of a copy that vouches only keys matter that others have had before: it has heard of every delete
-    /// that was acknowledged, and needs nobody's word.
+    /// Adds a record of the current copy. An authoritative copy (`vouches`) has seen every acknowledged delete, so only
+    /// its keys that also occur in earlier copies are tracked.
     pub fn see(&mut self, saved: &SavedRef<'_>, vouches: bool) {
         let key = (saved.database, saved.key.to_vec());
         let was_seen = |copy: &Seen| copy.versions.contains_key(&key);
@@ -69,7 +70,7 @@ impl Claims {
         self.present.versions.entry(key).or_default().extend(names);
     }
 
-    /// All of the copy was seen, and its node knows so much of the partition ([`Page::floor`](super::Page::floor)).
+    /// Completes the current copy with its floor ([`Page::floor`](super::Page::floor)).
     pub fn know(&mut self, floor: &[u8]) {
         if let Ok(floor) = Portable::parse(floor)
             && !self.present.is_unclear
@@ -80,7 +81,8 @@ impl Claims {
         }
     }
 
-    /// What some copy has and another knows to be dead: records, as entries of a log, and how many they are.
+    /// Records for the versions that one copy holds and another claims. Returns the encoded log entries and their
+    /// count.
     pub fn dead(&self) -> (Vec<u8>, u32) {
         let all = || self.before.iter().chain([&self.present]);
         let mut dead: BTreeMap<&Key, BTreeSet<&Name>> = BTreeMap::new();
@@ -101,7 +103,7 @@ impl Claims {
     }
 }
 
-/// A record that has heard of these versions and of no others, which may be live in the copy that claims these.
+/// A record whose history has exactly these dots. It must cover no others, which may still be live.
 fn past_of(names: &BTreeSet<&Name>) -> Option<Vec<u8>> {
     let (mut actors, mut past) = (ActorTable::default(), History::default());
     for (actor, hlc) in names {
@@ -116,14 +118,14 @@ mod tests {
     use crate::record::{self, Simple};
     use crate::store::log::{Body, Entries};
 
-    /// Somebody's first actor, and how it numbers that.
+    /// An actor table with one actor, and a dot of that actor.
     fn only(actor: u64, hlc: u64) -> (ActorTable, Dot) {
         let mut actors = ActorTable::default();
         let dot = Dot::new(actors.intern(Actor(actor)).0, Hlc(hlc));
         (actors, dot)
     }
 
-    /// Sees keys of one version each.
+    /// Adds keys with one version each.
     fn see(claims: &mut Claims, versions: &[(&str, u64, u64)], vouches: bool) {
         for (key, actor, hlc) in versions {
             let (actors, dot) = only(*actor, *hlc);
@@ -146,14 +148,14 @@ mod tests {
         }
     }
 
-    /// Knows all that the actor has written up to then.
+    /// Sets a floor that covers the actor's writes up to `to`.
     fn know(claims: &mut Claims, actor: u64, to: u64) {
         let (actors, dot) = only(actor, to);
         let floor = portable::encode_past(History::up_to(dot), &actors);
         claims.know(&floor.expect("a past"));
     }
 
-    /// The keys of which something is dead.
+    /// The keys that have a claimed version.
     fn dead(claims: &Claims) -> Vec<String> {
         let (entries, count) = claims.dead();
         let keys = Entries::new(&entries).map(|entry| {

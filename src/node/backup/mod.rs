@@ -1,11 +1,11 @@
 //! Backup and restore.
 //!
-//! Backups: what this node holds of a partition at one moment, read while it serves (`reading.rs`), as records
-//! that any cluster can take in (`portable.rs`), and how it takes them in (`restore.rs`): by the same merge as
-//! everything else that arrives. Where a backup has several copies, `claims.rs` tells what is dead of each.
+//! - `reading`: reads a snapshot of a partition while the node serves.
+//! - `portable`: a record format that any cluster can restore.
+//! - `restore`: merges such a record like any other remote write.
+//! - `claims`: finds the deleted versions among several copies of a partition.
 //!
-//! A partition is read page by page by one connection, which begins it and asks for what follows. What it
-//! reads stands still meanwhile, and is let go of when the connection is, or has not asked for a while.
+//! One connection reads a snapshot page by page. The snapshot is released when the connection closes or goes idle.
 
 mod claims;
 pub(super) mod portable;
@@ -26,10 +26,10 @@ use super::replication::routing_table::View;
 use crate::protocol::seat::Standing;
 use crate::types::{PartitionId, WallMs};
 
-/// Partitions read at a time: each keeps the tree from being rid of what it replaces.
+/// The most open snapshots. Each prevents the LSM tree from discarding superseded data.
 const READINGS_MAX: usize = 16;
 
-/// Whoever has not asked for the next page within this has gone.
+/// A snapshot is released if its next page is not requested within this time.
 const SILENT_MS: u64 = 300_000;
 
 /// What a connection asks for.
@@ -37,7 +37,7 @@ const SILENT_MS: u64 = 300_000;
 pub enum Ask {
     /// The first page of a partition.
     Partition(PartitionId),
-    /// The first page of what is kept for owners that are away.
+    /// The first page of this node's hints.
     Hints,
     /// The page that follows.
     Next,
@@ -48,22 +48,19 @@ pub enum Ask {
 pub struct Page {
     /// Records, as entries of a log ([`crate::store::log::EntryKind::SAVED`]).
     pub entries: Vec<u8>,
-    /// How many.
+    /// The number of records.
     pub count: u32,
-    /// Others follow.
+    /// More pages follow.
     pub more: bool,
-    /// All that was acknowledged of the partition before it was begun is in it. Else other owners may have
-    /// more, and are to be read as well.
+    /// The snapshot has every write that was acknowledged before it began. If false, the other owners must be read too.
     pub vouches: bool,
-    /// This node has lost some of the partition and has yet to get it back: beside the copies of others its own
-    /// does not count.
+    /// This node is still rebuilding the partition, so its copy does not count beside those of other owners.
     pub lacks: bool,
-    /// How far this node knows the partition without a record that says so, as the past of a record by itself: for
-    /// [`Claims`].
+    /// The partition's floor, encoded as the history of a portable record, for [`Claims`].
     pub floor: Vec<u8>,
 }
 
-/// See the module's head. By the connection's number.
+/// The open backup snapshots, by client ID.
 #[derive(Debug, Default)]
 pub struct Backups(Mutex<BTreeMap<u64, Open>>);
 
@@ -76,7 +73,7 @@ struct Open {
 }
 
 impl Backups {
-    /// Lets go of what nobody reads any more.
+    /// Releases the snapshots of clients that have disconnected or gone idle.
     pub fn let_go(&self, now: WallMs, is_there: impl Fn(u64) -> bool) {
         let mut all = self.0.lock();
         all.retain(|client, open| is_there(*client) && now.0 < open.asked.0 + SILENT_MS);
@@ -84,7 +81,7 @@ impl Backups {
 }
 
 impl Node {
-    /// A page for a connection, read where it may block. The error is the reply.
+    /// Reads a page for a client, on a reader thread. The error is the client's reply.
     pub async fn backup(self: &Arc<Self>, client: u64, ask: Ask) -> Result<Page, String> {
         let node = Arc::clone(self);
         let job = move || node.backup_now(client, ask);
@@ -97,7 +94,7 @@ impl Node {
         }
     }
 
-    /// The same, here.
+    /// Like [`Self::backup`], on the calling thread.
     pub fn backup_now(&self, client: u64, ask: Ask) -> Result<Page, String> {
         let mut open = match ask {
             Ask::Next => {
@@ -135,7 +132,7 @@ impl Node {
         })
     }
 
-    /// Whoever is seated has every write that was acknowledged (`docs/internals/seats.md`).
+    /// Whether this copy is authoritative. A seated replica has every acknowledged write (`docs/internals/seats.md`).
     fn vouches(&self, id: PartitionId) -> bool {
         let view: Arc<View> = self.view.load_full();
         let is_seated = matches!(view.seats.standing(id), Standing::Seated { .. });

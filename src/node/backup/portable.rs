@@ -1,7 +1,7 @@
 //! The backup format of a record.
 //!
-//! A record by itself: with the ids of the actors that it names, which elsewhere stand in a table of its node.
-//! Version 1, frozen by `tests/fixtures/backup-v1`:
+//! The record is self-contained: it carries the IDs of its actors, which are normally in the node's actor table.
+//! Version 1 is frozen by `tests/fixtures/backup-v1`:
 //!
 //! ```text
 //!   version 1 | actors: count (varint), 8 bytes each | record, which names them by their place here
@@ -15,24 +15,23 @@ use crate::version::{ActorTable, Dot, History};
 
 const VERSION: u8 = 1;
 
-/// A record on its way into a node.
+/// A parsed portable record.
 #[derive(Debug)]
 pub(in crate::node) struct Portable<'a> {
     pub(in crate::node) actors: Vec<Actor>,
-    /// Encoded.
+    /// The encoded record, whose actor indexes refer to `actors`.
     pub(in crate::node) record: &'a [u8],
-    /// The same.
     pub(in crate::node) decoded: Record,
 }
 
-/// Why bytes are none. Nothing was changed.
+/// The bytes are not a portable record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::node) enum NotPortable {
     #[error("the record was saved by a later version, or is damaged")]
     Damaged,
 }
 
-/// Appends an encoded record of a node with this table. `None`: it does not decode.
+/// Appends the portable form of a local record. Returns `None` if the record does not decode.
 pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<u8>) -> Option<()> {
     out.push(VERSION);
     if let Ok(Peek::Simple(simple)) = record::peek(record)
@@ -46,7 +45,7 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
     }
     let named = named(&record::decode(record).ok()?);
     put_varint(out, named.len() as u64);
-    // In the order of their indexes, so that whatever is sorted by them stays so.
+    // Renumber in index order, so that lists sorted by actor stay sorted.
     let mut places = vec![ActorIndex(0); named.last().map_or(0, |last| last.0 as usize + 1)];
     for (place, index) in named.iter().enumerate() {
         out.extend_from_slice(&actors.actor(*index)?.0.to_le_bytes());
@@ -56,7 +55,7 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
     Some(())
 }
 
-/// The same of a past without versions: what is dead, or how far somebody knows.
+/// Encodes a history without versions, which represents deleted versions or a floor.
 pub(in crate::node) fn encode_past(past: History, actors: &ActorTable) -> Option<Vec<u8>> {
     let (mut bytes, mut out) = (Vec::new(), Vec::new());
     record::encode(&Record::from_parts(past, Vec::new()), &mut bytes);
@@ -77,7 +76,7 @@ fn named(record: &Record) -> Vec<ActorIndex> {
 }
 
 impl<'a> Portable<'a> {
-    /// Reads a record that is named so.
+    /// Parses and validates a portable record.
     pub(in crate::node) fn parse(bytes: &'a [u8]) -> Result<Self, NotPortable> {
         let damaged = |_| NotPortable::Damaged;
         let mut reader = Reader::new(bytes);
@@ -101,13 +100,13 @@ impl<'a> Portable<'a> {
         })
     }
 
-    /// What a write is called on every node.
+    /// The cluster-wide form of a dot.
     pub(in crate::node) fn name(&self, dot: Dot) -> Option<(Actor, Hlc)> {
         let actor = self.actors.get(dot.actor.0 as usize)?;
         Some((*actor, dot.hlc))
     }
 
-    /// The latest time that it speaks of.
+    /// The latest timestamp in the record.
     pub(in crate::node) fn latest(&self) -> Hlc {
         let seen = self
             .decoded

@@ -1,8 +1,7 @@
 //! Reads a consistent snapshot of a partition.
 //!
-//! A partition as it stands at one moment. Under its lock what the tree lacks is copied from the table, and
-//! the tree opened, whose readers see it as it stood then: together they are the partition between two writes.
-//! Commands on the partition wait for the copy alone: of what is dirty, a fraction of a millisecond as a rule.
+//! Under the partition's lock, the unflushed records are copied and a snapshot of the LSM tree is opened. Together they
+//! hold the partition's state between two writes. Commands wait only for the copy, usually a fraction of a millisecond.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -24,7 +23,7 @@ use crate::store::tree::{Pair, Pairs};
 use crate::types::{Database, PartitionId};
 use crate::version::{ActorTable, Floor, History};
 
-/// A page ends beyond so many bytes; a record is never cut.
+/// A page ends with the record that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// A key with its record, encoded.
@@ -34,13 +33,13 @@ struct Held {
     bytes: Bytes,
 }
 
-/// What is left to be read.
+/// The unread part of a snapshot.
 pub(super) struct Reading {
     /// Copied from memory.
     hot: std::vec::IntoIter<Held>,
-    /// Names in the tree that these stand for, or that stand for nothing any more.
+    /// Tree keys to skip, because the memtable has replaced or deleted them.
     hidden: BTreeSet<Vec<u8>>,
-    /// Collections of which the table has some cells, by their names in the tree: these are later than its.
+    /// Partly loaded collections, by tree key. Their cells are newer than the tree's.
     parts: BTreeMap<Vec<u8>, Collection>,
     tree: Option<Peekable<Pairs>>,
     actors: ActorTable,
@@ -59,7 +58,7 @@ impl Reading {
     pub(super) fn of_partition(node: &Node, id: PartitionId) -> Self {
         let keyspace = &node.keyspace;
         let partition = keyspace.lock(id);
-        // What the tree has of a partition that was given up is nobody's.
+        // The tree's records of a released partition are stale.
         let durable = node
             .durable
             .as_ref()
@@ -110,7 +109,7 @@ impl Reading {
         }
     }
 
-    /// What this node keeps for others: an acknowledged write may have no other copy that can be reached.
+    /// A snapshot of the hints, which may hold the only reachable copy of an acknowledged write.
     pub(super) fn of_hints(node: &Node) -> Self {
         let keyspace = &node.keyspace;
         let hints = keyspace.handoff.records().into_iter();
@@ -130,7 +129,7 @@ impl Reading {
         }
     }
 
-    /// Reads on. The error is a reply.
+    /// Reads the next page. The error is the client's reply.
     pub(super) fn page(&mut self, keyspace: &Keyspace) -> Result<Page, String> {
         let mut saved = Vec::new();
         let mut page = Page {
@@ -172,7 +171,7 @@ impl Reading {
             let Some(parsed) = parse_record_key(&name) else {
                 continue;
             };
-            // A cell of a key that is in memory, or of a former life of its key.
+            // Skip keys that were copied from memory, and cells that have no current header.
             if !parsed.rest.is_empty() || self.hidden.contains(&name) {
                 continue;
             }
@@ -217,7 +216,7 @@ impl Reading {
         Ok(None)
     }
 
-    /// What a flush before this moment has left of a record.
+    /// Applies the snapshot's FLUSHDB marker to a record.
     fn unflushed(&self, database: Database, bytes: Bytes) -> Option<Bytes> {
         let marker = self.flushed.get(usize::from(database.0));
         let Some(marker) = marker.filter(|marker| !marker.is_empty()) else {
@@ -241,7 +240,7 @@ fn encoded(record: &record::Record) -> Bytes {
     Bytes::from(out)
 }
 
-/// The record of an entry that is no collection.
+/// The encoded record of a plain entry.
 fn bytes_of(found: &Entry) -> Bytes {
     let shared = found.shared().cloned();
     shared.unwrap_or_else(|| Bytes::copy_from_slice(found.record()))

@@ -1,7 +1,7 @@
 //! Restores one record from a backup.
 //!
-//! Taking in a record of a backup, at its key's seat as any write: merged into what is there, so that what was
-//! written or deleted since stays so; or, where an operator wants back what is gone, written anew.
+//! A restore runs at the key's seat, like any write. By default the record is merged, so later writes and deletes
+//! prevail. With ANEW it is written as a new version, which brings back a deleted key.
 
 use super::portable::Portable;
 use crate::membership::Capability;
@@ -15,15 +15,15 @@ use crate::version::{ActorTable, Floor, History, lww_order};
 
 const TO_COME: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
 
-/// What became of a record.
+/// The outcome of restoring a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {
-    /// Something of it was not there.
+    /// The record has changed the key.
     Taken,
-    /// All of it is there, or something that has seen it: a later write, a delete.
+    /// The key already has the record, or a write or delete that supersedes it.
     Known,
-    /// It is older than what has been forgotten here, or flushed: it was deleted since, or never was here.
-    /// Only an operator can tell which.
+    /// The floor or a FLUSHDB marker covers the record. It was either deleted or never here, and only an operator can
+    /// tell which.
     Forgotten,
 }
 
@@ -48,7 +48,7 @@ impl Node {
             actors: &actors,
         };
         let before = keys.stage.writes;
-        // Its versions keep their names, whatever stands beside them.
+        // Restored versions keep their dots, even if a sibling shadows them.
         keys.stage.exact(true);
         let absorbed = keys.absorb_at_once(&incoming);
         keys.stage.exact(false);
@@ -62,7 +62,7 @@ impl Node {
         })
     }
 
-    /// Writes what copies of a key in a backup show together as new writes, unless the key exists.
+    /// Merges a backup's copies of a key and writes the result as new versions, unless the key exists.
     pub fn write_anew(
         &self,
         keys: &mut Locked<'_>,
@@ -73,7 +73,7 @@ impl Node {
         let copies: Vec<Portable<'_>> = copies.collect::<Result<_, _>>()?;
         for copy in &copies {
             self.check_capabilities(copy)?;
-            // What is written now is later than they were, unless a clock was far ahead. They get other names anyway.
+            // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
             let _ = self.come_to(copy.latest());
         }
         let text = |refusal: Refusal| refusal.to_string();
@@ -101,7 +101,7 @@ impl Node {
 
     fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
         let portable = parsed(saved)?;
-        // Whoever writes the key from now on writes later.
+        // Future writes of the key must have later timestamps.
         let reached = self.come_to(portable.latest());
         reached.map_err(|_| TO_COME.to_owned())?;
         Ok(portable)
@@ -112,7 +112,7 @@ fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
     Portable::parse(saved).map_err(|error| format!("ERR {error}"))
 }
 
-/// The copies are merged where nothing else is, and what they show there put under new dots.
+/// Merges the copies in a scratch keyspace, and writes the visible result with new dots.
 fn put_shown(
     keys: &mut Locked<'_>,
     key: &[u8],
@@ -154,7 +154,7 @@ fn put_shown(
             record: copy.record,
             actors,
         };
-        // All its actors are known, and it was decoded before.
+        // Cannot fail: its actors are known, and it has been decoded before.
         let _ = apart.absorb_at_once(&incoming);
     }
     let record = apart.record(key)?;
@@ -180,7 +180,7 @@ fn deadline(expiry: Option<crate::types::WallMs>) -> Deadline {
     expiry.map_or(Deadline::Never, Deadline::At)
 }
 
-/// One after the other, none of which has seen another: the one that was shown last.
+/// Writes the siblings as concurrent versions, in LWW order, so that the same one wins.
 fn put_siblings(
     keys: &mut Locked<'_>,
     key: &[u8],

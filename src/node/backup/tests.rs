@@ -60,7 +60,7 @@ fn a_record_by_itself_names_the_actors_that_it_needs() {
     assert!(Portable::parse(&saved).is_err());
 }
 
-/// Nobody could take back the backup of a cluster whose clocks had been a year ahead.
+/// The backup comes from a cluster whose clocks were a year ahead.
 #[test]
 fn what_is_of_a_time_to_come_is_written_anew() {
     let mut config = Config::default();
@@ -89,7 +89,7 @@ fn what_is_of_a_time_to_come_is_written_anew() {
     assert!(node.keyspace.clock.last() < next_year);
 }
 
-/// A large set of which the table has some members, one of them new: a backup has the others too.
+/// One member is only in memory, and the others are only on disk.
 #[test]
 fn a_set_that_is_here_in_part_is_saved_whole() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,8 +1,7 @@
 //! Rate limit on failed AUTH attempts.
 //!
-//! Failed AUTH attempts by address: at most ten in any second are judged, then an error without
-//! judging. A password that was wrong a moment ago is no new guess: a client that was not told of the new
-//! one tries the old one for ever, and locks nobody out behind the same address.
+//! Each address may fail ten times in any second. Further attempts are rejected without a password check. Repeating a
+//! recent wrong password does not count, so a client with an outdated password cannot lock out others at its address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,27 +13,26 @@ use siphasher::sip::SipHasher13;
 use crate::env::rng;
 use crate::types::WallMs;
 
-/// Judged tries in any second.
+/// Failed attempts allowed per window.
 const TRIES: usize = 10;
 
-/// The second.
 const WINDOW_MS: u64 = 1_000;
 
-/// Addresses remembered; beyond, those that have been quiet for a second are forgotten, and if none
-/// has, newcomers share one fate: refused.
+/// The most addresses tracked. At the limit, those idle for a second are dropped. If there are none, a failure from a
+/// new address counts as over the limit.
 const ADDRESSES: usize = 10_000;
 
-/// The log names an address that guesses so often.
+/// The minimum interval between log warnings about one address.
 const NAMED_MS: u64 = 3_600_000;
 
-/// When the last ten judged tries of an address were, the oldest next; 0: there was none.
+/// A ring buffer of an address's last failures. `next` is the oldest slot, and a time of 0 marks an empty one.
 #[derive(Debug, Default)]
 struct Tries {
     at_ms: [u64; TRIES],
-    /// What was tried then.
+    /// The hashes of the passwords.
     what: [u64; TRIES],
     next: usize,
-    /// When the log named it; 0: never.
+    /// When the address was last logged, or 0.
     named_ms: u64,
 }
 
@@ -58,7 +56,7 @@ impl Tries {
         self.next = (self.next + 1) % TRIES;
     }
 
-    /// Is the log to name the address now?
+    /// Whether a log warning is due. If so, restarts the interval.
     fn is_named(&mut self, now: WallMs) -> bool {
         let is_due = self.named_ms == 0 || now.0.saturating_sub(self.named_ms) >= NAMED_MS;
         if is_due {
@@ -74,16 +72,16 @@ impl Tries {
     }
 }
 
-/// Who has been guessing.
+/// The recent AUTH failures of each address.
 #[derive(Debug, Default)]
 pub struct Guesses {
     addresses: Mutex<BTreeMap<IpAddr, Tries>>,
-    /// Of the hash that passwords are known by: nobody can make two that look the same.
+    /// A random key for the password hash, so that clients cannot construct collisions.
     key: OnceLock<u128>,
 }
 
 impl Guesses {
-    /// Notes a failed try with this password; false when it is one too many and must not be judged.
+    /// Records a failed attempt. Returns false if it exceeds the limit.
     pub fn failed(&self, from: IpAddr, password: &[u8], now: WallMs) -> bool {
         let key = self.key.get_or_init(rng::random_u128).to_le_bytes();
         let what = SipHasher13::new_with_key(&key).hash(password);
@@ -108,7 +106,7 @@ impl Guesses {
         judged
     }
 
-    /// May a try from this address be judged now?
+    /// Whether an attempt from this address may be checked now.
     pub fn may_try(&self, from: IpAddr, now: WallMs) -> bool {
         let all = self.addresses.lock();
         all.get(&from).is_none_or(|tries| tries.may_try(now))
@@ -120,7 +118,7 @@ mod tests {
     use super::*;
 
     impl Guesses {
-        /// The next of ever new passwords.
+        /// Fails with a password that is unique to `number`.
         fn guess(&self, from: IpAddr, now: u64, number: u64) -> bool {
             self.failed(from, &number.to_le_bytes(), WallMs(now))
         }
@@ -133,7 +131,7 @@ mod tests {
         for now in 5_000..6_000 {
             assert!(guesses.failed(one, b"old", WallMs(now)) && guesses.may_try(one, WallMs(now)));
         }
-        // It is one guess of ten, and known although the others are used up.
+        // A repeated password is still recognized after the limit is reached.
         let judged = (0..100).filter(|n| guesses.guess(one, 6_000, *n)).count();
         assert_eq!(judged, 10, "the first was a second ago");
         assert!(!guesses.may_try(one, WallMs(6_000)));
@@ -152,7 +150,7 @@ mod tests {
         assert!(guesses.guess(other, 5_000, 0));
     }
 
-    /// Ten at the end of one second and ten at the beginning of the next were twenty at once.
+    /// Fixed windows would allow twenty attempts around a boundary.
     #[test]
     fn no_second_has_more_than_ten_wherever_it_begins() {
         let guesses = Guesses::default();

@@ -1,4 +1,4 @@
-//! MONITOR: connections that see every command. Costs one relaxed load per command while nobody does.
+//! MONITOR: connections that see every command. While there are none, it costs one relaxed load per command.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, Session};
 
-/// Who monitors.
+/// The connections in MONITOR mode.
 #[derive(Debug, Default)]
 pub struct Monitors {
     any: AtomicBool,
@@ -41,13 +41,13 @@ impl Node {
             .store(!handles.is_empty(), Ordering::Release);
     }
 
-    /// Does anybody monitor?
+    /// Whether any connection is in MONITOR mode.
     #[inline]
     pub fn is_monitored(&self) -> bool {
         self.monitors.any.load(Ordering::Relaxed)
     }
 
-    /// Shows a command to whoever monitors.
+    /// Sends a command to all monitoring connections.
     #[cold]
     pub fn show_to_monitors(&self, session: &Session, argv: Argv<'_>) {
         let micros = self.clock.wall_micros();

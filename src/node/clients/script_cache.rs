@@ -1,4 +1,4 @@
-//! Scripts by the SHA-1 of their text: what SCRIPT LOAD and EVAL leave for EVALSHA.
+//! The script cache, keyed by SHA-1. SCRIPT LOAD and EVAL fill it for EVALSHA.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use super::script_traits::TraitCache;
 /// A script's name: the SHA-1 of its text in lower-case hexadecimal digits.
 pub type Name = [u8; 40];
 
-/// Scripts that EVAL has left, at most; beyond, the oldest goes. As in Redis since 7.4.
+/// The most scripts cached by EVAL. Beyond that the oldest is evicted, as in Redis since 7.4.
 const PASSING_MAX: usize = 500;
 
-/// See the module's head.
+/// The cached scripts of a node.
 #[derive(Debug, Default)]
 pub struct Scripts {
     known: RwLock<Known>,
@@ -26,7 +26,7 @@ pub struct Scripts {
 #[derive(Debug, Default)]
 struct Known {
     texts: BTreeMap<Name, Arc<[u8]>>,
-    /// Those that EVAL has left, the oldest first.
+    /// The scripts cached by EVAL, oldest first.
     passing: VecDeque<Name>,
 }
 
@@ -43,7 +43,7 @@ impl Scripts {
         known.texts.entry(name).or_insert_with(|| text.into());
     }
 
-    /// Remembers a script for a while.
+    /// Caches a script from EVAL, which may be evicted later.
     pub fn pass(&self, name: Name, text: &[u8]) {
         if self.known.read().texts.contains_key(&name) {
             return;
@@ -65,7 +65,7 @@ impl Scripts {
         self.flushes.fetch_add(1, Relaxed);
     }
 
-    /// How often everything has been forgotten: what was compiled before is forgotten too.
+    /// The number of SCRIPT FLUSH calls. A change invalidates compiled scripts.
     pub fn flushes(&self) -> u64 {
         self.flushes.load(Relaxed)
     }
@@ -85,7 +85,7 @@ impl Scripts {
         self.running.load(Relaxed) > 0
     }
 
-    /// How many are known, and their bytes.
+    /// The number of cached scripts, and their size in bytes.
     pub fn size(&self) -> (usize, usize) {
         let known = self.known.read();
         let bytes = known.texts.values().map(|text| text.len() + 40);

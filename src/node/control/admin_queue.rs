@@ -1,21 +1,20 @@
 //! The queue of operator requests for the control task.
 //!
-//! Where operators' changes of the cluster wait for the control task: a command asks, and waits like any
-//! other that cannot be answered at once.
+//! A command queues a cluster change here, and blocks until the control task replies.
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::types::NodeId;
 
-/// A change of one member's part.
+/// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// It is to own partitions.
+    /// The node gets partitions.
     Join,
-    /// It is to give its partitions away.
+    /// The node hands over its partitions.
     Leave,
-    /// It is to take the place of another one, which leaves.
+    /// The node replaces the given one, which leaves.
     Replace(NodeId),
     /// Its share of the load, in thousandths.
     Weight(u32),
@@ -26,26 +25,26 @@ pub enum Wanted {
 /// What an operator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Stages a change; `now`: plans and commits it, alone.
+    /// Stages a change.
     Stage {
-        /// Whose.
+        /// The affected node.
         node: NodeId,
-        /// What.
+        /// The change.
         wanted: Wanted,
-        /// At once.
+        /// Plans and commits this change at once, without other staged changes.
         now: bool,
     },
-    /// What the staged changes come to.
+    /// Computes the plan for the staged changes.
     Plan,
     /// Commits the plan of this hash.
     Commit(String),
-    /// Nothing is staged any more.
+    /// Discards the staged changes.
     Clear,
-    /// A member gives up its seats, or may have some again.
+    /// Drains a member's seats, or undrains it.
     Drain(NodeId, bool),
-    /// This node stops: it gives up its seats until it starts again.
+    /// Drains this node for a shutdown, until its next start.
     Stop,
-    /// A member is gone, with what only it held.
+    /// Declares a member lost, with any data that only it held.
     Lost(NodeId),
 }
 
@@ -60,7 +59,7 @@ pub struct Planned {
     pub weight: u32,
     /// Partitions that it owns now.
     pub before: u64,
-    /// And then.
+    /// Partitions that it will own.
     pub after: u64,
 }
 
@@ -69,22 +68,22 @@ pub struct Planned {
 pub struct Moved {
     /// Its name.
     pub to: String,
-    /// In whose place it comes; empty: there are more copies than before.
+    /// The member that it replaces as owner. Empty if the number of copies grows.
     pub from: String,
-    /// Which.
+    /// The partition numbers.
     pub partitions: Vec<u16>,
 }
 
 /// What a commit would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Names the plan: COMMIT takes it.
+    /// Identifies the plan to COMMIT.
     pub hash: String,
     /// The numbers of the present layout and the next.
     pub layouts: (u64, u64),
-    /// What is staged, in words.
+    /// Descriptions of the staged changes.
     pub staged: Vec<String>,
-    /// Every member, of now and then.
+    /// The members of either layout.
     pub members: Vec<Planned>,
     /// Every transfer.
     pub transfers: Vec<Moved>,
@@ -92,10 +91,10 @@ pub struct Plan {
     pub warnings: Vec<String>,
 }
 
-/// What becomes of a request; the error is the reply.
+/// The result of a request. The error is the client's reply.
 pub type Answer = Result<Option<Box<Plan>>, String>;
 
-/// See the module's head.
+/// The queue of operator requests.
 #[derive(Debug, Default)]
 pub struct Desk {
     asked: Mutex<Vec<(Request, oneshot::Sender<Answer>)>>,
@@ -103,7 +102,7 @@ pub struct Desk {
 }
 
 impl Desk {
-    /// Asks, and waits for the answer.
+    /// Queues a request and waits for its result.
     pub async fn ask(&self, request: Request) -> Answer {
         let (answer, wait) = oneshot::channel();
         self.asked.lock().push((request, answer));
@@ -112,12 +111,12 @@ impl Desk {
         wait.await.unwrap_or_else(gone)
     }
 
-    /// What was asked since this was last called.
+    /// Takes all queued requests.
     pub fn take(&self) -> Vec<(Request, oneshot::Sender<Answer>)> {
         std::mem::take(&mut self.asked.lock())
     }
 
-    /// Waits until something is asked.
+    /// Waits for a request.
     pub async fn some(&self) {
         self.wake.notified().await;
     }

@@ -1,7 +1,7 @@
 //! Fault injection: the state of `RING CUT`.
 //!
-//! Links cut on purpose, so that a partition can be shown and tested on one machine without root. Only
-//! a process started with `--allow-faults` has any; no setting, file or command allows them later.
+//! Cutting links simulates a network partition on one machine, without root. The process must be started with
+//! `--allow-faults`. No setting or command can enable it later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use crate::types::NodeId;
 /// How a link is cut, seen from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing is sent to the other node; what it sends is heard.
+    /// Outgoing messages are dropped.
     To,
-    /// Nothing is sent or heard.
+    /// Messages are dropped in both directions.
     Both,
 }
 
-/// See the module's head.
+/// The links that are cut.
 #[derive(Debug, Default)]
 pub struct Faults {
     allowed: AtomicBool,
@@ -30,7 +30,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Called once, before the node is served.
+    /// Enables fault injection. Called once, before the node starts serving.
     pub fn allow(&self) {
         self.allowed.store(true, Ordering::Relaxed);
     }
@@ -40,7 +40,7 @@ impl Faults {
         self.allowed.load(Ordering::Relaxed)
     }
 
-    /// Cuts exactly these from now on. False: not allowed, and nothing was changed.
+    /// Replaces the set of cut links. Returns false, and changes nothing, if faults are not allowed.
     pub fn set(&self, cuts: BTreeMap<NodeId, Cut>) -> bool {
         if self.are_allowed() {
             self.cuts.store(Arc::new(cuts));
@@ -49,10 +49,10 @@ impl Faults {
         self.are_allowed()
     }
 
-    /// Waits until links are cut so that this holds.
+    /// Waits until the cuts satisfy `holds`.
     pub async fn until(&self, holds: impl Fn(&Self) -> bool) {
         loop {
-            // Made before the look: no change is missed.
+            // Subscribe before checking, so that no change is missed.
             let changed = self.changed.notified();
             if holds(self) {
                 return;
@@ -71,7 +71,7 @@ impl Faults {
         !self.cuts.load().contains_key(&to)
     }
 
-    /// May something be heard from this node?
+    /// Whether messages from this node are accepted.
     pub fn may_hear(&self, from: NodeId) -> bool {
         self.cuts.load().get(&from) != Some(&Cut::Both)
     }

@@ -1,7 +1,7 @@
 //! The last contact with each peer, for the failure detector.
 //!
-//! When each peer was asked something and when it was last heard, as workers note it: two stores a group
-//! instead of a message to the failure detector.
+//! Workers record the times of requests and replies here. That costs two atomic stores per group, instead of a message
+//! to the detector.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,24 +10,24 @@ use parking_lot::Mutex;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{Actor, Hlc};
 
-/// Nodes that are watched: more than a cluster has members that answer.
+/// The number of slots, which exceeds the size of any cluster.
 const NODES: usize = 4_096;
 
 #[derive(Debug, Default)]
 struct Pulse {
     asked_us: AtomicU64,
     heard_us: AtomicU64,
-    /// Its present life's actor, and the last hybrid time heard from it.
+    /// The actor of the peer's current incarnation, and the last hybrid time received from it.
     actor: AtomicU64,
     hlc: AtomicU64,
-    /// The same of the life before.
+    /// The actor and last hybrid time of the previous incarnation.
     former: Mutex<Option<(Actor, Hlc)>>,
     /// The actor that its member entry named last.
     entry: AtomicU64,
 }
 
 impl Pulse {
-    /// Another life begins: of it nothing was heard yet.
+    /// Starts a new incarnation, and saves the current one in `former`.
     fn begin(&self, actor: Actor, former: &mut Option<(Actor, Hlc)>) {
         let before = Actor(self.actor.load(Ordering::Acquire));
         let last = Hlc(self.hlc.swap(0, Ordering::AcqRel));
@@ -36,8 +36,8 @@ impl Pulse {
     }
 }
 
-/// By node index, in microseconds since some moment before the node started: what was asked in the same
-/// millisecond as something else was heard is not answered by that. This node itself is heard of by its own control task.
+/// The contact times of all peers, by node index. They are monotonic microseconds, so that a reply is not mistaken for
+/// the answer to a later request in the same millisecond. The control task provides this node's own heartbeat.
 #[derive(Debug)]
 pub struct Pulses {
     all: Box<[Pulse]>,
@@ -55,7 +55,7 @@ impl Default for Pulses {
 }
 
 impl Pulses {
-    /// Something that wants an answer has gone to a peer. Kept is the first of what is unanswered.
+    /// Records a request to a peer. Only the oldest unanswered one is kept.
     #[inline]
     pub fn asked(&self, peer: NodeIndex, now_us: u64) {
         if let Some(pulse) = self.all.get(usize::from(peer.0))
@@ -73,7 +73,8 @@ impl Pulses {
         }
     }
 
-    /// A peer's present life, before anything is heard of it: what an earlier one was heard of is not its own.
+    /// Records a peer's current incarnation. Call it before recording its frames, so that they are not mixed with those
+    /// of the previous one.
     pub fn lives(&self, peer: NodeIndex, actor: Actor, hlc: Hlc) {
         if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             let mut former = pulse.former.lock();
@@ -84,8 +85,8 @@ impl Pulses {
         }
     }
 
-    /// A peer's member entry names this life. The one that it named before is over, also for a node that the peer does
-    /// not reach to say so itself. What a handshake has shown may be later than the entry, and stays.
+    /// Records the actor in a peer's gossiped member entry. A change ends the previous incarnation, even if the peer
+    /// cannot reach this node. An actor from a handshake may be newer than the entry, and is kept.
     pub fn named(&self, peer: NodeIndex, actor: Actor) {
         if let Some(pulse) = self.all.get(usize::from(peer.0)) {
             let mut former = pulse.former.lock();
@@ -97,12 +98,12 @@ impl Pulses {
         }
     }
 
-    /// The actor of a peer's life before the present one, and the last hybrid time heard from it.
+    /// The actor of a peer's previous incarnation, and the last hybrid time received from it.
     pub fn former(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
         *self.all.get(usize::from(peer.0))?.former.lock()
     }
 
-    /// A frame of a peer carried this hybrid time: what it holds was minted up to then.
+    /// Records the hybrid time of a peer's frame, which bounds the dots in that frame.
     #[inline]
     pub fn heard_at(&self, peer: NodeIndex, hlc: Hlc) {
         if let Some(pulse) = self.all.get(usize::from(peer.0)) {
@@ -110,25 +111,25 @@ impl Pulses {
         }
     }
 
-    /// The actor of a peer's present life and the last hybrid time heard from it, if it was ever heard.
+    /// The actor of a peer's current incarnation and the last hybrid time received from it, if known.
     pub fn minted(&self, peer: NodeIndex) -> Option<(Actor, Hlc)> {
         let pulse = self.all.get(usize::from(peer.0))?;
         let actor = pulse.actor.load(Ordering::Acquire);
         (actor != 0).then(|| (Actor(actor), Hlc(pulse.hlc.load(Ordering::Acquire))))
     }
 
-    /// The control task comes by again before this, unless the node stands still.
+    /// Sets the time by which the control task runs again, unless the process stalls.
     pub fn expect(&self, due_us: u64) {
         self.due_us.store(due_us, Ordering::Release);
     }
 
-    /// Is it overdue? Then others may have given this node up.
+    /// Whether the control task is overdue. Peers may then have marked this node as down.
     #[inline]
     pub fn has_stood_still(&self, now_us: u64) -> bool {
         now_us > self.due_us.load(Ordering::Acquire)
     }
 
-    /// When it was asked and heard; asked after heard: it owes an answer.
+    /// The times of the recorded request and the last reply. If the request is later, a reply is outstanding.
     pub fn of(&self, peer: NodeIndex) -> (u64, u64) {
         let pulse = self.all.get(usize::from(peer.0));
         pulse.map_or((0, 0), |pulse| {
@@ -180,7 +181,7 @@ mod tests {
         pulses.asked(peer, 1_500);
         assert_eq!(pulses.of(peer), (1_000, 0));
         pulses.heard(peer, 1_600);
-        // Within the same millisecond: it waits for an answer all the same.
+        // A request in the same millisecond as the reply is still outstanding.
         pulses.asked(peer, 1_601);
         assert_eq!(pulses.of(peer), (1_601, 1_600));
     }

@@ -1,7 +1,6 @@
 //! The progress of a layout change on this node.
 //!
-//! A change of layout as this node sees it: what worker 0, which exchanges partitions, has for the control
-//! task, and what both have for operators.
+//! Worker 0 syncs the partitions and reports to the control task here. Both publish their progress for operators.
 
 mod release;
 
@@ -14,20 +13,20 @@ use crate::protocol::rebalance::Input;
 pub use crate::protocol::rebalance::{Report, Step};
 use crate::types::{NodeId, PartitionId};
 
-/// A partition that is being exchanged for a new layout.
+/// A running partition transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// Which.
+    /// The partition.
     pub partition: PartitionId,
-    /// With whom.
+    /// The peer.
     pub with: NodeId,
     /// How much of it has been compared.
     pub percent: u8,
-    /// Records that have come, in bytes.
+    /// Bytes of records received.
     pub bytes: u64,
-    /// So many each second.
+    /// The average rate so far.
     pub bytes_per_second: u64,
-    /// How long the rest takes at this pace; `None`: not known yet.
+    /// The estimated remaining time, if known.
     pub left_ms: Option<u64>,
 }
 
@@ -38,25 +37,25 @@ struct Running {
     bytes: u64,
 }
 
-/// A change that is not begun, since every member would have to take part in it.
+/// A layout change that cannot start, because it needs every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Who waits for a layout.
+    /// The nodes that wait for a layout.
     pub waiting: Vec<NodeId>,
     /// Members that do not answer.
     pub silent: Vec<NodeId>,
 }
 
-/// See the module's head.
+/// The state of this node's partition transfers.
 #[derive(Debug, Default)]
 pub struct Transfers {
     ended: Mutex<Vec<Input>>,
-    /// With the time since when it says so.
+    /// The current report, and when it last changed.
     report: Mutex<Option<(Report, u64)>>,
     held: Mutex<Option<Held>>,
     running: Mutex<BTreeMap<(PartitionId, NodeId), Running>>,
     is_running: AtomicBool,
-    /// Of all transfers ever.
+    /// Bytes received by all transfers since the start.
     pub bytes: AtomicU64,
 }
 
@@ -72,14 +71,14 @@ impl Transfers {
         self.is_running.store(true, Relaxed);
     }
 
-    /// So much of it has been compared.
+    /// Updates a transfer's progress.
     pub fn went_on(&self, partition: PartitionId, with: NodeId, percent: u8) {
         if let Some(running) = self.running.lock().get_mut(&(partition, with)) {
             running.percent = percent;
         }
     }
 
-    /// A record has come. One look at a flag while nothing is exchanged.
+    /// Counts a received record. Costs one load while no transfer is running.
     #[inline]
     pub fn received(&self, partition: PartitionId, with: NodeId, bytes: usize) {
         if !self.is_running.load(Relaxed) {
@@ -100,7 +99,7 @@ impl Transfers {
         self.ended.lock().push(how);
     }
 
-    /// Those under way.
+    /// The running transfers.
     pub fn running(&self, now_ms: u64) -> Vec<Transfer> {
         let running = self.running.lock();
         let all = running.iter().map(|((partition, with), running)| {
@@ -118,7 +117,7 @@ impl Transfers {
         all.collect()
     }
 
-    /// Where the change stands; `None`: there is none.
+    /// The state of the layout change, if there is one.
     pub fn report(&self) -> Option<Report> {
         self.report
             .lock()
@@ -126,13 +125,13 @@ impl Transfers {
             .map(|(report, _)| report.clone())
     }
 
-    /// The same, and for how long it has stood there.
+    /// Like [`Self::report`], with the milliseconds since it last changed.
     pub fn stands_since(&self, now_ms: u64) -> Option<(Report, u64)> {
         let report = self.report.lock().clone();
         report.map(|(report, since)| (report, now_ms.saturating_sub(since)))
     }
 
-    /// It stands here now.
+    /// Updates the report.
     pub fn set_report(&self, report: Option<Report>, now_ms: u64) {
         let mut before = self.report.lock();
         if before.as_ref().map(|(before, _)| before) != report.as_ref() {
@@ -140,17 +139,17 @@ impl Transfers {
         }
     }
 
-    /// Nodes that wait for a layout, and why there is none; `None`: nobody waits for silent members.
+    /// The layout change that unreachable members block, if any.
     pub fn held(&self) -> Option<Held> {
         self.held.lock().clone()
     }
 
-    /// That is so now.
+    /// Sets the value of [`Self::held`].
     pub fn set_held(&self, held: Option<Held>) {
         *self.held.lock() = held;
     }
 
-    /// What has ended since this was last asked.
+    /// Takes the results of finished transfers.
     pub fn take_ended(&self) -> Vec<Input> {
         std::mem::take(&mut self.ended.lock())
     }

@@ -1,8 +1,8 @@
 //! Events from workers for the seat machine.
 //!
-//! What workers have for the seat machine: notices out of acknowledgements, writes by nodes that are not
-//! the seat, exchanges that have ended. Kept joined, so that it is bounded by partitions and nodes
-//! however long nobody looks; a ticket says when all up to it has been taken in and published.
+//! The events are promises in acknowledgements, writes coordinated by non-seats, and finished partition syncs. They are
+//! merged, so the queue's size is bounded by the numbers of partitions and nodes. Each event gets a ticket, with which
+//! a worker can check that its effect has been published.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ struct News {
     given: u64,
 }
 
-/// See the module's head.
+/// The pending events for the seat machine.
 #[derive(Debug, Default)]
 pub struct SeatNews {
     news: Mutex<News>,
@@ -40,8 +40,8 @@ impl SeatNews {
         ticket
     }
 
-    /// `from` acknowledged a write with this notice. Until the ticket is taken in, the
-    /// acknowledgement does not count.
+    /// Queues the promises in an acknowledgement by `from`. The acknowledgement counts only once the ticket is
+    /// published.
     pub fn promised(&self, from: NodeId, notices: &[(PartitionId, Epoch)]) -> u64 {
         self.give(|news| {
             for (partition, epoch) in notices {
@@ -51,7 +51,7 @@ impl SeatNews {
         })
     }
 
-    /// Writes of these were taken here that `from` coordinated and is not the seat of.
+    /// Reports that this node has applied writes which `from` coordinated without being the seat.
     pub fn wrote_foreign(&self, from: NodeId, writes: &[(PartitionId, Option<Epoch>)]) -> u64 {
         self.give(|news| {
             for (partition, epoch) in writes {
@@ -69,7 +69,7 @@ impl SeatNews {
         })
     }
 
-    /// Everything given so far, and the ticket to say when it is published.
+    /// Takes all events, with the ticket to pass to [`Self::published`].
     pub fn take(&self) -> (Vec<Input>, u64) {
         let mut news = self.news.lock();
         let mut inputs = Vec::new();
@@ -105,12 +105,12 @@ impl SeatNews {
         (inputs, news.given)
     }
 
-    /// All up to this ticket is in the view that workers are given.
+    /// Records that the workers' view reflects all events up to this ticket.
     pub fn published(&self, ticket: u64) {
         self.taken.fetch_max(ticket, Ordering::Release);
     }
 
-    /// Is it?
+    /// Whether the workers' view reflects this ticket.
     pub fn is_published(&self, ticket: u64) -> bool {
         self.taken.load(Ordering::Acquire) >= ticket
     }

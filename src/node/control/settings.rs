@@ -1,15 +1,15 @@
 //! Cluster-wide settings and policies.
 //!
-//! What the cluster agrees upon, as this node's settings and policies. `membership::facts` has the registers
-//! and gossip spreads them; here they take effect, and here is where commands leave what they change.
+//! Each is a register (a *fact*) in `membership::facts`, spread by gossip. This module queues local changes and applies
+//! the gossiped values.
 //!
 //! ```text
 //!   CONFIG SET, POLICY ─► said ─► control task: kept, gossiped ─► learn ─► settings and policies
 //!                                         ▲ other nodes
 //! ```
 //!
-//! A fact of a setting has its name and the text that CONFIG GET shows; one of a policy is called `policy/`
-//! and the prefix.
+//! A setting's fact has the setting's name, and the text that CONFIG GET shows. A policy's fact is named `policy/`
+//! followed by the prefix.
 
 use std::collections::BTreeSet;
 use std::str::from_utf8;
@@ -29,25 +29,25 @@ use crate::node::keyspace::policy::{Policies, Policy};
 
 const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
-/// Bytes of a prefix: with what stands before it, it is the name of a fact.
+/// The longest prefix that fits in a fact's name.
 const PREFIX_BYTES_MAX: usize = MAX_NAME_BYTES - POLICY.len();
 
-/// A fact's name, and its value; an empty one takes it back.
+/// A fact's name and new value. An empty value clears it.
 pub type Said = (Bytes, Bytes);
 
-/// What commands have said, for the control task.
+/// Changes of cluster settings that commands have queued for the control task.
 #[derive(Debug)]
 pub struct Facts {
     said: Mutex<Queue>,
     kept: watch::Sender<u64>,
     wake: Notify,
-    /// A control task takes what is said.
+    /// A control task consumes the queue.
     heard: AtomicBool,
     /// The last attempt to save the cluster's state has failed.
     is_unsaved: AtomicBool,
-    /// Something has been learned in this life: the file has been compared with it.
+    /// The local configuration has been compared with the cluster's since the start.
     compared: AtomicBool,
-    /// Of all registers as they have taken effect here: equal on nodes that agree.
+    /// A hash of the applied registers. It is equal on nodes that agree.
     summary: AtomicU64,
     /// The number of staged changes of members.
     staged: AtomicU64,
@@ -78,13 +78,13 @@ impl Default for Facts {
 }
 
 impl Facts {
-    /// From now on somebody takes what is said.
+    /// Registers the control task as the queue's consumer.
     pub fn listen(&self) {
         self.heard.store(true, Ordering::Release);
     }
 
-    /// Says these; the ticket to wait for. `None`: there was nothing to say, or there is nobody to tell
-    /// (tests of a node without its cluster).
+    /// Queues changes, and returns the ticket to wait for. Returns `None` if there are no changes, or no control task
+    /// (in tests).
     pub(crate) fn say(&self, facts: Vec<Said>) -> Option<u64> {
         if facts.is_empty() || !self.heard.load(Ordering::Acquire) {
             return None;
@@ -98,20 +98,20 @@ impl Facts {
         Some(ticket)
     }
 
-    /// Everything said so far, and the ticket to say when it is kept.
+    /// Takes the queued changes, with the ticket to pass to [`Self::kept`].
     pub fn take(&self) -> (Vec<Said>, u64) {
         let mut said = self.said.lock();
         (std::mem::take(&mut said.facts), said.given)
     }
 
-    /// All up to this ticket outlives a restart.
+    /// Records that all changes up to this ticket are persisted.
     pub fn kept(&self, ticket: u64) {
         self.kept.send_replace(ticket);
     }
 
-    /// Waits until it does.
+    /// Waits until the ticket's changes are persisted.
     pub async fn until_kept(&self, ticket: u64) {
-        // The sender lives as long as self; an error cannot be.
+        // The sender lives as long as `self`, so this cannot fail.
         let _ = self.kept.subscribe().wait_for(|kept| *kept >= ticket).await;
     }
 
@@ -124,7 +124,7 @@ impl Facts {
         self.is_unsaved.load(Ordering::Acquire)
     }
 
-    /// Waits until something is said.
+    /// Waits for a queued change.
     pub async fn some(&self) {
         self.wake.notified().await;
     }
@@ -163,14 +163,14 @@ impl Node {
         capability.map_or(Ok(()), |it| self.view.load().require(it))
     }
 
-    /// Tells the cluster what has changed from one configuration to the next.
+    /// Queues the cluster-wide settings that differ between two configurations.
     pub fn say_settings(&self, before: &Config, now: &Config) -> Option<u64> {
         let changed = shared().filter(|setting| setting.get(before) != setting.get(now));
         self.facts
             .say(changed.map(|setting| fact_of(setting, now)).collect())
     }
 
-    /// Can the cluster take on a policy of this prefix?
+    /// Checks that a policy for this prefix is within the cluster's limits.
     pub fn check_prefix(&self, prefix: &[u8]) -> Result<(), String> {
         if prefix.len() > PREFIX_BYTES_MAX {
             return Err(format!(
@@ -186,17 +186,17 @@ impl Node {
         Ok(())
     }
 
-    /// Tells the cluster the policy of a prefix, or that it has none any more.
+    /// Queues a prefix's new policy, or its removal.
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
         self.say_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
     }
 
-    /// The same for the [text](Policies::text) of a policy, which can name a merge function.
+    /// Like [`Self::say_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
     pub(crate) fn say_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
         self.facts.say(vec![policy_fact(prefix, text)])
     }
 
-    /// What a cluster begins with: the settings and policies of the node that founds it.
+    /// This node's settings and policies, as the initial facts of a new cluster.
     pub fn first_facts(&self) -> Vec<Said> {
         let config = self.config.load();
         let settings = shared().map(|setting| fact_of(setting, &config));
@@ -208,7 +208,7 @@ impl Node {
         settings.chain(facts).collect()
     }
 
-    /// Takes on what the cluster agrees upon. The first time, a file that says otherwise is told.
+    /// Applies the cluster's settings and policies. The first call warns about local configuration that differs.
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
         let staged = membership::staged(facts).len() as u64;
         self.facts.staged.store(staged, Ordering::Relaxed);
@@ -235,7 +235,7 @@ impl Node {
             .filter(|name| name.starts_with(POLICY))
             .cloned()
             .collect();
-        // A cluster that has never had any leaves this node its own.
+        // If the cluster has never had policies, keep the local ones.
         let policies = if ever.is_empty() {
             (*kept).clone()
         } else {
@@ -262,8 +262,7 @@ impl Node {
     }
 }
 
-/// The cluster's policies. Where a later version has conflicts end in a way that this one does not know, they end as
-/// those `held` so far say.
+/// The cluster's policies. An unknown conflict mode from a later release falls back to the one in `held`.
 fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
     let mut policies = Policies::default();
     for (name, value) in facts.with_prefix(POLICY) {
@@ -279,7 +278,7 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
     policies
 }
 
-/// Names both values where the file, or a flag, says other than the cluster.
+/// Logs both values wherever the local configuration differs from the cluster's.
 fn tell_differences(file: &Config, cluster: &Config, policies: &Policies) {
     let shipped = Config::default();
     for setting in shared() {
@@ -364,7 +363,7 @@ mod tests {
         assert!(other.keyspace.policies.load().is_empty());
     }
 
-    /// Its keys had no policy then: GET showed one of several versions, and the next write took the others away.
+    /// If the whole policy were ignored, GET would show one sibling, and the next write would discard the others.
     #[test]
     fn a_policy_of_a_later_version_holds_as_far_as_it_is_known() {
         let node = node();
@@ -381,7 +380,7 @@ mod tests {
         assert_eq!(node.keyspace.policies.load().get(b"cart:"), Some(known));
     }
 
-    /// It was refused in silence, and the client told OK.
+    /// Gossip would silently drop the policy after the client had received OK.
     #[test]
     fn a_policy_too_many_is_refused_where_it_is_said() {
         let node = node();

@@ -1,13 +1,13 @@
 //! Anti-entropy: the Merkle trees of this node's partitions.
 //!
-//! The hash trees of this node's partitions (`protocol::anti_entropy`), one for each database in each,
-//! beside the table it is of. A record that comes or goes is toggled in it under the partition's lock;
-//! what merely moves between table and disk changes nothing.
+//! Each database of each partition has one tree (`protocol::anti_entropy`). A record's digest is toggled in it, under
+//! the partition's lock, when the record is added or removed. Loads and cache evictions do not change it.
 //!
-//! What is always true: the tree holds every key below `Kept::upto`, hot or cold, and none beyond; a
-//! collection says under which digest it is in there. Who is alone keeps no tree, and pays a comparison
-//! with nothing for each write; a tree grows page by page once there are others (`hashes/build.rs`), and
-//! begins anew after a flush.
+//! A single node has no trees, which costs one branch per write. Once it has peers, the trees are built page by page
+//! (`build`), and again after a FLUSHDB.
+//!
+//! Invariants: a tree covers exactly the keys below `Kept::upto`, resident or cold. A collection remembers the digest
+//! that the tree holds for it.
 
 mod build;
 pub mod status;
@@ -27,35 +27,35 @@ use crate::store::table::entry;
 use crate::types::{Actor, Database, PartitionId, Token, fetch};
 use crate::version::ActorTable;
 
-/// The digest of what does not decode: it differs from whatever does.
+/// The digest of an undecodable record, so that it differs from an intact copy.
 const UNREADABLE: u64 = 1;
 
-/// See the module's head.
+/// The Merkle tree of one database in one partition, if it has one.
 #[derive(Debug, Default)]
 pub struct Hashes(Option<Box<Kept>>);
 
-/// In this order: what every write needs stands together, before the tree's root and its many leaves.
+/// The fields that every write needs come first, next to the tree's root, for cache locality.
 #[derive(Debug)]
 #[repr(C)]
 struct Kept {
     database: Database,
-    /// Keys from this token on are still to come; `None`: all are here.
+    /// The first token that is not covered yet. `None` once the tree is complete.
     upto: Option<Token>,
-    /// Copy of the table of actors, as far as it was needed.
+    /// A cached prefix of the actor table.
     actors: SmallVec<[Actor; 8]>,
     table: Arc<Mutex<ActorTable>>,
     tree: HashTree,
 }
 
 impl Hashes {
-    /// The tree, if a change of this key concerns it.
+    /// The tree, if it covers this token.
     #[inline]
     fn of(&mut self, token: Token) -> Option<&mut Kept> {
         let kept = self.0.as_deref_mut()?;
         kept.upto.is_none_or(|upto| token < upto).then_some(kept)
     }
 
-    /// Asks for what a change of this key will change.
+    /// Prefetches the cache lines that a write of this key will touch.
     #[inline]
     pub fn fetch(&self, token: Token) {
         if let Some(kept) = self.0.as_deref() {
@@ -65,7 +65,7 @@ impl Hashes {
         }
     }
 
-    /// A plain record comes, or goes.
+    /// Adds or removes a plain record.
     #[inline]
     pub fn toggle(&mut self, token: Token, record: &[u8]) {
         if let Some(kept) = self.of(token) {
@@ -97,14 +97,14 @@ impl Hashes {
         Some(self.of(token)?.digest(|actors| collection.digest(actors)))
     }
 
-    /// A collection comes, as it is now.
+    /// Adds a collection with its current digest.
     pub fn enter(&mut self, token: Token, collection: &mut Collection) {
         if let Some(kept) = self.of(token) {
             kept.enter(token, collection);
         }
     }
 
-    /// A collection goes, as it was when it came; it may have changed since.
+    /// Removes a collection, using the digest with which it was added.
     pub fn leave(&mut self, token: Token, collection: &Collection) {
         if let Some(kept) = self.of(token) {
             let gone = contribution(kept.database, token, collection.hashed());
@@ -112,7 +112,7 @@ impl Hashes {
         }
     }
 
-    /// A collection was read from the disk: the tree has it.
+    /// Records the digest of a collection that was loaded from disk, which the tree already includes.
     pub fn met(&mut self, token: Token, collection: &mut Collection) {
         if let Some(kept) = self.of(token) {
             let digest = kept.digest(|actors| collection.digest(actors));
@@ -120,7 +120,7 @@ impl Hashes {
         }
     }
 
-    /// Where building goes on; `None`: the tree has everything.
+    /// The token at which building continues, or `None` if the tree is complete.
     fn next(&self) -> Option<Token> {
         self.0.as_ref().map_or(Some(Token(0)), |kept| kept.upto)
     }
@@ -137,7 +137,7 @@ impl Kept {
         }
     }
 
-    /// A digest, which names actors that were met since the last one perhaps.
+    /// Computes a digest, and refreshes the cached actors if one is missing.
     #[inline]
     fn digest(&mut self, of: impl Fn(&[Actor]) -> Option<u64>) -> u64 {
         if let Some(digest) = of(&self.actors) {
@@ -173,18 +173,18 @@ impl Kept {
 }
 
 impl Partition {
-    /// The first database of which a tree is to be built or built on, and where.
+    /// The first database with an incomplete tree, and the token at which to continue.
     fn unhashed(&self, databases: u8) -> Option<(Database, Token)> {
         let mut all = Database::replicated(databases);
         all.find_map(|database| match self.space(database) {
             Some(space) => Some((database, space.hashes.next()?)),
-            // Nothing in the table: nothing at all, if it has everything.
+            // A database without a memtable is empty, unless it may have cold keys.
             None => (!self.complete && !self.hashed).then_some((database, Token(0))),
         })
     }
 
-    /// The trees, if they have everything, and nothing that the disk will show after a start is not in them: what was
-    /// forgotten is in no group of the log, and a collection in doubt may have flushed cells.
+    /// The trees, if they are complete and match what recovery would find. They do not match while tombstone GC is
+    /// unflushed, since it is not logged, or while a collection may have unloaded cells that a FLUSHDB covers.
     pub(in crate::node) fn whole_hashes(
         &self,
         databases: u8,
@@ -206,7 +206,7 @@ impl Partition {
         )
     }
 
-    /// Trees of all that the partition holds, in the table and on the disk.
+    /// Installs complete trees that were saved at shutdown.
     pub(in crate::node) fn restore_hashes(
         &mut self,
         trees: Vec<(Database, HashTree)>,
@@ -269,8 +269,8 @@ impl Partition {
 }
 
 impl crate::node::Keyspace {
-    /// The hashes of these rows, one after the other. What is not built, `lacks` data or is not there is
-    /// unready.
+    /// The concatenated hashes of `rows`. A partition is reported as unready if its trees are incomplete, it `lacks`
+    /// data, or it does not exist.
     pub fn hashes(
         &self,
         rows: &[Row],

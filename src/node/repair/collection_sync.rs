@@ -1,7 +1,7 @@
 //! Collection sync: the causal history of a collection.
 //!
-//! Of what this node has heard about a key, beside what it holds of it: by this two copies of a large
-//! collection tell each other only what one of them lacks (`protocol::collection_sync`).
+//! Two replicas of a large collection compare histories, so that they send only the missing elements
+//! (`protocol::collection_sync`).
 
 use std::borrow::Cow;
 
@@ -17,8 +17,7 @@ use crate::types::{Actor, ActorIndex, Database, Hlc};
 use crate::version::{Dot, Floor, History};
 
 impl Partition {
-    /// A key's clock, and what the floor says without it; and when the first of its versions was written, if it has
-    /// any. `None`: only the tree can tell.
+    /// A key's history joined with the floor, and the timestamp of its oldest version. `None` if the key is cold.
     fn heard(
         &self,
         database: Database,
@@ -46,9 +45,11 @@ impl Partition {
 }
 
 impl Keyspace {
-    /// Has this node heard of all that another copy has? `former`: how far its node knows what was there before its
-    /// first version. That matters only to who holds something as old: it may be dead there, and forgotten. A key that
-    /// is not in the table is read again in any case.
+    /// Whether this node has seen everything that another copy has.
+    ///
+    /// `former` is the peer's floor for the time before its oldest version. It matters only if this node holds a
+    /// version that old, which the peer may have deleted and collected. Returns true for a cold key, which is read
+    /// again anyway.
     pub fn has_heard(
         &self,
         database: Database,
@@ -68,7 +69,7 @@ impl Keyspace {
         })
     }
 
-    /// [`Locked::digest_at`] of a key whose partition nobody here has locked. `None`: only the tree can tell.
+    /// Like [`Locked::digest_at`], but locks the partition itself. Returns `None` for a cold key.
     pub fn digest(
         &self,
         database: Database,
@@ -90,15 +91,15 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Of what this node has heard about a resident key. Its partition must be locked.
+    /// The causal history of a resident key, joined with the floor. Its partition must be locked.
     pub fn heard(&self, place: Place, key: &[u8]) -> History {
         let partition = self.partition(place.partition);
         let heard = partition.heard(self.database, (place, key), self.keyspace().element_key());
         heard.unwrap_or_default().0
     }
 
-    /// What of that concerns the key: its clock, and what the floor says of its versions and of the time before
-    /// them. How much further the floor reaches others hear much later.
+    /// The part of [`Self::heard`] that concerns the key: its clock, and the floor over its versions and the time
+    /// before them. Peers learn the rest of the floor much later.
     pub fn news(&self, place: Place, key: &[u8]) -> History {
         let (ours, floor) = (self.cells(place, key), self.floor_at(place.partition));
         let mut news = ours.context(&floor);
@@ -106,8 +107,7 @@ impl Locked<'_> {
         news
     }
 
-    /// The versions of a key's string, and the context that goes with all that is there: whoever has a
-    /// million elements under the key is not asked for them.
+    /// The string versions of a key, and a context that covers the whole key. Does not read a collection's elements.
     pub fn versions(&mut self, key: &[u8]) -> Result<(Record, History), Refusal> {
         let place = self.place(key);
         let floor = self.floor_at(place.partition);
@@ -123,8 +123,7 @@ impl Locked<'_> {
         Ok((record, context))
     }
 
-    /// What stands side by side in a collection: its types, if there are several, and elements with
-    /// several versions.
+    /// The conflicts in a collection: its types if there are several, and the elements that have siblings.
     pub fn conflicts(&mut self, key: &[u8]) -> (Vec<(Kind, usize)>, Vec<Cell>) {
         let place = self.place(key);
         let Some(collection) = self.collection_at(place, key) else {
@@ -134,20 +133,20 @@ impl Locked<'_> {
         (types.unwrap_or_default(), collection.divided().collect())
     }
 
-    /// Is it a collection that is told cell by cell?
+    /// Whether the key is a large collection, which is synced cell by cell.
     pub fn is_told_by_cells(&self, place: Place, key: &[u8]) -> bool {
         let large =
             |collection: &Collection| collection.is_partial() || collection.len() >= LARGE_CELLS;
         self.collection_at(place, key).as_deref().is_some_and(large)
     }
 
-    /// May a floor say that something of a key is dead, though not all of that is here?
+    /// Whether `floor` may cover some version of the key, including versions that are not loaded.
     pub fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
         let resident = self.collection_at(place, key);
         !floor.is_empty() && resident.is_none_or(|collection| !collection.is_above(floor))
     }
 
-    /// What is there of a resident key, whatever it is, as a collection.
+    /// A resident key of any type, viewed as a collection.
     pub fn cells(&self, place: Place, key: &[u8]) -> Cow<'_, Collection> {
         if let Some(collection) = self.collection_at(place, key) {
             return collection;
@@ -160,7 +159,7 @@ impl Locked<'_> {
         Cow::Owned(Collection::from_record(record, 0, element_key, &actors))
     }
 
-    /// Takes in cells that rest on what this node has heard of before; `None`: it has not.
+    /// Merges a delta that depends on `base`. Returns `None` if this node has not seen all of `base`.
     pub fn take_cells(
         &mut self,
         place: Place,

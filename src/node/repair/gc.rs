@@ -1,11 +1,12 @@
 //! Tombstone garbage collection (GC): the watermarks of this node's partitions.
 //!
-//! The floors of this node's partitions (`protocol::gc`): who raises them, who is told of them, and
-//! when they go.
+//! This module raises, reports and drops the floors that `protocol::gc` computes.
 //!
-//! What is always true: all that a floor rests on is in the log, and so is the floor, on the disk; who drops records of
-//! a partition that others have, or has lost some, has no floor there. When something is in the log a
-//! [`Moment`] knows; how long ago it was written says nothing.
+//! Invariants:
+//!
+//! - A floor is durable in the log, and so is every write that it covers. Only a [`Moment`] proves that a write is
+//!   logged. Its age does not.
+//! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
 
 pub(crate) mod tombstones;
 
@@ -21,24 +22,24 @@ use crate::protocol::gc;
 use crate::types::{ActorIndex, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
-/// How far floors have come.
+/// The node-wide state of tombstone GC.
 #[derive(Debug, Default)]
 pub struct Floors {
-    /// Whatever is written up to here is in the log: this node may say that it knows its own.
+    /// All local writes up to this time are logged, so the node may include them in the floors that it reports.
     settled: AtomicU64,
-    /// The same of the moment in which the present period began: all of that is in the log when the next begins.
+    /// The start of the current period. It becomes `settled` when the next period begins.
     ripens: AtomicU64,
-    /// Nobody else has anything to say of any key: increments of all lives are taken together.
+    /// No other node has copies, so the counter increments of all incarnations can be combined.
     alone: AtomicBool,
-    /// Grows whenever a partition loses its floor: what was learned before counts no more.
+    /// Incremented when a partition loses its floor, which invalidates floors that were learned earlier.
     lost: AtomicU64,
-    /// Dead records of this time or later stay, so that owners forget at the same moments.
+    /// Tombstones from this time on are retained, so that all owners collect them at the same time.
     pub until: AtomicU64,
-    /// Deadlines up to this time of the wall clock are past by everybody's: hybrid time may be hours ahead of them all.
+    /// A wall time that every node's clock has passed. Hybrid time is unsuitable, because it may be hours ahead.
     pub ended: AtomicU64,
-    /// Nobody is away, nor was for a while.
+    /// All members have been reachable for some time.
     pub all_there: AtomicBool,
-    /// Whatever was written up to here, by whomever, has come to all its owners.
+    /// All nodes' writes up to this time have reached all their owners.
     everywhere: AtomicU64,
     /// The floors in the LSM tree's metadata. A start replays no write that they cover. `None`: there is no LSM tree.
     flushed: ArcSwapOption<gc::Floors>,
@@ -59,24 +60,22 @@ impl Floors {
         self.alone.store(false, Ordering::Release);
     }
 
-    /// Has nobody else copies?
     pub(in crate::node) fn is_alone(&self) -> bool {
         self.alone.load(Ordering::Acquire)
     }
 
-    /// Does everybody know of deletes that have been known here for long? Whoever does not may go on with increments
-    /// that were deleted.
+    /// Whether every node has seen the older deletes. A node that has not may continue a deleted counter.
     pub fn have_all_heard(&self) -> bool {
         self.is_alone() || self.all_there.load(Ordering::Relaxed)
     }
 
-    /// Whatever was written up to here, by whomever, has come to all its owners.
+    /// Records that all nodes' writes up to `to` have reached all their owners.
     pub fn raise_everywhere(&self, to: Hlc) {
         self.everywhere.fetch_max(to.0, Ordering::AcqRel);
     }
 
-    /// Is a deadline past by everybody's clock, and what ended with it to be forgotten? Whoever forgets it earlier takes
-    /// an increment that another node still makes for a number by itself, which has no deadline.
+    /// Whether an expiry time has passed on every node, so that its tombstone may be collected. Otherwise a peer's late
+    /// increment would create a new counter without a TTL.
     pub(in crate::node) fn is_long_past(&self, deadline: Option<WallMs>) -> bool {
         let until = Hlc(self.until.load(Ordering::Relaxed)).wall();
         let ended = WallMs(self.ended.load(Ordering::Relaxed));
@@ -101,19 +100,19 @@ impl Floors {
         self.lost.load(Ordering::Acquire)
     }
 
-    /// Has this node told others that it knows its own writes up to here?
+    /// Whether this node may have reported a floor that covers its own writes up to `hlc`.
     pub(in crate::node) fn has_said(&self, hlc: Hlc) -> bool {
         hlc.0 <= self.settled.load(Ordering::Acquire)
     }
 
-    /// Some partition has lost its floor. Called under its lock.
+    /// Records that a partition has lost its floor. The caller holds its lock.
     pub(in crate::node) fn lose(&self) {
         self.lost.fetch_add(1, Ordering::AcqRel);
     }
 }
 
 impl Keyspace {
-    /// What this node knows of a partition, for others: its own writes as well, if it has dropped none.
+    /// The floor to report to peers. It includes this node's own logged writes, unless some were dropped.
     pub fn known(&self, id: PartitionId) -> Floor {
         let settled = Hlc(self.floors.settled.load(Ordering::Acquire));
         let partition = self.lock(id);
@@ -124,8 +123,9 @@ impl Keyspace {
         floor
     }
 
-    /// What has come to all its owners: where keys are evicted no floor lasts, and what is dead may be forgotten up to here.
-    /// `None`: floors tell. This judges nothing that comes: what is not here may have been evicted, and live on elsewhere.
+    /// With eviction on, floors do not last, and tombstones are collected up to this bound instead: the writes that
+    /// have reached all owners. `None` without eviction. Never use it to reject an incoming version, which may only
+    /// have been evicted here.
     pub fn everywhere(&self) -> Option<Arc<Floor>> {
         if !self.eviction.is_on() {
             return None;
@@ -136,8 +136,8 @@ impl Keyspace {
         Some(Arc::new(all.collect()))
     }
 
-    /// Begins a period at this moment, that of the last one being [in the log](Moment::is_logged): what this node has
-    /// written in these partitions by now.
+    /// Starts a GC period, and returns the floors of this node's own writes up to `moment`. The previous period's
+    /// moment must be [logged](Moment::is_logged).
     pub fn begin_period(
         &self,
         moment: &Moment,
@@ -148,7 +148,7 @@ impl Keyspace {
         self.own_floors(moment.at, ids)
     }
 
-    /// What this node has written up to then, where it has dropped nothing.
+    /// Floors for this node's own writes up to `until`, in the partitions where it has dropped none.
     pub(in crate::node) fn own_floors(
         &self,
         until: Hlc,
@@ -177,18 +177,18 @@ impl Keyspace {
         }
     }
 
-    /// A node on its own knows all that it has ever written, and there is nothing else to know.
+    /// Raises all floors on a single node, which has seen every write.
     pub fn raise_own_floor(&self, to: Hlc) {
         for id in self.partition_ids() {
             Arc::make_mut(&mut self.lock(id).floor).raise(self.actor(), to);
         }
-        // Whoever joins now is told so, and may say it again.
+        // A node that joins later learns this floor, and may send it back.
         self.floors.settled.fetch_max(to.0, Ordering::AcqRel);
         self.floors.raise_everywhere(to);
         self.floors.alone.store(true, Ordering::Release);
     }
 
-    /// Data was lost: nothing is known but what records say.
+    /// Drops all floors after a data loss.
     pub fn drop_floors(&self) {
         for id in self.partition_ids() {
             let mut partition = self.lock(id);
@@ -204,13 +204,13 @@ impl Locked<'_> {
         Arc::clone(&self.partition(partition).floor)
     }
 
-    /// That of a key's partition.
+    /// The floor of a key's partition.
     pub fn floor_of(&mut self, key: &[u8]) -> Arc<Floor> {
         let place = self.place(key);
         self.floor_at(place.partition)
     }
 
-    /// Below this nobody else has anything to say of any key of a partition; `None`: somebody always may.
+    /// The floor below which no other node can have concurrent writes. `None` in a cluster.
     pub(in crate::node) fn settled(&self, partition: PartitionId) -> Option<Arc<Floor>> {
         let alone = self.is_alone() && self.keyspace.floors.is_alone();
         alone.then(|| self.floor_at(partition))
@@ -223,14 +223,14 @@ mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::version::Dot;
 
-    /// What a start has not read yet counts as used, and goes where others own it. The node vouched for nothing that it
-    /// wrote there later: once deleted, that was remembered for ever.
+    /// After a start, an unread partition counts as used, and is released if the node does not own it. If that disabled
+    /// the node's floor there, later tombstones would never be collected.
     #[test]
     fn who_lets_go_of_nothing_of_its_own_knows_what_it_writes_later() {
         let mut fixture = Fixture::new(1, false);
         let keyspace = Arc::clone(&fixture.keyspace);
         let p = PartitionId(0);
-        // The second time something of its own goes.
+        // The second release drops one of its own writes.
         for is_known in [true, false] {
             keyspace.lock(p).complete = false;
             assert_eq!(keyspace.let_go(p, None, || true).ok(), Some(true));
@@ -243,8 +243,7 @@ mod tests {
         }
     }
 
-    /// Others brought back with a large collection what this node had said of itself while it was alone. It passed for a
-    /// write that was lost, and the node for one that had lost its memory.
+    /// Peers may send that floor back in a collection's history. It must not look like a write that this node has lost.
     #[test]
     fn what_was_said_alone_is_an_own_word_among_others() {
         let fixture = Fixture::new(1, false);
@@ -267,7 +266,7 @@ mod tests {
         let own: Floor = [(keyspace.actor(), now)].into_iter().collect();
         let learned = keyspace.begin_period(&keyspace.moment(), [p, q].into_iter());
         assert_eq!(learned, [(p, own.clone()), (q, own.clone())].into());
-        // In the log for sure is what was written before the period.
+        // Only writes from before the previous period are known to be logged.
         assert_eq!(keyspace.known(p), Floor::default());
         keyspace.begin_period(&keyspace.moment(), std::iter::empty());
         assert_eq!(keyspace.known(p), own);
@@ -281,7 +280,7 @@ mod tests {
         assert!(keyspace.floors.lost() > lost);
         let gone = [p, q].into_iter().filter(|id| !has_floor(*id)).count();
         assert!(gone > 0);
-        // What was learned before is of no use.
+        // Floors learned before the release are ignored.
         keyspace.raise_floors(&learned, lost);
         let still = [p, q].into_iter().filter(|id| !has_floor(*id)).count();
         assert_eq!(still, gone);

@@ -1,8 +1,7 @@
 //! Hinted handoff: the hints and missed keys that this node holds.
 //!
-//! What this node keeps for owners that cannot be reached: hints, where it stands in for one, and missed
-//! lists, where nobody does (paper, section 4.6). The machines behind one lock; they are asked only
-//! while an owner is away.
+//! A fallback stores hints for an unreachable owner (Dynamo paper, section 4.6). Without a fallback, the coordinator
+//! lists the missed keys. Both state machines share one lock, which writes need only while an owner is unreachable.
 
 mod stored;
 
@@ -25,7 +24,7 @@ use crate::store::log::EntryKind;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, MonoMs, NodeId, PartitionId};
 
-/// See the module's head.
+/// The hints and missed lists of a node.
 #[derive(Debug)]
 pub struct Handoff(Mutex<Machines>);
 
@@ -33,13 +32,13 @@ pub struct Handoff(Mutex<Machines>);
 struct Machines {
     book: HintBook,
     missed: MissedList,
-    /// Since the tree was told of them.
+    /// The missed lists have changed since they were last flushed.
     missed_changed: bool,
     view: u64,
 }
 
 impl Machines {
-    /// Nothing of a missed list changes that is not logged.
+    /// Detects a change of the missed lists by its log entry, since every change has one.
     fn note_change(&mut self, effects: &[missed_keys::Effect]) {
         let is_logged =
             |effect: &missed_keys::Effect| matches!(effect, missed_keys::Effect::Log(_));
@@ -47,21 +46,21 @@ impl Machines {
     }
 }
 
-/// What is to be sent, and what has become of it.
+/// The effects that the driver must carry out.
 #[derive(Debug, Default)]
 pub struct Due {
-    /// Of hints.
+    /// Effects of the hint machine.
     pub hints: Vec<hints::Effect>,
-    /// Of missed lists.
+    /// Effects of the missed lists.
     pub missed: Vec<missed_keys::Effect>,
 }
 
-/// What is kept for one owner.
+/// Totals of the handoff data for one owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
     /// Hints.
     pub hints: u64,
-    /// Their keys and records.
+    /// The size of their keys and records.
     pub hint_bytes: u64,
     /// When the oldest hint was taken.
     pub oldest: Option<Hlc>,
@@ -71,16 +70,16 @@ pub struct Kept {
     pub missed_partitions: u64,
 }
 
-/// What is kept of one key.
+/// The handoff data for one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OfKey {
-    /// For whom, bytes of the record, when it was taken.
+    /// Each hint's owner, record size and creation time.
     pub hints: Vec<(NodeId, u64, Hlc)>,
-    /// Who has missed it.
+    /// The owners that have missed the key.
     pub missed: Vec<NodeId>,
 }
 
-/// What log and tree have brought back.
+/// The hints and missed lists that recovery has read.
 #[derive(Debug, Default)]
 pub struct Restored {
     hints: hints::Replay,
@@ -88,8 +87,8 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// One entry of the log, or of the tree's metadata. `None`: it does not parse, and was written by a later
-    /// version; of damage checksums tell.
+    /// Replays an entry of the log or the tree's metadata. Returns `None` if it does not parse. Checksums rule out
+    /// damage, so it is then from a later release.
     pub fn entry(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
         match kind {
             EntryKind::HINT => self.hints.apply(hints::decode_entry(bytes).ok()?),
@@ -112,7 +111,7 @@ impl Default for Handoff {
 }
 
 impl Handoff {
-    /// Takes over what a former life kept.
+    /// Installs the recovered state.
     pub fn restore(&self, restored: Restored) {
         let Restored { hints, missed } = restored;
         let machines = &mut *self.0.lock();
@@ -121,7 +120,7 @@ impl Handoff {
         machines.missed_changed = true;
     }
 
-    /// Has room for so many bytes of hints, and none yet.
+    /// Discards all hints, and sets their size limit.
     #[cfg(test)]
     pub fn bound_hints(&self, max_bytes: u64) {
         let limits = HintLimits {
@@ -131,7 +130,8 @@ impl Handoff {
         self.0.lock().book = HintBook::with_faults(limits, Owners::default(), hint_faults());
     }
 
-    /// Keeps a hint; its log entry joins the group. False: refused, and it counts for nothing.
+    /// Stores a hint, and adds its log entry to the batch. Returns false if it is refused, and so must not count toward
+    /// W.
     pub fn take(&self, hint: Hint, stage: &mut Stage) -> bool {
         match self.0.lock().book.take(hint) {
             Taken::Stored(entry) => {
@@ -146,7 +146,7 @@ impl Handoff {
         }
     }
 
-    /// Notes what owners have missed; the log entries join the group.
+    /// Records missed keys, and adds their log entries to the batch.
     pub fn note(&self, view: &View, noted: &[Missed], stage: &mut Stage) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
@@ -167,8 +167,7 @@ impl Handoff {
         }
     }
 
-    /// Notes that a partition is to be exchanged with an owner that a key of it could not be sent to; the log entry joins
-    /// the group.
+    /// Schedules a partition sync with an owner to which a key could not be sent, and adds the log entry to the batch.
     pub fn note_partition(&self, owner: NodeId, partition: PartitionId, stage: &mut Stage) {
         let machines = &mut *self.0.lock();
         let mut bytes = Vec::new();
@@ -178,7 +177,7 @@ impl Handoff {
         machines.missed_changed = true;
     }
 
-    /// Lets the machines look at the time and at the view, and says what is due.
+    /// Passes the time and the view to both machines, and returns their effects.
     pub fn step(&self, now: MonoMs, hlc: Hlc, view: &View, up: &[NodeIndex]) -> Due {
         let machines = &mut *self.0.lock();
         let mut due = Due::default();
@@ -192,7 +191,7 @@ impl Handoff {
             let changed = missed_keys::Input::OwnersChanged { owners, me };
             machines.missed.step(now, changed, &mut due.missed);
         }
-        // Behind the owners: what is noted for a node that owns nothing is not kept.
+        // This must follow `OwnersChanged`, because entries for a node that owns nothing are dropped.
         if is_start {
             let started = hints::Input::Started { hlc };
             machines.book.step(now, started, &mut due.hints);
@@ -222,14 +221,14 @@ impl Handoff {
         due
     }
 
-    /// A hint's sending has ended.
+    /// Reports the result of delivering a hint.
     pub fn hint_ended(&self, now: MonoMs, input: hints::Input) -> Vec<hints::Effect> {
         let mut effects = Vec::new();
         self.0.lock().book.step(now, input, &mut effects);
         effects
     }
 
-    /// A batch of missed keys has ended.
+    /// Reports the result of delivering a batch of missed keys.
     pub fn missed_ended(&self, now: MonoMs, input: missed_keys::Input) -> Vec<missed_keys::Effect> {
         let mut effects = Vec::new();
         let machines = &mut *self.0.lock();
@@ -254,7 +253,7 @@ impl Handoff {
         hints.collect()
     }
 
-    /// What is kept for each owner, for operators: walks over all of it.
+    /// Totals per owner, for operators. Scans all hints.
     pub fn kept(&self) -> BTreeMap<NodeId, Kept> {
         let machines = &mut *self.0.lock();
         let mut all: BTreeMap<NodeId, Kept> = BTreeMap::new();
@@ -273,7 +272,7 @@ impl Handoff {
         all
     }
 
-    /// What is kept of one key: hints with their size and age, and who is noted as having missed it.
+    /// The hints and missed-list entries for one key.
     pub fn kept_of(
         &self,
         owners: &[NodeId],
@@ -297,7 +296,7 @@ impl Handoff {
         of
     }
 
-    /// The latest of what is kept of one key for any of these owners: its whole record, or what has changed of it.
+    /// The newest hint for a key among these owners. It holds a full record or a delta.
     pub fn latest_of(
         &self,
         owners: impl Iterator<Item = NodeId>,
@@ -319,7 +318,7 @@ impl Handoff {
         latest
     }
 
-    /// Is nothing kept for anybody?
+    /// Whether there are no hints and no missed keys.
     pub fn is_empty(&self) -> bool {
         let machines = self.0.lock();
         machines.book.is_empty() && machines.missed.by_owner().next().is_none()

@@ -1,14 +1,13 @@
 //! Replica rebuild: tracks whether this node has lost data.
 //!
-//! Whether this node holds all that it has acknowledged. One that lost its disk, was given an old copy of it
-//! back, or kept everything in memory and was started anew, does not: until it has exchanged its
-//! partitions with all other owners its "not found" is no answer, and it vouches for nothing.
+//! A node loses acknowledged data if its disk is lost or rolled back, or if it restarts with the memory engine. Until
+//! it has synced a partition with all other owners, it is not authoritative there, and its "not found" does not count.
 //!
-//! More than those hold is nowhere. That fewer of them meet every write that was acknowledged cannot be told: each
-//! had the W of its day, or of its client.
+//! All owners are needed, because each write had its own W, set by its client or by the configuration of that time. No
+//! smaller set is known to hold every acknowledged write.
 //!
-//! What is always true: the loss is on disk (a file that says so) before the node says who it is in this
-//! life, and stays there until all is whole: another restart in between does not hide it.
+//! Invariant: a marker file records the loss before the node announces its new incarnation, and stays until the rebuild
+//! is complete. A restart therefore cannot hide the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +21,7 @@ use crate::node::replication::routing_table::{NodeIndex, Route, View};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
-/// The name of the file that says so.
+/// The name of the marker file.
 const FILE: &str = "repairing";
 
 const TEXT: &str = "This node has lost data and is rebuilding from the other owners. dynamo removes this file \
@@ -30,13 +29,13 @@ const TEXT: &str = "This node has lost data and is rebuilding from the other own
 
 #[derive(Debug, Default)]
 struct Lost {
-    /// Partitions that are whole again; all others are not.
+    /// The partitions that have been rebuilt.
     regained: BTreeSet<PartitionId>,
-    /// With whom the others were exchanged since the loss.
+    /// For each other partition, the owners that it has been synced with since the loss.
     exchanged: BTreeMap<PartitionId, BTreeSet<NodeId>>,
 }
 
-/// See the module's head.
+/// Tracks which partitions lack data after a loss.
 #[derive(Debug, Default)]
 pub struct Wholeness {
     is_partial: AtomicBool,
@@ -44,12 +43,12 @@ pub struct Wholeness {
     file: Option<PathBuf>,
     /// Grows with each change.
     changes: AtomicU64,
-    /// That former lives have lost data is known to the present one, which gets all of it back.
+    /// This incarnation knows about the loss, and its rebuild covers all earlier losses.
     noticed: AtomicBool,
 }
 
 impl Wholeness {
-    /// Of a node whose data directory is this one; `None`: it remembers nothing.
+    /// Reads the marker in the data directory. With `None`, nothing is persisted.
     pub fn new(directory: Option<PathBuf>) -> Self {
         let marked = directory.as_deref().is_some_and(Self::is_marked);
         let file = directory.map(|directory| directory.join(FILE));
@@ -64,16 +63,16 @@ impl Wholeness {
 
     /// Does this data directory lack data?
     pub fn is_marked(directory: &Path) -> bool {
-        // What cannot be read is no proof of anything being whole.
+        // A read error does not prove that the marker is absent.
         !matches!(files::read(&directory.join(FILE)), Ok(None))
     }
 
-    /// That of a node which does not run lacks data from now on.
+    /// Writes the marker for a node that is not running.
     pub fn mark(directory: &Path) -> io::Result<()> {
         files::replace(&directory.join(FILE), TEXT.as_bytes())
     }
 
-    /// Data was lost: no partition is whole, and after a restart it is known still.
+    /// Records a loss: marks all partitions as incomplete, and persists the marker.
     pub fn lose(&self) -> io::Result<()> {
         if let Some(file) = &self.file {
             files::replace(file, TEXT.as_bytes())?;
@@ -85,18 +84,18 @@ impl Wholeness {
         Ok(())
     }
 
-    /// Is it known in this life that data was lost before it? To hear it once more tells nothing new.
+    /// Whether this incarnation already knows about a loss, so that another report of an earlier loss can be ignored.
     pub fn is_noticed(&self) -> bool {
         self.noticed.load(Ordering::Acquire)
     }
 
-    /// Is some partition not whole?
+    /// Whether any partition lacks data.
     #[inline]
     pub fn is_partial(&self) -> bool {
         self.is_partial.load(Ordering::Acquire)
     }
 
-    /// Does this one lack data?
+    /// Whether this partition lacks data.
     #[inline]
     pub fn lacks(&self, partition: PartitionId) -> bool {
         self.is_partial() && !is_planted(Wrong::LostIsWhole) && {
@@ -106,7 +105,7 @@ impl Wholeness {
         }
     }
 
-    /// How often it has changed what is whole.
+    /// Counts the changes to the set of complete partitions.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -121,16 +120,17 @@ impl Wholeness {
             .collect()
     }
 
-    /// This node holds what another owner held of a partition when their exchange began.
+    /// Records that this node now has all that `with` held of a partition when their sync began.
     pub fn exchanged(&self, partition: PartitionId, with: NodeId) {
         if let Some(lost) = &mut *self.lost.lock() {
             lost.exchanged.entry(partition).or_default().insert(with);
         }
     }
 
-    /// Looks which partitions are whole again, also of those that this node is on its way to own: old owners wait for
-    /// them before they go. The owners with whom others are to be exchanged next;
-    /// one at a time, so that what the first has need not come from the second, too.
+    /// Marks rebuilt partitions as complete, and returns the next owner to sync each remaining one with.
+    ///
+    /// Partitions that this node is about to own are included, because their old owners wait for them. Owners are
+    /// synced one at a time, so that data is not transferred twice.
     pub fn advance(&self, view: &View) -> io::Result<Vec<(PartitionId, NodeId)>> {
         let mut wanted = Vec::new();
         let mut guard = self.lost.lock();
@@ -145,7 +145,7 @@ impl Wholeness {
             }
             let others = route.owners.iter().filter(|owner| **owner != NodeIndex::ME);
             let others = others.filter_map(|owner| view.node(*owner));
-            // Who was given up has taken along what only it had.
+            // A removed node's data cannot be recovered, so do not wait for it.
             let others = others.filter(|known| !known.gone);
             let exchanged = lost.exchanged.entry(id).or_default();
             let mut missing = others.filter(|known| !exchanged.contains(&known.id));
@@ -253,7 +253,7 @@ mod tests {
         );
         let back = view([true, true]);
         assert_eq!(wholeness.advance(&back).expect("no file").len(), 2);
-        // All three were started anew without a disk.
+        // All three nodes have restarted without their data.
         wholeness.lose().expect("no file");
         for (partition, with) in [(P, B), (Q, B), (P, C), (Q, C)] {
             wholeness.exchanged(partition, with);
@@ -262,7 +262,7 @@ mod tests {
         assert!(!wholeness.is_partial());
     }
 
-    /// One exchange was enough once W was N, though W had been less when what was lost was written.
+    /// W may have been lower when the lost data was written.
     #[test]
     fn the_w_of_today_says_nothing_of_yesterdays_writes() {
         let wholeness = Wholeness::new(None);
@@ -277,7 +277,7 @@ mod tests {
         assert!(wholeness.lacks(P));
     }
 
-    /// It lost its disk before the layout in which it owns something was read.
+    /// The node loses its disk before reads switch to the layout in which it is an owner.
     #[test]
     fn a_newcomer_gets_back_what_it_had_been_given() {
         let wholeness = Wholeness::new(None);

@@ -1,7 +1,7 @@
 //! The node's shared throttle for background work.
 //!
-//! Background work beside clients, for the whole node: whoever does a piece of it asks here for its turn
-//! (`protocol::throttle` decides), and what workers have counted of clients' waits is looked at.
+//! Background tasks wait here before each unit of work. `protocol::throttle` sets their rate from the client latencies
+//! that workers have measured.
 
 use std::time::Duration;
 
@@ -13,21 +13,21 @@ pub use crate::protocol::throttle::Work;
 use crate::protocol::throttle::{Admission, Durations, FULL};
 use crate::types::MonoMs;
 
-/// See the module's head. Locked for moments, and only by background work.
+/// The throttle. Only background work takes its lock, and only briefly.
 #[derive(Debug, Default)]
 pub struct Pacing(Mutex<Admission>);
 
-/// What operators see of it.
+/// The throttle's state, for operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// What one in a hundred requests lately took longer than; 0: nobody asked.
+    /// The recent p99 latency of clients, or 0 without requests.
     pub p99_us: u64,
-    /// Of what background work does when nobody asks.
+    /// The rate of background work, as a percentage of its rate on an idle node.
     pub percent: u64,
 }
 
 impl Pacing {
-    /// How it stands.
+    /// The current state.
     pub fn report(&self) -> Pace {
         let admission = self.0.lock();
         Pace {
@@ -38,7 +38,7 @@ impl Pacing {
 }
 
 impl Node {
-    /// Waits for the turn of a piece of background work; whoever has done it says how long it took.
+    /// Waits until a unit of background work may run. The caller then reports its duration with [`Self::took_since`].
     pub async fn turn(&self, work: Work) {
         let wait = self.pacing.0.lock().turn(work, self.mono_us());
         if wait > 0 {
@@ -46,25 +46,25 @@ impl Node {
         }
     }
 
-    /// A piece has taken all the time since then, by [`Node::mono_us`].
+    /// Charges a unit of work that began at `began_us`, in [`Node::mono_us`].
     pub fn took_since(&self, work: Work, began_us: u64) {
         let took = self.mono_us().saturating_sub(began_us);
         self.pacing.0.lock().took(work, took);
     }
 
-    /// Is it too early for more work that is done step by step?
+    /// Whether periodic work must skip this step.
     pub fn is_early(&self, work: Work) -> bool {
         self.pacing.0.lock().is_early(work, self.mono_us())
     }
 
-    /// One such step was used.
+    /// Charges one step of periodic work.
     pub fn stepped(&self, work: Work, step: Duration) {
         let mut admission = self.pacing.0.lock();
         admission.took(work, step.as_micros() as u64);
         admission.turn(work, self.mono_us());
     }
 
-    /// Looks at what clients have noticed. Often enough is a few times a second.
+    /// Updates the throttle with the clients' latencies. A few calls a second are enough.
     pub fn look_at_clients(&self) {
         let mut answered = Durations::default();
         for worker in self.stats.workers() {

@@ -1,8 +1,7 @@
 //! The operations that a worker has queued for replicas.
 //!
-//! What goes to other nodes with a worker's next group: for each of them the operations of the group,
-//! encoded as the log has them, numbered without gaps. Filled under the partition's lock, so that the
-//! operations of one key leave in the order in which they were made.
+//! Each peer has a batch, which is sent with the worker's next group. Operations are encoded as log entries and
+//! numbered consecutively. They are queued under the partition's lock, so those of one key are sent in order.
 
 use std::sync::Arc;
 
@@ -17,52 +16,51 @@ use crate::store::log::{
 };
 use crate::types::{Database, PartitionId, Token};
 
-/// Flag of an operation that passes on what its sender holds: a repair, a hint's delivery, a missed key.
-/// Without it an operation is a write that the sender coordinates, and may do so only at the seat.
+/// Flags an operation that forwards existing data: a repair, a hint or a missed key. Any other operation is a new
+/// write, which its sender may coordinate only as the seat.
 pub const PASSED_ON: u8 = 4;
 
-/// Flag of a write made with a client's context: it keeps its dots, hidden or not, since a context may
-/// have been given for them.
+/// Flags a write with a client's context. It is never restamped, because a client may hold a context with its dots.
 pub const EXACT: u8 = 8;
 
-/// Flag of a write that one command, or one EXEC, has made in the same partition right after the operation before it: an owner
-/// takes them in together.
+/// Flags a write of the same command or EXEC, in the same partition, as the previous operation. A replica applies them
+/// together.
 pub const UNITED: u8 = 16;
 
-/// Room for a group's operations before they come, at most.
+/// The most bytes preallocated for the next group.
 const NEXT_BYTES: usize = 16 << 10;
 
 /// Operations for one node since the last group.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Log entries, one after the other, but for large records.
+    /// The encoded log entries, without the bytes of large records.
     ops: Vec<u8>,
     left_out: LeftOut,
-    /// How many.
+    /// The number of queued operations.
     pub count: u32,
-    /// Number of the last operation ever put in: operations are numbered from 1.
+    /// The sequence number of the last operation queued. The first has number 1.
     pub last: u64,
 }
 
 impl Batch {
-    /// Bytes that wait.
+    /// The queued bytes.
     pub fn len(&self) -> usize {
         self.ops.len() + self.left_out.bytes()
     }
 
-    /// Does nothing wait?
+    /// Whether no operation is queued.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Puts in a record that is shared: none of it is copied now.
+    /// Queues a large record by reference, without copying it.
     fn share(&mut self, flags: u8, named: Named<'_>, record: &Bytes) {
         let place = (named.partition, named.database, named.token);
         append_record_head(&mut self.ops, flags, place, named.key, record.len());
         self.left_out.add(self.ops.len(), record.clone());
     }
 
-    /// Takes the operations out: how many, and their bytes.
+    /// Takes the number of queued operations and their bytes.
     pub fn take(&mut self) -> (u32, Vec<u8>) {
         // The next group will be about as long.
         let next = Vec::with_capacity(self.ops.len().min(NEXT_BYTES));
@@ -70,7 +68,7 @@ impl Batch {
         (std::mem::take(&mut self.count), self.left_out.put_in(ops))
     }
 
-    /// Goes on in this memory, which holds nothing any more.
+    /// Adopts an empty buffer, if the batch has none.
     pub fn reuse(&mut self, buffer: Vec<u8>) {
         if self.ops.capacity() == 0 {
             self.ops = buffer;
@@ -78,7 +76,7 @@ impl Batch {
     }
 }
 
-/// An owner that a write could not be sent to, and nobody stands in for it.
+/// A write that could be sent neither to an owner nor to a fallback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
     /// The owner.
@@ -93,51 +91,50 @@ pub struct Missed {
     pub key: Box<[u8]>,
 }
 
-/// Operations of one partition, one after the other: each of its targets was sent so many.
+/// Consecutive operations in one partition. Each of its targets receives all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Touched {
-    /// Where they wrote.
+    /// The partition.
     pub partition: PartitionId,
-    /// How many.
+    /// The number of operations.
     pub count: u32,
 }
 
-/// See the module's head.
+/// A worker's outgoing operations for all peers.
 #[derive(Debug)]
 pub struct Fanout {
-    /// What routes are taken from.
+    /// The routing table in use.
     pub view: Arc<View>,
     /// By node index.
     pub batches: Vec<Batch>,
-    /// Nodes that have operations there, in the order in which they got the first. Of all that ever were a group is for a
-    /// few.
+    /// The nodes with a non-empty batch, in order of their first operation. A group usually concerns few of all known
+    /// nodes.
     pub filled: Vec<NodeIndex>,
-    /// What was written since somebody last took it, in order: what a command's quorum is counted over.
+    /// The partitions written since this list was last taken, in order. A command needs a quorum in each.
     pub touched: SmallVec<[Touched; 2]>,
     /// For the missed lists.
     pub missed: Vec<Missed>,
-    /// Commands are running: their writes go out. Off for what merely changes this copy: operations of
-    /// others, reaping, forgetting.
+    /// Whether changes are replicated. Off for local changes: merging, reaping and tombstone GC.
     pub on: bool,
-    /// What is written was written with a context.
+    /// The current write has a client's context.
     pub exact: bool,
 }
 
 /// The key of one operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Named<'k> {
-    /// Where it lives.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// In which database.
+    /// The key's database.
     pub database: Database,
-    /// Its place in the partition.
+    /// The key's token.
     pub token: Token,
-    /// Its name.
+    /// The key.
     pub key: &'k [u8],
 }
 
 impl Named<'_> {
-    /// Its partition, and its place there.
+    /// The key's partition and token.
     pub fn place(&self) -> Place {
         let (partition, token) = (self.partition, self.token);
         Place { partition, token }
@@ -145,7 +142,7 @@ impl Named<'_> {
 }
 
 impl Fanout {
-    /// Nothing to send yet.
+    /// An empty outbox.
     pub fn new(view: Arc<View>) -> Self {
         Self {
             view,
@@ -163,28 +160,28 @@ impl Fanout {
         batch(&mut self.batches, to)
     }
 
-    /// Bytes that wait for all of them.
+    /// The queued bytes for all nodes.
     pub(in crate::node) fn bytes(&self) -> usize {
         let batches = self.filled.iter();
         let batches = batches.filter_map(|to| self.batches.get(usize::from(to.0)));
         batches.map(Batch::len).sum()
     }
 
-    /// One record for one node alone: a repair.
+    /// Queues a record for one node, as a repair.
     pub fn repair(&mut self, to: NodeIndex, named: Named<'_>, record: &[u8]) {
         let batch = batch(&mut self.batches, to);
         append(&mut batch.ops, PASSED_ON, named, record);
         count(batch, to, &mut self.filled);
     }
 
-    /// The same of a record that is shared.
+    /// Like [`Self::repair`], without copying the record.
     pub fn repair_shared(&mut self, to: NodeIndex, named: Named<'_>, record: &Bytes) {
         let batch = batch(&mut self.batches, to);
         batch.share(PASSED_ON, named, record);
         count(batch, to, &mut self.filled);
     }
 
-    /// The same of a delta.
+    /// Like [`Self::repair`], for a delta.
     pub fn repair_delta(&mut self, to: NodeIndex, named: Named<'_>, delta: &[u8]) {
         let place = (named.partition, named.database, named.token);
         let batch = batch(&mut self.batches, to);
@@ -192,7 +189,7 @@ impl Fanout {
         count(batch, to, &mut self.filled);
     }
 
-    /// One record as it now is, for everyone who keeps its partition.
+    /// Queues a record for all targets of its partition.
     #[inline]
     pub(in crate::node) fn record(&mut self, named: Named<'_>, record: &[u8]) {
         self.spread(named, |batch, flags, _| {
@@ -200,7 +197,7 @@ impl Fanout {
         });
     }
 
-    /// The same of a record of which the owners have most: these take the patch.
+    /// Queues the patch for owners, which have its base version, and the full record for fallbacks.
     pub(in crate::node) fn patch(&mut self, named: Named<'_>, patch: &[u8], record: &[u8]) {
         let place = (named.partition, named.database, named.token);
         self.spread(named, |batch, flags, is_owner| {
@@ -212,12 +209,12 @@ impl Fanout {
         });
     }
 
-    /// The same of a record that is shared.
+    /// Like [`Self::record`], without copying the record.
     pub(in crate::node) fn shared(&mut self, named: Named<'_>, record: &Bytes) {
         self.spread(named, |batch, flags, _| batch.share(flags, named, record));
     }
 
-    /// One change of a record, for everyone who keeps its partition.
+    /// Queues a delta for all targets of its partition.
     pub(in crate::node) fn delta(&mut self, named: Named<'_>, delta: &[u8]) {
         let place = (named.partition, named.database, named.token);
         self.spread(named, |batch, flags, _| {
@@ -286,7 +283,7 @@ fn batch(batches: &mut Vec<Batch>, to: NodeIndex) -> &mut Batch {
         .expect("the batches reach to this node: resized above")
 }
 
-/// One operation more is in a node's batch.
+/// Counts an operation that was added to a node's batch.
 #[inline]
 fn count(batch: &mut Batch, to: NodeIndex, filled: &mut Vec<NodeIndex>) {
     if batch.is_empty() {

@@ -1,8 +1,8 @@
 //! Gives a new timestamp to a write that a sibling hides.
 //!
-//! A write that a replica holds behind a greater sibling is minted once more (counterexample F6): by then
-//! this node's clock is above that sibling, so that plain reads show the later of two acknowledged
-//! writes whatever the clocks were. Only the write's own first dot is superseded (G5).
+//! If a replica reports a sibling with a later timestamp, the coordinator repeats the write with a new dot
+//! (counterexample F6). Its clock has passed the sibling by then, so reads show the later of two acknowledged writes
+//! despite clock skew. The new version supersedes only the write's own first dot (G5).
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
@@ -11,9 +11,8 @@ use crate::node::keyspace::policy::Conflict;
 use crate::record::{self, Peek};
 
 impl Locked<'_> {
-    /// Mints again what the operation `sent` wrote. `false`: there is nothing to mint again, since
-    /// something later has superseded it, or the key's policy shows all siblings. `None`: the key has left the
-    /// table, or cannot be read.
+    /// Restamps the write in the operation `sent`. Returns `Some(false)` if that is unnecessary, for example because it
+    /// was superseded or the key's policy shows all siblings. Returns `None` if the key is cold or unreadable.
     pub fn mint_again(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Option<bool> {
         let partition = self.partition(place.partition);
         match partition.look(self.database, place.token, key) {
@@ -30,7 +29,7 @@ impl Locked<'_> {
         let sent = record::decode(sent)?;
         let versions = sent.cells().iter().flat_map(|cell| &cell.versions);
         let mine = versions.filter(|version| version.dot.actor == own);
-        // An increment adds up with whatever stands beside it.
+        // An increment is added to its siblings, so it cannot be hidden.
         let value = mine.max_by_key(|version| version.dot.hlc);
         let value = value.filter(|version| version.counts.run.is_none());
         let (Some(first), Some(bytes)) = (
@@ -45,7 +44,7 @@ impl Locked<'_> {
         }
         let mut record = record::decode(bytes)?;
         let mut live = record.cells().iter().flat_map(|cell| &cell.versions);
-        // EXPIRE does not bring its value forward: that stays where it was written.
+        // EXPIRE keeps its value's original timestamp, so it is not restamped.
         if !live.any(|version| version.dot == first && version.stamp == first.hlc) {
             return Ok(false);
         }

@@ -1,8 +1,7 @@
 //! `View`: the routing table.
 //!
-//! The cluster as this node sees it at one moment: who there is, whom it believes reachable, and for
-//! each partition who owns it, who coordinates its writes and where a write goes. An immutable
-//! snapshot; whoever learns something swaps in a new one, and each pass of a worker works with one.
+//! It lists the known nodes and their reachability, and each partition's owners, seat and write targets. It is an
+//! immutable snapshot that is replaced on every change. A worker uses one view for a whole pipeline batch.
 
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use crate::membership::{Capabilities, Capability, Impairment, LinkTiming};
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::types::{NodeId, PartitionId};
 
-/// A node's place in [`View::nodes`]: the same for as long as this process lives.
+/// A node's index in [`View::nodes`]. It is stable for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIndex(pub u16);
 
@@ -24,7 +23,7 @@ impl NodeIndex {
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// For ever.
+    /// The node's permanent ID.
     pub id: NodeId,
     /// Unique in the cluster.
     pub name: String,
@@ -44,15 +43,15 @@ pub struct Known {
     pub member: bool,
     /// Belongs to a layout that is written: connections to it are kept.
     pub linked: bool,
-    /// Believed to answer. Routing only; never membership.
+    /// The failure detector considers it up. This affects routing, but never membership.
     pub reachable: bool,
-    /// It was removed from the cluster, perhaps while its layout is still read: nobody waits for what it had.
+    /// It was removed from the cluster, though it may still be in the read layout. Nothing waits for its data.
     pub gone: bool,
-    /// An operator has drained it: it coordinates only what nobody else can.
+    /// An operator has drained it, so it coordinates a partition only if no other owner can.
     pub drained: bool,
-    /// It has started, and does not have its data at hand yet: others coordinate while it is so.
+    /// It is still loading or rebuilding its data, so other owners coordinate.
     pub warms: bool,
-    /// It has not promised us yet some partition whose seat we are: writes to it carry our epochs.
+    /// It has not yet accepted our epoch for some partition that we coordinate, so writes to it carry our epochs.
     pub unpromised: bool,
     /// The capabilities that it announced at its last start.
     pub(crate) capabilities: Capabilities,
@@ -78,7 +77,7 @@ impl Known {
         (is_slow, self.condition.is_in_other_zone)
     }
 
-    /// Does it coordinate only what nobody else can?
+    /// Whether it coordinates a partition only if no other owner can.
     pub fn rests(&self) -> bool {
         self.drained || self.warms
     }
@@ -87,20 +86,20 @@ impl Known {
 /// Where one copy of a write goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// To whom.
+    /// The receiving node.
     pub to: NodeIndex,
-    /// The owner that it keeps the write for; `None`: it is an owner itself.
+    /// The owner for which it acts as a fallback, or `None` if it is an owner.
     pub stands_for: Option<NodeIndex>,
 }
 
-/// The quorum of one live layout, of several.
+/// The nodes that count toward the write quorum in one of several live layouts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Share {
-    /// Its replicas: no quorum is more.
+    /// The layout's number of replicas, which caps its quorum.
     pub n: u8,
     /// This node counts in it.
     pub own: bool,
-    /// Targets that do.
+    /// The targets that count in it.
     pub to: SmallVec<[NodeIndex; 3]>,
 }
 
@@ -109,11 +108,11 @@ pub struct Share {
 pub struct Route {
     /// Its owners, first owner first.
     pub owners: SmallVec<[NodeIndex; 3]>,
-    /// Who coordinates its writes; `None`: nobody that can be reached.
+    /// The coordinator of its writes, or `None` if no candidate is reachable.
     pub seat: Option<NodeIndex>,
-    /// Where a write coordinated here goes, this node itself left out.
+    /// The other nodes that receive a write coordinated here.
     pub targets: SmallVec<[Target; 3]>,
-    /// Owners that nobody stands in for: they are noted as having missed the write.
+    /// Unreachable owners without a fallback. Writes are added to their missed lists.
     pub missed: SmallVec<[NodeIndex; 2]>,
     /// This node owns it.
     pub mine: bool,
@@ -124,13 +123,12 @@ pub struct Route {
 }
 
 impl Route {
-    /// Everybody who owns it in some live layout.
+    /// The owners in all live layouts.
     pub fn keepers(&self) -> impl Iterator<Item = NodeIndex> + '_ {
         self.owners.iter().chain(&self.coming).copied()
     }
 
-    /// If a write coordinated here goes to fewer than `w` nodes, this one counted: how many copies it needs, and how many
-    /// it can have.
+    /// If a write cannot reach `w` nodes including this one, returns the required and the possible number of copies.
     #[inline]
     pub fn short_of(&self, w: u8) -> Option<(u8, u8)> {
         let short = |w: u8, copies: usize| (copies < w.into()).then_some((w, copies as u8));
@@ -147,7 +145,7 @@ impl Route {
     }
 }
 
-/// See the module's head.
+/// An immutable snapshot of the cluster's nodes and routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// Grows with each change that this process has seen.
@@ -156,27 +154,27 @@ pub struct View {
     pub layout: u64,
     /// The newest layout that writes go to.
     pub written: u64,
-    /// Who coordinates by an older layout than this is refused: somebody counts on the later ones.
+    /// The oldest layout that a coordinator may still use. Other nodes already rely on the later ones.
     pub least: u64,
-    /// All nodes ever met in this life; this node first.
+    /// All nodes seen since the start, this node first.
     pub nodes: Vec<Known>,
     /// By partition; shared by all views that route alike.
     pub routes: Arc<[Route]>,
     /// Replicas, clipped to the members.
     pub n: u8,
-    /// The same of the live layout that has most: no write quorum is more.
+    /// The highest N of any live layout, which caps the write quorum.
     pub widest: u8,
     /// Read quorum, clipped.
     pub r: u8,
     /// Write quorum, clipped.
     pub w: u8,
-    /// Of these, after an fsync.
+    /// How many of the W acknowledgements need an fsync.
     pub dw: u8,
-    /// Milliseconds until a request is given up: the setting, plus an allowance for slow links.
+    /// The request timeout: the setting, plus an allowance for slow links.
     pub request_timeout_ms: u64,
-    /// No other member: nothing is routed, replicated or asked.
+    /// There is no other member, so nothing is routed or replicated.
     pub alone: bool,
-    /// This node coordinates some partition without being its seat: writes of it read first.
+    /// This node coordinates some partition without being its seat, and must read replicas before writing there.
     pub unseated: bool,
     /// What the seat machine has decided; [`Route::seat`] follows from it.
     pub seats: Arc<SeatMap>,
@@ -231,8 +229,8 @@ impl View {
         }
     }
 
-    /// Of a node that has been admitted and knows no layout yet: it owns nothing and knows nobody who
-    /// does, so that it takes no write that only it would have.
+    /// Clears all routes, for a node that was admitted but has no layout yet. It must not accept writes that only it
+    /// would hold.
     pub fn take_no_part(&mut self) {
         self.alone = false;
         // It may not know every member yet.
@@ -305,13 +303,13 @@ impl View {
             .expect("a view has a route for every partition of the ring")
     }
 
-    /// Owners of a partition that this node believes to answer.
+    /// The number of reachable owners.
     pub fn owners_up(&self, route: &Route) -> usize {
         let owners = route.owners.iter();
         owners.filter(|owner| self.is_reachable(**owner)).count()
     }
 
-    /// Has some partition another seat than before?
+    /// Whether any partition's seat differs from that in `before`.
     pub fn has_other_seats(&self, before: &Self) -> bool {
         let mut both = self.routes.iter().zip(before.routes.iter());
         !Arc::ptr_eq(&self.routes, &before.routes)
@@ -349,7 +347,7 @@ impl View {
         Some(NodeIndex(place as u16))
     }
 
-    /// Is this node believed to answer?
+    /// Whether the node is considered reachable.
     #[inline]
     pub fn is_reachable(&self, index: NodeIndex) -> bool {
         self.nodes

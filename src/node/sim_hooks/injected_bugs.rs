@@ -1,13 +1,12 @@
 //! Deliberate bugs that test the simulator's checkers.
 //!
-//! What planted wrong rules make of a write: see [`crate::types::planted`]. Of a server's build nothing is
-//! left of it.
+//! See [`crate::types::planted`]. They are compiled out of a server build.
 
 use crate::record::Record;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{History, Interval, Mint};
 
-/// What a write with a context takes for seen, if a rule is planted.
+/// A wrong context for a write, if such a bug is injected.
 pub(in crate::node) fn context(record: &Record, context: &History, mint: Mint) -> Option<History> {
     let mut wrong = context.clone();
     if is_planted(Wrong::DotsAreIgnored) {
@@ -20,7 +19,7 @@ pub(in crate::node) fn context(record: &Record, context: &History, mint: Mint) -
     Some(wrong)
 }
 
-/// What a write over all of a collection takes for seen: its clock, unless a rule is planted.
+/// The history that overwriting a collection supersedes: its clock, unless a bug is injected.
 pub(in crate::node) fn cleared(clock: &History) -> History {
     let mut seen = clock.clone();
     if is_planted(Wrong::ClearedIsAVector) {
@@ -31,7 +30,7 @@ pub(in crate::node) fn cleared(clock: &History) -> History {
     seen
 }
 
-/// What a record's digest has beside its live dots: nothing, unless a rule is planted.
+/// An extra term in a record's digest: 0, unless a bug is injected.
 #[inline]
 pub(in crate::node) fn leaf(record: &[u8]) -> u64 {
     if !is_planted(Wrong::LeavesHaveHistory) {
@@ -42,7 +41,8 @@ pub(in crate::node) fn leaf(record: &[u8]) -> u64 {
     intervals.fold(0, |sum, one| sum ^ one.from.0.rotate_left(32) ^ one.to.0)
 }
 
-/// Is what is dead forgotten by a planted rule, whatever the floor says? `heard`: all nodes have long been there.
+/// Whether an injected bug collects tombstones regardless of the floor. `heard` means that all nodes have long been
+/// reachable.
 pub(in crate::node) fn forgets(heard: bool) -> bool {
     is_planted(Wrong::TombstonesGoByAge) || is_planted(Wrong::ForgetsWhenAllAgree) && heard
 }

@@ -1,9 +1,8 @@
 //! Reports changes of keys to the simulator.
 //!
-//! What a simulation is told of the copies of keys, as they change: its oracle of dots (`sim::dots`) judges by it. Of a
-//! server's build nothing is left of it.
+//! The dot oracle (`sim::dots`) checks these events. They are compiled out of a server build.
 //!
-//! What is always true: a witness changes nothing, and tells in actors' own names, which are the same on every node.
+//! Invariant: observing changes nothing. Events use actor IDs, which are the same on every node.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -16,10 +15,10 @@ use crate::record::{self, Peek, Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 use crate::version::{ActorTable, Floor, History};
 
-/// A dot, as all nodes call it.
+/// A dot in its cluster-wide form.
 pub type Name = (Actor, Hlc);
 
-/// Dots of one actor, one after the other.
+/// A range of one actor's dots.
 pub type Stretch = (Actor, RangeInclusive<Hlc>);
 
 /// One node's copy of a key.
@@ -27,35 +26,35 @@ pub type Stretch = (Actor, RangeInclusive<Hlc>);
 pub struct KeyCopy {
     /// Its versions that have a value, each with its deadline.
     pub live: Vec<(Name, Option<WallMs>)>,
-    /// Is any of them more than the deadline of a collection?
+    /// Whether it has a value other than a collection's expiry time.
     pub has_value: bool,
     /// What its history covers, and the floor of its partition.
     pub covered: Vec<Stretch>,
-    /// Of a collection: how many elements SCARD and its kin would answer, and how many it has.
+    /// A collection's size as SCARD and similar commands report it, and its actual number of elements.
     pub elements: (usize, usize),
 }
 
 /// What has happened to a key.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// It is about to be written, and is so.
+    /// The key's state before a write.
     Writing(KeyCopy),
-    /// The write has come with this context.
+    /// The write's context.
     Seen(Vec<Stretch>),
-    /// It was written, and is so.
+    /// The key's state after a write.
     Written(KeyCopy),
-    /// It has taken in what another node had, or was loaded from the disk.
+    /// The key was merged with a remote record, or loaded from disk.
     Merged,
 }
 
 /// What has happened at a node.
 #[derive(Clone, Debug)]
 pub enum Happened {
-    /// To a key.
+    /// A key has changed.
     To(Database, Box<[u8]>, Change),
-    /// The floor of a partition has risen over these.
+    /// A partition's floor now covers these dots.
     Known(PartitionId, Stretch),
-    /// A marker of a flush has risen.
+    /// A FLUSHDB marker has advanced.
     Flushed,
 }
 
@@ -63,12 +62,12 @@ thread_local! {
     static HAPPENED: RefCell<Option<Vec<Happened>>> = const { RefCell::new(None) };
 }
 
-/// Has somebody listen to the nodes of this thread, or nobody.
+/// Turns event recording on or off for the nodes on this thread.
 pub fn listen(is_on: bool) {
     HAPPENED.set(is_on.then(Vec::new));
 }
 
-/// What has happened since this was asked last.
+/// Takes the recorded events.
 pub fn take() -> Vec<Happened> {
     HAPPENED.with_borrow_mut(|all| all.as_mut().map(std::mem::take).unwrap_or_default())
 }
@@ -95,7 +94,7 @@ impl Locked<'_> {
         }
     }
 
-    /// It has.
+    /// A key has changed.
     #[inline]
     pub(in crate::node) fn changed(&self, place: Place, key: &[u8]) {
         if is_heard() {
@@ -133,7 +132,7 @@ impl Keyspace {
         self.copy_in(&self.lock(place.partition), (database, place), key)
     }
 
-    /// A floor is about to take another in.
+    /// Reports the dots that joining `to` will add to a floor.
     #[inline]
     pub(in crate::node) fn rising(&self, id: PartitionId, floor: &Floor, to: &Floor) {
         if !is_heard() {

@@ -1,8 +1,6 @@
 //! Cluster counters for INFO and /metrics.
 //!
-//! What a node counts of its part in a cluster, and all of it at one moment, for INFO and /metrics
-//! alike. Counters are of events that cost a message or a failure each, so that one block for all
-//! workers does.
+//! Each counted event involves a message or a failure, so one set of atomics for all workers is cheap enough.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -12,18 +10,18 @@ use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
 use crate::resp::ErrorCode;
 
-/// See the module's head.
+/// Counters of a node's interactions with its peers.
 #[derive(Debug, Default)]
 pub struct Peers {
-    /// Workers' connections to other nodes that stand.
+    /// The workers' open connections to peers.
     pub links: AtomicI64,
-    /// Of those, how many have broken.
+    /// Connections to peers that have broken.
     pub links_lost: AtomicU64,
     /// Commands passed on to other nodes.
     pub forwarded: AtomicU64,
     /// Commands that other nodes passed on to this one.
     pub served: AtomicU64,
-    /// Batches of those that are not answered yet.
+    /// Batches of forwarded commands that are being served.
     pub serving: AtomicU64,
     /// Writes that were not acknowledged by W nodes in time.
     pub unmet_w: AtomicU64,
@@ -33,9 +31,9 @@ pub struct Peers {
     pub unreachable: AtomicU64,
     /// Commands refused for overload, or because the seat or the layout was changing.
     pub busy: AtomicU64,
-    /// Times that a node was given up as down.
+    /// Times that a peer was marked as down.
     pub believed_down: AtomicU64,
-    /// Times that one answered again.
+    /// Times that a peer was marked as up again.
     pub believed_up: AtomicU64,
     /// Rounds of gossip begun.
     pub gossip_rounds: AtomicU64,
@@ -44,7 +42,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// A command failed for the cluster's sake, with this error.
+    /// Counts a command that failed with this cluster error.
     pub fn failed(&self, error: &str) {
         let counter = match ErrorCode::of(error) {
             ErrorCode::NoReadQuorum => &self.unmet_r,
@@ -72,7 +70,7 @@ pub struct Report {
     pub owned: u64,
     /// Partitions whose writes it coordinates.
     pub seated: u64,
-    /// Partitions that nobody who can be reached coordinates.
+    /// Partitions without a reachable coordinator.
     pub without_seat: u64,
     /// Partitions of which fewer owners answer than R or W ask for.
     pub below_quorum: u64,
@@ -87,7 +85,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Of now.
+    /// Collects the current figures.
     pub fn of(node: &Node) -> Self {
         let view = node.view.load();
         let members = || view.nodes.iter().filter(|known| known.member);

@@ -1,14 +1,14 @@
-//! LATENCY's events: what took longer than `slowlog.latency_threshold_ms`, as Redis keeps it. Of each event the
-//! longest of each second in which there was one.
+//! The events of LATENCY: operations that took at least `slowlog.latency_threshold_ms`. As in Redis, each event keeps
+//! its longest sample per second.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 
-/// Seconds that are kept of an event: Redis's figure.
+/// Samples kept per event, as in Redis.
 const SAMPLES_MAX: usize = 160;
 
-/// The longest of one second.
+/// The longest duration within one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// Unix seconds.
@@ -17,12 +17,12 @@ pub struct Sample {
     pub millis: u64,
 }
 
-/// What is known of one event.
+/// The history of one event.
 #[derive(Clone, Debug, Default)]
 pub struct Series {
     /// The oldest first; at least one.
     pub samples: VecDeque<Sample>,
-    /// Also of those that are kept no more.
+    /// The all-time maximum, including discarded samples.
     pub longest_ms: u64,
 }
 
@@ -31,7 +31,7 @@ pub struct Series {
 pub struct Events(Mutex<BTreeMap<&'static str, Series>>);
 
 impl Events {
-    /// Something has taken long.
+    /// Records a slow operation.
     pub fn note(&self, event: &'static str, sample: Sample) {
         let mut events = self.0.lock();
         let series = events.entry(event).or_default();
@@ -47,12 +47,12 @@ impl Events {
         }
     }
 
-    /// All that have happened.
+    /// The history of every event.
     pub fn all(&self) -> BTreeMap<&'static str, Series> {
         self.0.lock().clone()
     }
 
-    /// Forgets those that are meant; how many.
+    /// Removes the matching events, and returns their number.
     pub fn reset(&self, is_meant: impl Fn(&str) -> bool) -> usize {
         let mut events = self.0.lock();
         events.extract_if(.., |event, _| is_meant(event)).count()

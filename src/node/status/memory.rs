@@ -13,7 +13,7 @@ pub struct MemoryFigures {
     pub active: u64,
     /// In memory, by the allocator's count.
     pub resident: u64,
-    /// The greatest `allocated` that anyone asked to see.
+    /// The highest `allocated` reported so far.
     pub peak: u64,
     /// Resident set of the process.
     pub rss: u64,
@@ -23,7 +23,7 @@ pub struct MemoryFigures {
 
 static PEAK: AtomicU64 = AtomicU64::new(0);
 
-/// Reads them.
+/// Reads the current figures.
 pub fn figures(node: &Node) -> MemoryFigures {
     let table = node
         .keyspace

@@ -1,8 +1,7 @@
 //! The observed state of peers, for operators.
 //!
-//! What this node notices of each other one beside what routing needs, for whoever looks after the cluster:
-//! since when it answers or is silent, how its clock stands to ours, by which layout it writes, and why it
-//! will not talk to us. Since when tells the monotonic clock: the other may be set back.
+//! It covers what routing does not need: how long a peer has been up or down, its clock skew, its layout, and why it
+//! refuses connections. Times use the monotonic clock, because the wall clock may be set back.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,33 +10,33 @@ use parking_lot::Mutex;
 use crate::node::replication::routing_table::View;
 use crate::types::{MonoMs, NodeId};
 
-/// Looks at another clock that are kept: with gossip every second, the last ten to thirty seconds.
+/// Clock samples kept per peer. With gossip every second, they span ten to thirty seconds.
 const LOOKS: usize = 8;
 
-/// One node, as noticed.
+/// The observed state of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Noticed {
-    /// It is believed to answer, or not, since then; at the earliest since this node started.
+    /// When its reachability last changed, or when this node started.
     pub since: MonoMs,
     /// The newest layout that it has named, and when it named it first.
     pub layout: (u64, MonoMs),
-    /// Why it does not talk to this node; `None`: it does, or nobody listens there.
+    /// Why it refuses this node's connections. `None` if it accepts them or is not listening.
     pub refusal: Option<String>,
-    /// The last frame of its control connections came then.
+    /// When its last control frame arrived.
     pub heard: MonoMs,
     reachable: Option<bool>,
     ahead_ms: VecDeque<i64>,
 }
 
 impl Noticed {
-    /// How far its clock is ahead of ours, in milliseconds; less than 0: behind. A frame that was late makes
-    /// a clock look behind, so the least late one speaks.
+    /// How far its clock is ahead of ours, in milliseconds. Negative means behind. Network delay makes a clock look
+    /// behind, so the highest sample is used.
     pub fn ahead_ms(&self) -> Option<i64> {
         self.ahead_ms.iter().max().copied()
     }
 }
 
-/// See the module's head.
+/// The observed state of all peers.
 #[derive(Debug, Default)]
 pub struct Others {
     all: Mutex<BTreeMap<NodeId, Noticed>>,
@@ -48,7 +47,7 @@ pub struct Others {
 }
 
 impl Others {
-    /// A view is in effect.
+    /// Records the changes of layout and reachability in a new view.
     pub fn looked(&self, view: &View, now: MonoMs) {
         let mut written = self.written.lock();
         if written.0 != view.written {
@@ -64,7 +63,7 @@ impl Others {
         }
     }
 
-    /// A node has named its newest layout and, unless it is older than that, how far its wall clock is ahead.
+    /// Records a peer's newest layout and its clock offset. Older releases do not report the offset.
     pub fn heard(&self, from: NodeId, layout: u64, ahead_ms: Option<i64>, now: MonoMs) {
         let mut others = self.all.lock();
         let noticed = others.entry(from).or_default();
@@ -80,17 +79,17 @@ impl Others {
         }
     }
 
-    /// A connection to it stands (`None`), or was not to be had for this reason.
+    /// Records the result of a connection attempt: `None`, or the reason for a refusal.
     pub fn dialled(&self, to: NodeId, refusal: Option<String>) {
         self.all.lock().entry(to).or_default().refusal = refusal;
     }
 
-    /// One node.
+    /// The observed state of one peer.
     pub fn of(&self, id: NodeId) -> Noticed {
         self.all.lock().get(&id).cloned().unwrap_or_default()
     }
 
-    /// Since when this node writes by the layout that it writes by.
+    /// When this node began writing to its newest layout.
     pub fn written_since(&self) -> MonoMs {
         self.written.lock().1
     }
@@ -110,7 +109,7 @@ mod tests {
         let noticed = others.of(peer);
         assert_eq!(noticed.ahead_ms(), Some(99));
         assert_eq!(noticed.layout, (4, MonoMs(3)));
-        // The clock is set: the old looks go.
+        // After the peer's clock is changed, new samples replace the old ones.
         (0..LOOKS).for_each(|_| others.heard(peer, 4, Some(-8_000), MonoMs(9_000)));
         assert_eq!(others.of(peer).ahead_ms(), Some(-8_000));
     }

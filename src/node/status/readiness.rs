@@ -6,12 +6,11 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
 use crate::node::storage::Durable;
 
-/// A node counts as it did until it has answered, or been silent, for so long: balancers do not follow each
-/// moment of a network.
+/// A change of a peer's reachability counts only after this long, so that load balancers do not flap.
 const STEADY_MS: u64 = 2_000;
 
 impl Node {
-    /// Has it yet to read its data, or to get it back from others?
+    /// Whether the node is still warming its cache or rebuilding lost data.
     pub fn warms(&self) -> bool {
         let is_warm = |durable: &Durable| durable.is_warm();
         !self.durable.as_deref().is_none_or(is_warm) || self.wholeness.is_partial()
@@ -25,7 +24,7 @@ impl Node {
         failure.or_else(|| durable.may_write().is_err().then_some(full))
     }
 
-    /// What becomes of the writes that come to this node: `taken`, or why not here.
+    /// Describes how this node handles writes: `taken`, or why it does not store them.
     pub fn takes_writes(&self) -> String {
         match self.refusal() {
             None => "taken".to_owned(),
@@ -107,14 +106,14 @@ fn ownerless_in_minority(view: &View, answers: impl Fn(&Known) -> bool) -> usize
         .count()
 }
 
-/// Does this node coordinate writes? One that takes none does so only where no other owner can.
+/// Whether this node coordinates any partition. A node that refuses writes does so only if no other owner can.
 fn has_seats(view: &View) -> bool {
     let mut seats = view.routes.iter().map(|route| route.seat);
     seats.any(|seat| seat == Some(NodeIndex::ME))
 }
 
-/// Has this node yet to get its data at hand, while others who own the same have theirs? Where all start together
-/// somebody has to answer.
+/// Whether this node is warming while each of its partitions has a warm owner. If all nodes start together, they must
+/// serve while warming.
 fn others_are_warm(view: &View) -> bool {
     let is_warm = |owner: &NodeIndex| {
         let known = view.node(*owner);
@@ -125,7 +124,7 @@ fn others_are_warm(view: &View) -> bool {
     warms && mine.all(|route| route.owners.iter().any(is_warm))
 }
 
-/// Partitions that too few nodes can write: owners, or with `sloppy` any members.
+/// The number of partitions with fewer than W reachable owners, or with `sloppy`, members.
 fn unwritable(view: &View, sloppy: bool, answers: impl Fn(&Known) -> bool) -> usize {
     let nodes = view.nodes.iter().enumerate();
     let up: Vec<bool> = nodes
@@ -187,7 +186,7 @@ mod tests {
         assert!(why.contains("has stalled"), "{why}");
     }
 
-    /// It refused every command on a key meanwhile.
+    /// Such a node refuses every command on a key.
     #[test]
     fn a_node_that_knows_no_layout_is_not_ready() {
         let mut config = Config::default();
@@ -201,7 +200,7 @@ mod tests {
         assert!(why.contains("learn the layout"), "{why}");
     }
 
-    /// A machine may come up hours ahead, and have its clock set then: its node called itself cut off for as long.
+    /// A machine may boot with its clock hours ahead, and have it corrected later.
     #[test]
     fn a_clock_that_is_set_back_cuts_nobody_off() {
         let mut config = Config::default();
@@ -245,7 +244,7 @@ mod tests {
             assert_eq!(unwritable(&view, sloppy, |known| known.id == NodeId(2)), 0);
         }
         assert_eq!(unwritable(&view, true, |_| false), 4);
-        // The others have one owner, which is this node.
+        // This node is the only owner of the other partitions.
         assert_eq!(unwritable(&view, false, |_| false), 1);
         let mut alone = View::alone(NodeId(1), 4);
         assert_eq!(unwritable(&alone, true, |_| false), 0);

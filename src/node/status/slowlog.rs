@@ -17,7 +17,7 @@ const ARGUMENT_BYTES_MAX: usize = 128;
 /// One slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowCommand {
-    /// Ever growing.
+    /// A unique, increasing ID.
     pub id: u64,
     /// Unix seconds.
     pub at_seconds: u64,
@@ -25,9 +25,9 @@ pub struct SlowCommand {
     pub micros: u64,
     /// Shortened arguments.
     pub arguments: Vec<Vec<u8>>,
-    /// Who asked.
+    /// The client's address.
     pub peer: String,
-    /// Their CLIENT SETNAME.
+    /// The name from CLIENT SETNAME.
     pub client_name: Vec<u8>,
 }
 
@@ -51,17 +51,17 @@ impl SlowLog {
         self.len() == 0
     }
 
-    /// Forgets all entries; ids go on.
+    /// Removes all entries. IDs are not reused.
     pub fn reset(&self) {
         self.0.lock().1.clear();
     }
 }
 
 impl Node {
-    /// May a command of this duration have to be noted?
+    /// A cheap first check of whether a command of this duration may count as slow.
     #[inline]
     pub fn may_be_slow(&self, nanos: u64) -> bool {
-        // The least limit anyone would set; below it not even the configuration is read.
+        // The lowest usual threshold. Faster commands skip reading the configuration.
         const NEVER_SLOW_NANOS: u64 = 20_000;
         nanos >= NEVER_SLOW_NANOS || self.slowlog_all()
     }
@@ -76,7 +76,7 @@ impl Node {
         }
     }
 
-    /// Notes a command if it took longer than `slowlog.slower_than_us`; and as this `event`, if as long as
+    /// Adds a command to SLOWLOG if it reached `slowlog.slower_than_us`, and to LATENCY as `event` if it reached
     /// `slowlog.latency_threshold_ms`.
     pub fn note_slow(&self, session: &Session, argv: Argv<'_>, event: &'static str, micros: u64) {
         let config = self.config.load();

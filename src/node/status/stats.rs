@@ -1,7 +1,6 @@
 //! The node's counters.
 //!
-//! What a node counts. Counters of the hot path are one block per worker, written by that worker
-//! alone and summed by whoever asks.
+//! Each worker has its own block of hot-path counters, which only it writes. Readers sum the blocks.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,7 +20,7 @@ use crate::types::WallMs;
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds; only its own worker may.
+    /// Adds `by`. Only the owning worker may call this.
     #[inline]
     pub fn add(&self, by: u64) {
         self.0.store(
@@ -35,7 +34,7 @@ impl Counter {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Back to nothing (CONFIG RESETSTAT); may lose an addition under way.
+    /// Resets to zero, for CONFIG RESETSTAT. It may race with a concurrent addition.
     pub fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -46,7 +45,7 @@ impl Counter {
 pub struct CommandStats {
     /// Executed.
     pub calls: Counter,
-    /// Their time.
+    /// The total execution time.
     pub nanos: Counter,
     /// Refused before execution.
     pub rejected: Counter,
@@ -91,13 +90,13 @@ pub struct WorkerStats {
     pub hits: Counter,
     /// Keys missed by reads.
     pub misses: Counter,
-    /// How long clients of a cluster waited for each batch, in steps of `protocol::throttle`.
+    /// A histogram of batch latencies in a cluster, with the buckets of `protocol::throttle`.
     pub answered: [Counter; STEPS],
-    /// By then the group that it commits should be in the log, in microseconds; `u64::MAX`: it commits none.
+    /// When the running commit counts as stalled, in microseconds. `u64::MAX` if there is none.
     pub commit_due_us: AtomicU64,
 }
 
-/// A group that is not committed after so long waits for a disk that stands still, not for a slow one.
+/// A commit that takes this long means that the disk has stalled, and is not merely slow.
 const STANDS_STILL_US: u64 = 5_000_000;
 
 /// A commit or fsync of this length is slow. It is several times the fsync of a busy spinning disk.
@@ -122,7 +121,7 @@ impl WorkerStats {
         }
     }
 
-    /// A batch of requests was answered after so long.
+    /// Records the latency of a batch of requests.
     #[inline]
     pub fn answered(&self, us: u64) {
         if let Some(count) = self.answered.get(step_of(us)) {
@@ -130,19 +129,19 @@ impl WorkerStats {
         }
     }
 
-    /// It begins to commit a group.
+    /// Records the start of a group commit.
     pub fn commits(&self, now_us: u64) {
         self.commit_due_us
             .store(now_us + STANDS_STILL_US, Ordering::Relaxed);
     }
 
-    /// It has committed it, or the log has failed.
+    /// Records the end of a group commit, successful or not.
     pub fn committed(&self) {
         self.commit_due_us.store(u64::MAX, Ordering::Relaxed);
     }
 }
 
-/// Sums when the rates were last worked out, and the rates.
+/// The last computed rates, and the totals at that time.
 #[derive(Debug, Default)]
 struct Rates {
     at_ms: u64,
@@ -150,7 +149,7 @@ struct Rates {
     per_second: [u64; 3],
 }
 
-/// Everything counted.
+/// All counters of a node.
 #[derive(Debug, Default)]
 pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
@@ -163,10 +162,10 @@ pub struct Stats {
     pub serving_workers: AtomicU64,
     /// Replicas found behind by a read, and sent what they lacked.
     pub read_repairs: AtomicU64,
-    /// Its part in the cluster.
+    /// Cluster counters.
     pub peers: Peers,
     pub(crate) peer_latencies: PeerLatencies,
-    /// Writes that were minted once more, since a replica held them behind a greater sibling.
+    /// Writes that were restamped, because a replica had a sibling with a later timestamp.
     pub hidden_writes: AtomicU64,
     /// Reads that asked another owner, since the first was slow.
     pub hedged_reads: AtomicU64,
@@ -214,7 +213,7 @@ fn error_code(text: &str) -> Cow<'_, str> {
 }
 
 impl Stats {
-    /// A worker begins to count.
+    /// Registers a worker's counters.
     pub fn add_worker(&self, worker: Arc<WorkerStats>) {
         self.workers.lock().push(worker);
     }
@@ -234,7 +233,7 @@ impl Stats {
         is_slow
     }
 
-    /// Does some worker wait for a disk that stands still?
+    /// Whether any worker's commit has stalled.
     pub fn waits_for_disk(&self, now_us: u64) -> bool {
         let workers = self.workers.lock();
         let mut due = workers
@@ -256,7 +255,7 @@ impl Stats {
         }
     }
 
-    /// A command failed for the cluster's sake, with this error.
+    /// Counts a command that failed with this cluster error.
     pub fn unmet(&self, text: &str) {
         self.peers.failed(text);
         self.error(text);
@@ -271,8 +270,8 @@ impl Stats {
             .collect()
     }
 
-    /// Commands, bytes read and bytes written in a second, since this was last asked at least a
-    /// tenth of a second ago.
+    /// Commands, input bytes and output bytes per second since the previous computation. They are recomputed at most
+    /// every 100 ms.
     pub fn rates(&self, now: WallMs) -> [u64; 3] {
         let sums = [
             self.sum(|worker| &worker.total_commands),
@@ -318,7 +317,7 @@ impl Stats {
         self.errors.lock().clear();
     }
 
-    /// What all workers have counted of the command of this number.
+    /// One command's counters, summed over all workers.
     pub fn of_command(&self, number: usize) -> CommandStats {
         let all = CommandStats::default();
         for one in self

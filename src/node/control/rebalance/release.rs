@@ -1,10 +1,10 @@
 //! Drops a partition that this node no longer owns.
 //!
-//! Letting go of a partition that other nodes own: what the table has of it at once, what the tree has with
-//! the next ingestion. Its place in the log says so, so that a start does not bring it back.
+//! The memtable is emptied at once, and the LSM tree with the next ingestion. A log entry keeps recovery from restoring
+//! the data.
 //!
-//! What is always true: only who is no owner in any live layout lets go, after all that he had was exchanged
-//! with those who are (`protocol::rebalance`).
+//! Invariant: a node releases a partition only if it owns it in no live layout, and has synced all its data to the
+//! owners (`protocol::rebalance`).
 
 use std::sync::atomic::Ordering;
 
@@ -16,7 +16,7 @@ use crate::store::log::LogError;
 use crate::store::table::entry;
 use crate::types::{Hlc, PartitionId};
 
-/// What went with a partition.
+/// The totals of a dropped partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Gone {
     keys: u64,
@@ -25,7 +25,7 @@ struct Gone {
 }
 
 impl Partition {
-    /// Is there anything in it, as far as the table knows?
+    /// Whether the partition may hold any data.
     pub fn is_used(&self) -> bool {
         !self.complete
             || self
@@ -33,7 +33,7 @@ impl Partition {
                 .any(|(_, space)| space.table.iter().next().is_some())
     }
 
-    /// Forgets that it ever held anything.
+    /// Drops all data and the floor.
     fn empty(&mut self, last: Hlc, has_tree: bool) -> Gone {
         let (mut gone, mut emptied) = (Gone::default(), Vec::new());
         for (_, space) in self.spaces_mut() {
@@ -51,7 +51,8 @@ impl Partition {
             emptied.push(space);
         }
         free(emptied);
-        // A later mint here must not claim what goes now. Where nothing came in this life, none of it is this actor's.
+        // A later write's history must not claim the dropped dots. If this incarnation wrote nothing here, none of them
+        // are its own.
         if self.spaces().any(|(_, space)| space.newest > Hlc(0)) {
             self.last_dropped = Some(last);
         }
@@ -63,8 +64,8 @@ impl Partition {
 }
 
 impl Keyspace {
-    /// Lets go of a partition, if there is anything of it, and if it `may` still: asked under its lock, since what came
-    /// before may be this node's to keep. The error is why the log refused: then all stays.
+    /// Releases a partition if it has data and `may` returns true. `may` runs under the lock, because the node may just
+    /// have accepted a write that it must keep. After a log error, nothing is dropped.
     pub fn let_go(
         &self,
         id: PartitionId,

@@ -1,8 +1,7 @@
 //! Builds Merkle trees in the background.
 //!
-//! Building hash trees beside a running node: a page of a partition at a time, each under its lock for
-//! some microseconds. What only the disk has is read off the lock and put in if nothing has left the
-//! table meanwhile: then what is not in the table is on the disk as it was read.
+//! Each step hashes one page, and holds the partition's lock for microseconds. Cold records are read without the lock.
+//! They are used only if nothing was evicted meanwhile, which proves that they are still current.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,13 +19,13 @@ use crate::store::table::entry;
 use crate::types::{Database, PartitionId, Token};
 use crate::version::ActorTable;
 
-/// Cold records that are put in under one hold of the lock.
+/// The most cold records hashed in one step.
 const COLD_RECORDS: usize = 1024;
 
-/// How far the trees of a partition have come.
+/// The progress of building a partition's trees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hashing {
-    /// They have everything.
+    /// The trees are complete.
     Built,
     /// There is more to do.
     Going,
@@ -34,15 +33,15 @@ pub enum Hashing {
     Cold,
 }
 
-/// What the disk has between two tokens: token, key, digest.
+/// A cold record's token, key and digest.
 type Found = (Token, Vec<u8>, Option<u64>);
 
 impl Keyspace {
-    /// Builds the trees of a partition by one page of its table.
+    /// Adds one memtable page to a partition's trees.
     pub fn hash_page(&self, id: PartitionId, databases: u8) -> Hashing {
         let mut partition = self.lock(id);
         let Some((database, from)) = partition.unhashed(databases) else {
-            // Also once some of it has left the table.
+            // The trees stay complete even if keys are evicted later.
             partition.hashed = true;
             return Hashing::Built;
         };
@@ -55,8 +54,7 @@ impl Keyspace {
         Hashing::Going
     }
 
-    /// The same where the table does not have everything. Blocks. [`Hashing::Cold`]: the disk could not
-    /// be read.
+    /// Like [`Self::hash_page`], for a partition with cold keys. Blocks. Returns [`Hashing::Cold`] after a read error.
     pub fn hash_cold(&self, id: PartitionId, databases: u8, durable: &Durable) -> Hashing {
         let (at, evictions) = {
             let partition = self.lock(id);
@@ -94,8 +92,7 @@ impl Keyspace {
 }
 
 impl Space {
-    /// Puts all keys between two tokens into the tree: those of the table as they are there, those of
-    /// the disk that the table does not know.
+    /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
     fn hash_stretch(
         &mut self,
         (database, from, to): (Database, Token, Option<Token>),
@@ -115,7 +112,7 @@ impl Space {
         while let Some(at) = next.filter(|at| to.is_none_or(|to| *at < to)) {
             let (slots, end) = table.page_sorted(at);
             for slot in slots {
-                // One that is being read is on the disk still.
+                // A key that is being loaded still counts as cold.
                 if to.is_some_and(|to| slot.token >= to) || slot.entry.is(entry::LOADING) {
                     continue;
                 }

@@ -1,7 +1,6 @@
 //! Anti-entropy counters and operator requests.
 //!
-//! What a node counts of anti-entropy, what it last found, and what operators ask of it: written by the
-//! worker that drives it, read by whoever looks.
+//! The worker that drives anti-entropy updates the counters. Any thread may read them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -11,10 +10,10 @@ use parking_lot::Mutex;
 use crate::node::keyspace::Place;
 use crate::types::{Database, NodeId, PartitionId, WallMs};
 
-/// Demands that may wait: an operator's, one at a time.
+/// The most queued repair requests.
 const DEMANDS_MAX: usize = 10_000;
 
-/// What is to be exchanged with all other owners, whatever the trees say.
+/// Data to sync with all other owners, even if the Merkle trees agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
     /// A partition, key by key.
@@ -34,7 +33,7 @@ pub struct Compared {
     pub unready: u64,
 }
 
-/// See the module's head.
+/// The anti-entropy status of a node.
 #[derive(Debug, Default)]
 pub struct Repairs {
     demands: Mutex<Vec<Demand>>,
@@ -46,18 +45,18 @@ pub struct Repairs {
     pub differences: AtomicU64,
     /// Bytes of hashes and digests sent to find out what differs.
     pub compared_bytes: AtomicU64,
-    /// Records sent to other owners that had not the same.
+    /// Records sent to owners whose copy differed.
     pub records: AtomicU64,
     /// Their bytes.
     pub record_bytes: AtomicU64,
-    /// Exchanges of repairs that are under way.
+    /// Running partition syncs for repair.
     pub running: AtomicU64,
     /// Partitions whose trees are built.
     pub hashed: AtomicU64,
 }
 
 impl Repairs {
-    /// Something is to be repaired. False: too much waits already.
+    /// Queues a repair request. Returns false if the queue is full.
     pub fn demand(&self, demand: Demand) -> bool {
         let mut demands = self.demands.lock();
         let fits = demands.len() < DEMANDS_MAX;
@@ -67,12 +66,12 @@ impl Repairs {
         fits
     }
 
-    /// Takes what is wanted.
+    /// Takes the queued requests.
     pub fn demands(&self) -> Vec<Demand> {
         std::mem::take(&mut self.demands.lock())
     }
 
-    /// A comparison is over.
+    /// Records a finished comparison.
     pub fn compared(&self, with: NodeId, compared: Compared) {
         self.last.lock().insert(with, compared);
     }

@@ -68,7 +68,7 @@ fn absorb(fixture: &mut Fixture, key: &str, hlc: Hlc) {
     fixture.run(|l| l.absorb(&incoming)).expect("decodes");
 }
 
-/// One thing that happens to a key, or to many.
+/// Applies one random operation.
 fn happen(fixture: &mut Fixture, chance: &mut Sampler) {
     let key = format!("k{}", chance.below(40));
     let name = key.as_bytes();
@@ -91,7 +91,7 @@ fn happen(fixture: &mut Fixture, chance: &mut Sampler) {
         }),
         8 => {
             let now = fixture.now;
-            // Whatever the key is: a string has no collection to expire, a missing key nothing.
+            // The key may be missing or of any type, so the result is ignored.
             let _ = fixture.run(|l| l.set_expiry(name, Some(WallMs(now.0 + 4))));
         }
         9 => {
@@ -139,7 +139,7 @@ proptest! {
         let mut fixture = Fixture::new(PARTITIONS, false);
         let mut chance = Sampler::seeded(seed);
         (0..before).for_each(|_| happen(&mut fixture, &mut chance));
-        // Some have a tree by now, some have not.
+        // Build only some of the trees.
         build(&fixture.keyspace, pages);
         (0..after).for_each(|_| happen(&mut fixture, &mut chance));
         build(&fixture.keyspace, usize::MAX);
@@ -149,7 +149,7 @@ proptest! {
     }
 }
 
-/// The control of the test above: a change that goes past the tree is found.
+/// Shows that the test above can fail.
 #[test]
 fn a_change_that_is_not_told_shows() {
     let mut fixture = Fixture::new(PARTITIONS, false);
@@ -183,7 +183,7 @@ fn a_flush_begins_anew_and_who_is_alone_has_no_tree() {
     assert_eq!(roots(&fixture).iter().filter(|root| **root != 0).count(), 1);
 }
 
-/// Indexes of actors differ from node to node; what they stand for does not.
+/// The two nodes give the same actor different indexes.
 #[test]
 fn equal_copies_have_equal_trees() {
     let (mut a, mut b) = (
@@ -205,7 +205,7 @@ fn equal_copies_have_equal_trees() {
     assert!(all(&a.keyspace) != all(&b.keyspace));
 }
 
-/// What the trees add to a write that replaces a record: a million keys, with trees and without in turns.
+/// Measures the cost that Merkle trees add to an overwrite, on a million keys, alternating with and without trees.
 #[test]
 #[ignore = "a measurement: cargo test --lib cost_of_a_write -- --ignored --nocapture"]
 #[allow(

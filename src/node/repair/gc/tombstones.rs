@@ -1,7 +1,7 @@
 //! The queue of tombstones that await garbage collection.
 //!
-//! What is dead in one database of one partition and remembered, oldest first. Each place stands here once, however
-//! often its key is written and deleted: of a key that cannot be forgotten nothing grows.
+//! Each database of each partition has one, oldest first. A token is queued at most once, so repeatedly deleting a key
+//! does not grow it.
 
 use std::collections::VecDeque;
 
@@ -10,16 +10,16 @@ use hashbrown::hash_table::Entry;
 
 use crate::types::{Hlc, Token};
 
-/// See the module's head.
+/// A queue of the tokens of tombstones, without duplicates.
 #[derive(Debug, Default)]
 pub struct Dead {
     queue: VecDeque<(Hlc, Token)>,
-    /// Those in the queue. Tokens are hashes already.
+    /// The queued tokens. A token serves as its own hash.
     queued: HashTable<Token>,
 }
 
 impl Dead {
-    /// A key with this token is dead since then; it stays where it stands if it is here.
+    /// Queues a key that was deleted at `at`. A token that is already queued keeps its position.
     pub fn push(&mut self, at: Hlc, token: Token) {
         let entry = self
             .queued
@@ -30,20 +30,20 @@ impl Dead {
         }
     }
 
-    /// Takes the first out, if it is not later than this.
+    /// Removes the oldest token, unless it is later than `until`.
     pub fn pop(&mut self, until: Hlc) -> Option<Token> {
         let (_, token) = self.queue.pop_front_if(|(at, _)| *at <= until)?;
         if let Ok(place) = self.queued.find_entry(token.0, |other| *other == token) {
             place.remove();
         }
         if self.queue.is_empty() {
-            // There may have been many.
+            // Free the memory, which may be large.
             *self = Self::default();
         }
         Some(token)
     }
 
-    /// How many.
+    /// The number of queued tokens.
     pub fn len(&self) -> usize {
         self.queue.len()
     }

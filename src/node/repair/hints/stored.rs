@@ -1,7 +1,7 @@
 //! Persists hints and missed keys in the LSM tree.
 //!
-//! What the tree keeps of hints and missed lists once the log's segments go: an entry for each hint, written
-//! when it has changed and taken away when it is gone, and one for all missed lists.
+//! They must outlive their log segments. Each hint has its own metadata entry, which is written when it changes and
+//! deleted when it is gone. All missed lists share one entry.
 
 use super::{Handoff, encode_entry};
 use crate::protocol::hints::HintPlace;
@@ -9,15 +9,15 @@ use crate::protocol::missed_keys;
 use crate::protocol::missed_keys::Noted;
 use crate::store::log::EntryKind;
 
-/// Hints that are looked at in one go: whoever takes one in waits no longer than for these.
+/// Hints encoded per hold of the lock, which bounds the wait for a write.
 const TOGETHER: usize = 64;
 
-/// Log entries under a name.
+/// The log entries stored under one metadata key.
 type Entries = Vec<(EntryKind, Vec<u8>)>;
 
 impl Handoff {
-    /// What has changed of hints since this was asked last; no entries: it is gone. What changes meanwhile is
-    /// in a later segment of the log, and comes with the next time.
+    /// Visits the hints that have changed since the last call. A removed hint has no entries. Concurrent changes are in
+    /// a later log segment, and are visited next time.
     pub fn changed_hints(&self, mut each: impl FnMut(HintPlace, Entries)) {
         let changed = self.0.lock().book.take_changed();
         for some in changed.chunks(TOGETHER) {
@@ -34,8 +34,8 @@ impl Handoff {
         }
     }
 
-    /// All missed lists, if they have changed since this was asked last. Writes need the lock, and do not wait while
-    /// a million keys are encoded.
+    /// All missed lists, if they have changed since the last call. They may hold a million keys, so they are encoded
+    /// without the lock that writes need.
     pub fn changed_missed(&self) -> Option<Entries> {
         let noted = {
             let machines = &mut *self.0.lock();

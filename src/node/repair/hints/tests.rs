@@ -40,7 +40,7 @@ fn members(writes: std::ops::Range<u64>) -> Hint {
     }
 }
 
-/// Every few milliseconds all that was kept was joined for it, under the lock that writes need.
+/// It is called every few milliseconds, under the lock that writes need.
 #[test]
 fn whether_anything_is_kept_is_known_without_a_look_at_all_of_it() {
     let (handoff, mut stage) = (Handoff::default(), Stage::unlogged());

@@ -1,18 +1,17 @@
 //! The catalog of the doctor's findings.
 //!
-//! Everything that the doctor may find, with what to do about it; `docs/troubleshooting.md` has a section for
-//! each, which a test compares with this list.
+//! Each has advice, and a section in `docs/troubleshooting.md`. A test checks that the section exists.
 
 use super::Severity;
 
-/// A kind of trouble.
+/// A kind of finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ailment {
     /// Its name, for scripts and for the runbook.
     pub name: &'static str,
     /// How bad it is.
     pub severity: Severity,
-    /// What to do; `{}` stands for whom it is about.
+    /// The recommended action. `{}` is replaced with the affected node.
     pub advice: &'static str,
 }
 

@@ -6,13 +6,13 @@ use crate::membership::Impairment;
 use crate::protocol::rebalance::Step;
 use crate::types::Printable;
 
-/// Clocks that differ by less do nobody harm; TTLs are counted in seconds.
+/// A smaller clock skew is harmless, since TTLs are counted in seconds.
 const SKEW_MS: u64 = 1_000;
 
-/// What is done in a second or two is late after this.
+/// The time after which a step that normally takes a second or two is reported.
 const LATE_MS: u64 = 60_000;
 
-/// Fewer deleted keys are worth no word: some ten megabytes.
+/// Fewer tombstones, about ten megabytes, are not worth reporting.
 const MANY_DEAD: u64 = 100_000;
 
 pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
@@ -36,7 +36,7 @@ pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// Whether each answers, and how its clock stands.
+/// Nodes that are unreachable, refuse connections, have clock skew or are drained.
 pub(super) fn others(facts: &Facts, found: &mut Findings) {
     for other in &facts.others {
         let name = &other.name;
@@ -64,7 +64,7 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
             );
             found.add(catalog::SKEW, name, what);
         }
-        // One that has stopped is drained until it starts again.
+        // A stopped node also counts as drained, so report only reachable ones.
         if other.drained && other.reachable {
             let what =
                 format!("{name} is drained: it coordinates a partition only if no other node can.");
@@ -115,7 +115,7 @@ pub(super) fn degraded(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// What is kept here for others.
+/// Hints near their size limit, and overdue handoff.
 pub(super) fn kept(facts: &Facts, found: &mut Findings) {
     let (kept, most) = facts.hint_bytes;
     if kept > most / 2 {
@@ -123,7 +123,7 @@ pub(super) fn kept(facts: &Facts, found: &mut Findings) {
         found.add(catalog::HINTS_NEAR_BOUND, &facts.node, what);
     }
     for other in facts.others.iter().filter(|other| other.reachable) {
-        // It has been back for so long, and what waits for it has waited as long.
+        // Report only if the node has been back for a while, and its hints are at least as old.
         let is_late = other.since_ms >= LATE_MS
             && (other.missed > 0 || other.oldest_hint_ms.is_some_and(|age| age >= LATE_MS));
         if is_late {
@@ -139,7 +139,7 @@ pub(super) fn kept(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// Deletes pile up while somebody is away that may not know of them.
+/// Tombstones that accumulate while a member is unreachable.
 pub(super) fn remembered(facts: &Facts, found: &mut Findings) {
     let away = |other: &&Other| !other.reachable && other.since_ms >= LATE_MS;
     let away: Vec<String> = facts
@@ -158,7 +158,7 @@ pub(super) fn remembered(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// A change of layout that stands still, and for whom it waits.
+/// A stalled layout change, and the nodes that it waits for.
 pub(super) fn change(facts: &Facts, found: &mut Findings) {
     if let Some((waiting, silent)) = &facts.held {
         let (waiting, silent) = (all(waiting), all(silent));
@@ -194,7 +194,7 @@ pub(super) fn change(facts: &Facts, found: &mut Findings) {
     found.add(catalog::CHANGE_WAITS, &about, what);
 }
 
-/// Who writes by another layout than this node, long after it should have heard.
+/// Peers that have used a different layout for longer than gossip should take.
 pub(super) fn layouts(facts: &Facts, found: &mut Findings) {
     for other in facts.others.iter().filter(|other| other.reachable) {
         let (theirs, ours) = (other.layout, facts.layout);
@@ -220,7 +220,7 @@ pub(super) fn wholeness(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// Fewer nodes or zones than copies are asked for. Where all nodes are in one zone, nobody speaks of zones.
+/// Fewer members or zones than replicas. A single zone means that zones are not in use.
 pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     let replicas = &facts.replicas;
     if !facts.is_placed {

@@ -1,7 +1,6 @@
 //! Gathers the facts that the doctor checks.
 //!
-//! What the doctor looks at, as it stands on this node at one moment. Walks over all hints: for operators, not
-//! for every second.
+//! This scans all hints, so it is meant for operators and not for frequent polling.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +16,7 @@ use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
 use crate::types::{Hlc, MonoMs, NodeId, WallMs};
 
-/// All of it.
+/// A snapshot of everything that the doctor checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// This node's name.
@@ -28,9 +27,9 @@ pub struct Facts {
     pub drained: bool,
     /// The newest layout that its writes go to.
     pub layout: u64,
-    /// Copies asked for, and what there is for them.
+    /// The configured number of copies, and the members and zones available.
     pub replicas: Replicas,
-    /// What owners there are.
+    /// Partition counts.
     pub ring: Ring,
     /// Every other member.
     pub others: Vec<Other>,
@@ -46,15 +45,15 @@ pub struct Facts {
     pub orphaned_intents: (u64, u64),
     /// Key prefixes without a hash tag, each after the number of transactions that it has caused.
     pub(crate) untagged: Vec<(u64, Box<[u8]>)>,
-    /// Bytes of hints that are kept here, and at most.
+    /// The current size of the hints and its limit, in bytes.
     pub hint_bytes: (u64, u64),
-    /// Deleted keys in memory that are remembered, until everybody is known to know.
+    /// Tombstones in memory.
     pub dead: u64,
-    /// The way to another layout, if there is one.
+    /// The running layout change, if any.
     pub change: Option<Change>,
-    /// Who waits for a layout, and the silent members because of which there is none.
+    /// The nodes that wait for a layout, and the unreachable members that block it.
     pub held: Option<(Vec<String>, Vec<String>)>,
-    /// It is on its way into a layout, or will be by itself.
+    /// This node is joining a layout, or will join automatically.
     pub joins: bool,
     /// Log and tree; `None`: the memory engine.
     pub storage: Option<Storage>,
@@ -66,21 +65,21 @@ pub struct Facts {
     pub(crate) certificates: Vec<Expiry>,
 }
 
-/// How often keys are to be held, and among how many.
+/// The replication factor and the cluster's size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replicas {
     /// The setting `cluster.n`.
     pub n: u8,
     /// Members.
     pub members: u64,
-    /// Zones that these stand in.
+    /// The number of zones that have members.
     pub zones: u64,
 }
 
-/// Partitions.
+/// Partition counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ring {
-    /// All.
+    /// All partitions.
     pub partitions: u64,
     /// Those that this node owns.
     pub owned: u64,
@@ -88,7 +87,7 @@ pub struct Ring {
     pub lacking: u64,
     /// Those of which no owner can be reached.
     pub unowned: u64,
-    /// Those of which some can, but fewer than R or W.
+    /// Those with some reachable owners, but fewer than R or W.
     pub below_quorum: u64,
 }
 
@@ -99,7 +98,7 @@ pub struct Other {
     pub name: String,
     /// It is believed to answer.
     pub reachable: bool,
-    /// It answers, or does not, since so long.
+    /// The time since its reachability last changed.
     pub since_ms: u64,
     /// An operator has drained it.
     pub drained: bool,
@@ -107,9 +106,9 @@ pub struct Other {
     pub ahead_ms: Option<i64>,
     /// The newest layout that it has named; 0: none yet.
     pub layout: u64,
-    /// Neither has that changed nor this node's own since so long.
+    /// The time since its layout or this node's last changed.
     pub differs_ms: u64,
-    /// Why it does not talk to this node.
+    /// Why it refuses this node's connections.
     pub refusal: Option<String>,
     /// Hints that are kept for it here.
     pub hints: u64,
@@ -119,18 +118,18 @@ pub struct Other {
     pub missed: u64,
 }
 
-/// The way to another layout.
+/// A running layout change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The number of the one that comes.
+    /// The number of the new layout.
     pub to: u64,
-    /// Where it stands.
+    /// The current step.
     pub step: Step,
-    /// For whom it waits there.
+    /// The nodes that the step waits for.
     pub waits_for: Vec<String>,
-    /// Who of them does not answer, whether it owns anything yet or not.
+    /// The unreachable ones among them, including nodes that own nothing yet.
     pub silent: Vec<String>,
-    /// It has stood there, as this node sees it, for so long.
+    /// The time since this node last saw progress.
     pub still_ms: u64,
     /// Partitions that this node is exchanging for it.
     pub moves: u64,
@@ -145,33 +144,33 @@ pub struct Storage {
     pub free_bytes: u64,
     /// Below this writes are refused.
     pub reserve_bytes: u64,
-    /// The tree.
+    /// The size of the LSM tree.
     pub tree_bytes: u64,
-    /// Log that the tree lacks.
+    /// The size of the unflushed commit log.
     pub undrained_bytes: u64,
-    /// Writes wait for the tree.
+    /// Writes are waiting for the flusher.
     pub is_behind: bool,
-    /// Reads of keys that the disk did not give.
+    /// The number of failed disk reads.
     pub unreadable: u64,
-    /// When it last caught up.
+    /// The time since the last flush.
     pub drained_ago_ms: Option<u64>,
 }
 
-/// What the process may have, and has. Each pair: in use, and at most.
+/// Resource usage. Each pair is the amount in use and the limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// File descriptors; `None`: the system does not tell.
+    /// File descriptors, if the system reports them.
     pub descriptors: Option<(u64, u64)>,
     /// Connections of clients.
     pub clients: (u64, u64),
-    /// Bytes of records, where they are in memory alone; at most 0: without bound.
+    /// Bytes of records. The limit applies only to the memory engine, and 0 means none.
     pub memory: (u64, u64),
     /// An eviction policy is set.
     pub evicts: bool,
 }
 
 impl Facts {
-    /// Of now.
+    /// Collects the current facts.
     pub fn of(node: &Node) -> Self {
         let view = node.view.load_full();
         let now = node.clock.wall();
@@ -270,7 +269,7 @@ fn others(node: &Node, view: &View, now: WallMs) -> Vec<Other> {
     let mono_ms = node.mono_ms();
     let ago = |at: MonoMs| mono_ms.saturating_sub(at.0);
     let age = |taken: Hlc| now.0.saturating_sub(taken.wall().0);
-    // Of whom it was declared that it never comes back nobody is to be told to start it.
+    // Do not advise restarting a node that was declared lost.
     let members = view.nodes.iter().skip(1);
     let members = members.filter(|known| known.member && !known.gone);
     members
@@ -317,7 +316,7 @@ fn storage(node: &Node, now: WallMs) -> Option<Storage> {
     let drained = Some(report.last_drain_ms).filter(|at| *at > 0);
     Some(Storage {
         failed: report.failed,
-        // What cannot be told is not complained of.
+        // Unknown free space causes no finding.
         free_bytes: durable.free_bytes().unwrap_or(u64::MAX),
         reserve_bytes: durable.reserve_bytes(),
         tree_bytes: report.tree_bytes,

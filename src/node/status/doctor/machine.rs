@@ -4,10 +4,10 @@ use super::words::{size, span};
 use super::{Facts, Findings, catalog};
 use crate::tls::date;
 
-/// So much that the tree lacks is more than a burst: eight ingestions' worth.
+/// This much unflushed log, eight ingestions' worth, is more than a burst.
 const BEHIND_BYTES: u64 = 512 << 20;
 
-/// A limit is near from this part of it on.
+/// The usage at which a limit is reported.
 const NEAR_PERCENT: u64 = 90;
 
 fn is_near(used: u64, limit: u64) -> bool {

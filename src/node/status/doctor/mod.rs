@@ -1,11 +1,10 @@
 //! RING DOCTOR: health checks of the node and the cluster.
 //!
-//! What is wrong with this node, and with the cluster as this node sees it: RING DOCTOR. Facts are gathered
-//! in one place (`facts.rs`); what follows from them is decided here, by functions that look at nothing else,
-//! so that a test can bring about each finding. A cluster that is well gives none.
+//! `facts` gathers the inputs. The checks are pure functions of them, so a test can trigger each finding. A healthy
+//! cluster has no findings.
 //!
-//! Whoever builds something that can go wrong adds its figures to [`Facts`], a line to the catalog, a function
-//! to `CHECKS`, a test, and a section of `docs/troubleshooting.md`.
+//! A new check needs its inputs in [`Facts`], an entry in the catalog, a function in `CHECKS`, a test, and a section in
+//! `docs/troubleshooting.md`.
 
 mod catalog;
 mod cluster;
@@ -22,14 +21,14 @@ pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
 pub enum Severity {
     /// Reads or writes fail now.
     Critical,
-    /// They will, if something more happens or nothing is done.
+    /// Reads or writes will fail after another fault, or if nothing is done.
     Warning,
-    /// Good to know; nobody need get up for it.
+    /// Informational, and not urgent.
     Note,
 }
 
 impl Severity {
-    /// For scripts and people.
+    /// The name shown in the doctor's output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Critical => "critical",
@@ -39,14 +38,14 @@ impl Severity {
     }
 }
 
-/// Something that is not well.
+/// A problem that the doctor has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Of which kind.
+    /// The kind of problem.
     pub ailment: Ailment,
-    /// The node that it is about; `cluster`: all of them.
+    /// The affected node, or `cluster`.
     pub about: String,
-    /// What is so, in a sentence.
+    /// A description of the problem.
     pub what: String,
 }
 
@@ -57,7 +56,6 @@ impl Finding {
     }
 }
 
-/// What has been found so far.
 #[derive(Debug, Default)]
 struct Findings(Vec<Finding>);
 
@@ -73,7 +71,6 @@ impl Findings {
 
 type Check = fn(&Facts, &mut Findings);
 
-/// Each looks at one thing.
 const CHECKS: &[Check] = &[
     machine::log,
     machine::disk,
@@ -97,7 +94,7 @@ const CHECKS: &[Check] = &[
     cluster::hash_tags,
 ];
 
-/// Everything that is not well, the worst first.
+/// Runs all checks, and returns the findings, most severe first.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Findings::default();
     CHECKS.iter().for_each(|check| check(facts, &mut found));

@@ -55,7 +55,7 @@ fn healthy() -> Facts {
     }
 }
 
-/// What is found once this has happened to a healthy cluster: kinds, and whom they are about.
+/// The name and subject of each finding after this change to a healthy cluster.
 fn after(happened: impl FnOnce(&mut Facts)) -> Vec<(&'static str, String)> {
     let mut facts = healthy();
     happened(&mut facts);
@@ -87,7 +87,7 @@ fn a_healthy_cluster_hears_nothing() {
         }
     };
     assert_eq!(after(just_started), []);
-    // Nor does a node in memory alone, without a bound, nor one that evicts at its bound.
+    // The memory engine has no findings without a limit, or if it evicts at its limit.
     let in_memory = |evicts| {
         move |facts: &mut Facts| {
             facts.storage = None;
@@ -105,7 +105,7 @@ fn a_failed_log_and_a_full_disk_are_critical() {
     assert_eq!(failed, about("log-failed", "a"));
     let full = with_storage(|it| it.free_bytes = GIGABYTE - 1);
     assert_eq!(full, about("disk-full", "a"));
-    // To rewrite the tree takes as much again.
+    // A full compaction needs as much free space as the tree takes.
     let nearly = with_storage(|it| it.free_bytes = 200 * GIGABYTE);
     assert_eq!(nearly, about("disk-nearly-full", "a"));
 }
@@ -197,7 +197,7 @@ fn what_is_kept_for_a_node_is_late_once_it_has_been_back_for_a_while() {
     };
     assert_eq!(kept(2 * MINUTE, 2 * MINUTE, 0), about("hints-late", "b"));
     assert_eq!(kept(2 * MINUTE, 0, 5), about("hints-late", "b"));
-    // It has just come back; or the hints are of a moment ago.
+    // The node has only just returned, or the hints are recent.
     assert_eq!(kept(5_000, 60 * MINUTE, 5), []);
     assert_eq!(kept(2 * MINUTE, 300, 0), []);
     let many = after(|facts| facts.hint_bytes = (200 << 20, 256 << 20));
@@ -232,7 +232,7 @@ fn changing(step: Step, waits_for: &str, still_ms: u64) -> impl FnOnce(&mut Fact
 
 #[test]
 fn a_change_that_stands_still_names_who_is_waited_for() {
-    // It goes on: others move their partitions for as long as it takes.
+    // Not stalled: another node's transfers may take any time.
     assert_eq!(after(changing(Step::Acknowledge, "b", 500)), []);
     assert_eq!(after(changing(Step::Transfer, "b", 60 * MINUTE)), []);
     let late = after(changing(Step::Acknowledge, "b", MINUTE));
@@ -240,7 +240,7 @@ fn a_change_that_stands_still_names_who_is_waited_for() {
     let own = after(changing(Step::Transfer, "a", MINUTE));
     assert_eq!(own, about("change-waits", "a"));
     let silent = after(|facts| {
-        // It owns nothing yet, and is none of the others.
+        // The unreachable node need not be a member yet.
         changing(Step::Transfer, "c", 0)(facts);
         let change = facts.change.as_mut().expect("just made");
         change.silent = change.waits_for.clone();
@@ -286,7 +286,7 @@ fn lost_data_and_missing_copies_are_told() {
     assert_eq!(drained, about("drained", "a"));
     let idle = after(|facts| facts.is_placed = false);
     assert_eq!(idle, about("owns-nothing", "a"));
-    // It is on its way in.
+    // The node is joining.
     let joins = after(|facts| (facts.is_placed, facts.joins) = (false, true));
     assert_eq!(joins, []);
 }

@@ -39,7 +39,7 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Names one after the other.
+/// A list of names: `a, b and c`.
 pub(super) fn all(names: &[String]) -> String {
     match names {
         [] => "nobody".to_owned(),
