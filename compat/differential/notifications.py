@@ -33,7 +33,7 @@ eval redis.call('set',KEYS[1],1);redis.call('lpush',ARGV[1],1) 1 four five,eval 
 setex opt 900 keepttl,rename opt opt,expireat opt 9999999999,pexpireat opt 9999999999000,getex opt pxat 1,
 rpush n 1 2 3 4 5,lpop n 0,lpop n 2,rpop n 1,lmove n n left right,brpoplpush n o 1,rename n o,sadd r 1 2 3,spop r 0,
 spop r 2,sinterstore j r r,zadd lex 0 a 0 b 0 c,zremrangebylex lex [a [a,zpopmin lex 0,bzpopmax lex 1,
-georadiusbymember geo a 1 km storedist far,
+georadiusbymember geo a 1 km storedist far,copy a o replace,copy r o replace,copy a o,
 set brief 1 px 1
 """
 MISSES = "get miss1,set hit 1,get hit,mget miss2 hit,exists miss3,hgetall miss4,lpush miss5 1"

@@ -13,6 +13,7 @@ use crate::node::keyspace::events::{DELETED, EXPIRED, Event, EventKind, FIELD_EX
 use crate::resp::Argv;
 use crate::types::Database;
 
+const NEW: EventKind = ('n', "new");
 pub(super) const EXPIRE: EventKind = ('g', "expire");
 pub(super) const PERSIST: EventKind = ('g', "persist");
 
@@ -34,6 +35,13 @@ impl Context<'_> {
     pub(crate) fn notify_in(&mut self, database: Database, kind: EventKind, key: &[u8]) {
         if let Some(events) = &mut self.keys.stage.events {
             events.push(Event::new(kind, database, key));
+        }
+    }
+
+    /// Redis deletes a key that RENAME, COPY or RESTORE is about to replace, so the key is new again.
+    pub(crate) fn notify_replacing(&mut self, key: &[u8]) {
+        if self.keys.stage.events.is_some() && self.keys.exists(key) != Ok(false) {
+            self.notify(NEW, key);
         }
     }
 
@@ -98,7 +106,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     of(EXPIRED, |key| key.was_unreaped && !key.by_fields)
         .chain(of(FIELD_EXPIRED, |key| key.was_unreaped && key.by_fields))
         .chain(of(DELETED, |key| key.was_unreaped && key.by_fields))
-        .chain(of(('n', "new"), |key| !key.existed && key.exists))
+        .chain(of(NEW, |key| !key.existed && key.exists))
         .chain(emitted)
         .chain(
             of(DELETED, |key| key.existed && !key.exists).filter(|_| !command.is(Trait::Transfers)),

@@ -66,6 +66,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if deadline.is_some_and(|at| at <= context.keys.now) {
         context.keys.delete(key)?;
     } else {
+        context.notify_replacing(key);
         value.put(&mut context.keys, key, deadline)?;
         context.keys.set_usage(key, idle, frequency);
         context.notify(('g', "restore"), key);

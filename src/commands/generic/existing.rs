@@ -174,6 +174,7 @@ fn transfer(
         context.keys.database = database;
         let copied = replace || !context.keys.exists(to)?;
         if copied {
+            context.notify_replacing(to);
             context.keys.put_all(to, whole)?;
         }
         context.keys.database = here;
@@ -187,6 +188,7 @@ fn transfer(
     let copied = if !replace && context.keys.exists(to)? {
         false
     } else {
+        context.notify_replacing(to);
         context
             .keys
             .set(to, &value, expiry.map_or(Deadline::Never, Deadline::At))?;
