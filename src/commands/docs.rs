@@ -30,13 +30,10 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from src/commands/ by `BLESS=1 cargo test --test tidy`. -->
 
-[dynamo's own commands](#dynamo) come first, with syntax, reply and an example, and then the rules of [ACL](#acl),
-[Cluster and Sentinel clients](#kinds-of-client), [keyspace notifications](#keyspace-notifications),
-[client-side caching](#client-side-caching) and [functions](#functions).
-The Redis commands follow, by group. They have the syntax and replies of Redis 7.2, except where a note says otherwise.
-[Limits](limits.md) lists the size limits, [Compatibility](compatibility.md) the missing commands,
-and [Data types](types.md) says how concurrent
-writes merge.
+[dynamo's own commands](#dynamo) come first, with syntax, reply and an example. The Redis commands follow, by group.
+They have the syntax and replies of Redis 7.2, except where a note says otherwise. [Limits](limits.md) lists the size
+limits, and [Compatibility](compatibility.md) the missing commands. [Data types](types.md) says how concurrent writes
+merge.
 
 ";
 
@@ -56,11 +53,6 @@ pub fn markdown() -> String {
             let _ = writeln!(page, "\n```text\n{syntax}\n```\n\n{summary}");
         }
     }
-    page.push_str(include_str!("docs/acl.txt"));
-    page.push_str(include_str!("docs/clients.txt"));
-    page.push_str(include_str!("docs/notifications.txt"));
-    page.push_str(include_str!("docs/tracking.txt"));
-    page.push_str(include_str!("docs/functions.txt"));
     for group in GROUPS {
         let _ = write!(
             page,

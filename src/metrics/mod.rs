@@ -137,8 +137,7 @@ pub fn markdown() -> String {
          <!-- Generated from src/metrics/catalog.rs by `BLESS=1 cargo test --test tidy`. -->\n\n\
          Each node serves these at `/metrics` on its HTTP port, in Prometheus's text format. Metrics of the commit\n\
          log, the disk and the LSM tree exist only with the disk engine.\n\
-         [Symptoms](#symptoms) says what to look for, and\n\
-         [deploy/](../deploy/README.md#prometheus-and-grafana) has a dashboard and alert rules.\n\n\
+         [Monitoring](monitoring.md) has the dashboard, the alerts and what to look for.\n\n\
          | Metric | Type | Labels | Unit | Description |\n|---|---|---|---|---|\n",
     );
     for metric in METRICS {
@@ -152,7 +151,7 @@ pub fn markdown() -> String {
             metric.help
         );
     }
-    out + include_str!("symptoms.txt")
+    out
 }
 
 #[cfg(test)]

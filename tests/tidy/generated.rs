@@ -34,15 +34,11 @@ fn the_page_of_metrics_is_current() {
 /// An operator finds what to do about each metric and each alert.
 #[test]
 fn the_runbook_has_every_metric_and_every_alarm() {
-    let symptoms = include_str!("../../src/metrics/symptoms.txt");
-    let runbook = include_str!("../../deploy/README.md");
+    let runbook = include_str!("../../docs/monitoring.md");
     let alerts = include_str!("../../deploy/alerts.yml");
     for metric in metrics::METRICS {
         let name = format!("`{}`", metric.name);
-        assert!(
-            symptoms.contains(&name),
-            "src/metrics/symptoms.txt lacks {name}"
-        );
+        assert!(runbook.contains(&name), "docs/monitoring.md lacks {name}");
     }
     let mut alarms = 0;
     for alarm in alerts
@@ -51,7 +47,7 @@ fn the_runbook_has_every_metric_and_every_alarm() {
     {
         assert!(
             runbook.contains(&format!("| {alarm} |")),
-            "deploy/README.md lacks {alarm}"
+            "docs/monitoring.md lacks {alarm}"
         );
         alarms += 1;
     }

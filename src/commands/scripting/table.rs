@@ -137,7 +137,7 @@ const FUNCTION: &[CommandSpec] = &[
             Arg::word("replace", "REPLACE").maybe(),
             Arg::new("function-code", ArgKind::String),
         ],
-        divergence: Some("See [Functions](commands.md#functions)."),
+        divergence: Some("See [Functions](scripts.md#functions)."),
         ..changes_functions(
             "load",
             -3,
