@@ -33,7 +33,7 @@ const INTRODUCTION: &str = "\
 [dynamo's own commands](#dynamo) come first, with syntax, reply and an example. The Redis commands follow, by group.
 They have the syntax and replies of Redis 7.2, except where a note says otherwise. [Limits](limits.md) lists the size
 limits, and [Compatibility](compatibility.md) the missing commands. [Data types](types.md) says how concurrent writes
-merge.
+merge. The Since column has the version of Redis that added a command, or that of Valkey if it comes from there.
 
 ";
 
@@ -56,7 +56,7 @@ pub fn markdown() -> String {
     for group in GROUPS {
         let _ = write!(
             page,
-            "\n## {}\n\n| Command | Since Redis | Description |\n|---|---|---|\n",
+            "\n## {}\n\n| Command | Since | Description |\n|---|---|---|\n",
             group.name()
         );
         let mut commands: Vec<_> = all.iter().filter(|it| it.spec.group == group).collect();

@@ -171,6 +171,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "readonly",
         arity: 1,
         summary: "Sets R to 1 for this connection.",
+        divergence: Some("It sets R to 1 on every port and node, so reads can be stale."),
         traits: &[Trait::UsesSession, Trait::Unthrottled],
         run: quorum::readonly,
         ..LOCAL

@@ -377,6 +377,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
                 acl: &[Acl::Connection],
                 summary: "Exempts the connection from eviction of clients.",
+                divergence: Some("It has no effect."),
                 args: &[Arg::one_of(
                     "enabled",
                     &[Arg::word("on", "ON"), Arg::word("off", "OFF")],

@@ -41,6 +41,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 keys: KeySpec::one(2, &["RO"]),
                 acl: &[Acl::Keyspace],
                 summary: "Returns a key's logarithmic access frequency.",
+                divergence: Some("Each node of a cluster keeps its own count."),
                 args: &[Arg::key("key")],
                 tips: &["nondeterministic_output"],
                 semantics: Semantics::QuorumRead,

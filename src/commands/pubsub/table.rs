@@ -82,8 +82,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("message", ArgKind::String),
         ],
         divergence: Some(
-            "Subscribers on a node that is unreachable or far behind miss the message and are not counted. In a \
-             script, or an EXEC that runs on one node, only that node's subscribers are counted.",
+            "Subscribers on a node that is unreachable or far behind miss the message and are not counted.",
         ),
         plan: Plan::Broadcast(Broadcast::PubSub),
         traits: &[Trait::Publishes],

@@ -24,7 +24,8 @@ const BY_TEXT: Source = (&called("script"), &[]);
 const BY_FUNCTION: Source = (&called("function"), &[Trait::ByFunction]);
 const BY_HASH: Source = (&called("sha1"), &[Trait::ByHash]);
 
-const DIVERGENCE: &str = "It is stopped after 5 s. In a cluster, it cannot flush a database, and it may run more than once before it commits.";
+const DIVERGENCE: &str =
+    "It has a time limit, and [further rules](scripts.md#scripts-on-a-cluster) on a cluster.";
 
 const fn runs(
     (name, (args, traits)): (&'static str, Source),

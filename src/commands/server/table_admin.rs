@@ -194,6 +194,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 since: "4.0.0",
                 arity: 2,
                 summary: "Asks the allocator to give memory back.",
+                divergence: Some("It has no effect."),
                 complexity: "By allocator",
                 tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
                 run: memory::memory_purge,
@@ -465,6 +466,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -2,
         flags: &[Flag::Admin, Flag::Noscript, Flag::Loading, Flag::Stale],
         summary: "Commands for debugging the server.",
+        divergence: Some("Only DEBUG SLEEP exists, and it blocks only its own client."),
         complexity: "By subcommand",
         run: node::debug,
         ..CommandSpec::DEFAULT

@@ -122,11 +122,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Readonly, Flag::Blocking, Flag::Movablekeys],
         keys: KeySpec::Streams { from: 1 },
         cells: Cells::Own(read::first_cold),
-        summary: "Returns the entries behind the given IDs, or blocks until there are some.",
+        summary: "Returns the entries after the given IDs, or blocks until there are some.",
         complexity: "O(log(N)+M) for each stream, where M is the number of entries returned.",
         args: &[COUNT, BLOCK, STREAMS],
         divergence: Some(
-            "After a network partition it can skip entries that merge in behind the given ID.",
+            "After a network partition it can skip entries that merge in at or before the given ID.",
         ),
         traits: &[Trait::LooksUp],
         run: read::read,

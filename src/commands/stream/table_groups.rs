@@ -60,7 +60,7 @@ const XGROUP: &[CommandSpec] = &[
     CommandSpec {
         name: "create",
         arity: -5,
-        summary: "Creates a consumer group that delivers the entries behind an ID.",
+        summary: "Creates a consumer group that delivers the entries after an ID.",
         args: &[
             KEY,
             GROUP,

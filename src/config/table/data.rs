@@ -140,7 +140,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "storage.engine",
         default: "\"fjall\"",
         allowed: "fjall or memory",
-        doc: "fjall stores data on disk, in a commit log and an LSM tree. memory keeps it in memory only.",
+        doc: "fjall, the disk engine, stores data in a commit log and an LSM tree. memory keeps it in memory only.",
         get: |c| word_of(&c.storage.engine, ENGINES),
         put: |c, text| word(text, ENGINES).map(|found| c.storage.engine = found),
         ..PLAIN
@@ -209,7 +209,7 @@ pub(super) const ROWS: &[Setting] = &[
         default: "0",
         allowed: BYTES,
         unit: "bytes",
-        doc: "Memory for keys, in logical bytes. 0 means no limit. The default engine fits its cache and its unflushed \
+        doc: "Memory for keys, in logical bytes. 0 means no limit. The disk engine fits its cache and its unflushed \
               writes into it, and deletes nothing.",
         mutable: true,
         get: |c| c.storage.max_memory.to_string(),
