@@ -17,7 +17,6 @@ use crate::commands::{
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
 use crate::server::transaction::execute;
-use crate::session::Watched;
 use crate::worker::transactions::Finish;
 
 /// The connection's node is stopping.
