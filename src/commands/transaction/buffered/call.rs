@@ -28,7 +28,7 @@ pub(in crate::commands) fn call(
     context.keys.database = database;
     // A script needs only the keys that its commands use.
     if !is_script(command) {
-        supply(context, command, argv)?;
+        supply(context, (command, argv), is_from_script)?;
     }
     let is_shown = is_from_script && node.is_monitored() && !command.spec.has(Flag::SkipMonitor);
     let draft = context.keys.stage.draft();
@@ -77,7 +77,11 @@ fn no_key(database: Database) -> Interrupt {
 }
 
 /// Installs the copies that a command uses, and checks that the excerpts have what it needs.
-fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Result<(), Interrupt> {
+fn supply(
+    context: &mut Context<'_>,
+    (command, argv): (&Command, Argv<'_>),
+    is_from_script: bool,
+) -> Result<(), Interrupt> {
     let Context { node, keys, .. } = context;
     let database = keys.database;
     for (database, name) in named(node, command, argv, database) {
@@ -87,6 +91,13 @@ fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Resul
                 .draft()
                 .sources
                 .require_seat(Key::new(database, name));
+            // An excerpt has no real versions, and the seat cannot replace a reply that a script has used.
+            keys.forget_places();
+            if is_from_script && !command.write && keys.first_cold(std::iter::once(name)).is_some()
+            {
+                let key = name.into();
+                return Err(Interrupt { database, key });
+            }
         }
     }
     let draft = keys.stage.draft();

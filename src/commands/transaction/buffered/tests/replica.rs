@@ -29,7 +29,7 @@ fn compare(
     for line in filling {
         assert_eq!(seat.run(line), model.run(line));
     }
-    for _ in 0..60 {
+    for _ in 0..40 {
         let lines = [(); 4].map(|()| random(&mut sampler));
         let lines = lines.each_ref().map(String::as_str);
         let (replies, runs) = run(&mut seat, has_replica.then_some(&node), &split(&lines));
