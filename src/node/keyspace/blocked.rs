@@ -1,11 +1,9 @@
-//! The wait queues of blocking commands.
+//! The wait queues of blocking commands, such as BLPOP, BLMOVE and BZPOPMIN.
 //!
-//! Who waits for something to come into a key: BLPOP, BLMOVE, BZPOPMIN and their kin. The partition of a key
-//! keeps its line, under the lock that every write of the key holds anyway.
+//! A key's queue lives in its partition, under the lock that every write of the key already holds.
 //!
-//! What is always true: whoever waits longest is invited first, one at a time; the next one when it has
-//! left the line, if anything is left for it. An invitation promises nothing: whoever comes and finds
-//! nothing keeps its place.
+//! Invariant: clients are woken (*invited*) one at a time, oldest first. The next is woken when the previous one leaves
+//! the queue, if elements remain. A wake-up reserves nothing, and a client that finds no element keeps its position.
 //!
 //! An entry of a stream is for every XREAD and every consumer group. So it wakes all plain readers, and the first
 //! consumer of each group.
@@ -20,10 +18,10 @@ use crate::record::stream::Stream;
 use crate::record::{Collection, Kind};
 use crate::types::{NodeId, WallMs};
 
-/// An invitation that nobody has come for in this time is void: the node, or the way there, is gone.
+/// A wake-up expires after this long without a reaction, since the client's node or link has probably failed.
 const VOID_MS: u64 = 1_000;
 
-/// Connections of other nodes say every few seconds that they still wait. Silent for so long, they do not.
+/// Clients of other nodes renew their position every few seconds. They are removed after this long without a renewal.
 const SILENT_MS: u64 = 30_000;
 
 /// The types whose elements go to one client each.
@@ -33,33 +31,32 @@ fn is_void(invited: WallMs, now: WallMs) -> bool {
     now.0.saturating_sub(invited.0) > VOID_MS
 }
 
-/// A connection that waits.
+/// A blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter {
-    /// The node that has it.
+    /// The node that it is connected to.
     pub node: NodeId,
-    /// Its id there.
+    /// Its client ID on that node.
     pub client: u64,
 }
 
-/// A place in a line.
+/// One client's entry in a queue.
 #[derive(Debug)]
 struct Standing {
     waiter: Waiter,
-    /// The type that it can take something of.
+    /// The type that it waits for.
     kind: Kind,
     /// The consumer group of an XREADGROUP.
     group: Option<Bytes>,
     invited: Option<WallMs>,
-    /// When it last said so, if it must: connections of this node leave by themselves.
+    /// Its last renewal. `None` for a local client, which always removes itself.
     heard: Option<WallMs>,
 }
 
-/// The line of one key. Tens of thousands may stand in it, so nobody who comes, says again that it waits, or leaves is
-/// looked for among the others.
+/// The wait queue of one key. It may hold tens of thousands of clients, so entering, renewing and leaving use an index.
 #[derive(Debug, Default)]
 struct Line {
-    /// By number: whoever waits longest has the smallest.
+    /// Ordered by arrival.
     places: BTreeMap<u64, Standing>,
     numbers: BTreeMap<(Waiter, Kind), u64>,
     /// The [signal](Stream::signal) of the key's stream when its readers were last invited.
@@ -69,7 +66,7 @@ struct Line {
 }
 
 impl Line {
-    /// Takes a place at the end, or keeps the one it has.
+    /// Adds a client at the end, or renews its position.
     fn enter(&mut self, kind: Kind, waiter: Waiter, heard: Option<WallMs>) -> &mut Standing {
         let next = self.places.last_key_value();
         let next = next.map_or(0, |(last, _)| last + 1);
@@ -110,7 +107,7 @@ impl Line {
         }
     }
 
-    /// What it has waited for, if it did.
+    /// Removes a client, and returns its entry.
     fn leave(&mut self, waiter: Waiter) -> Option<Standing> {
         let mut kinds = AWAITED.into_iter().chain([Kind::Stream]);
         let number = kinds.find_map(|kind| self.numbers.remove(&(waiter, kind)))?;
@@ -126,12 +123,12 @@ impl Line {
     }
 }
 
-/// The lines of one database in one partition, by key.
+/// The wait queues of one database in one partition, by key.
 #[derive(Debug, Default)]
 pub struct Waiting(BTreeMap<Box<[u8]>, Line>);
 
 impl Waiting {
-    /// A collection has changed: notes who is to be invited once the command is over.
+    /// Adds the clients to wake after a change of a collection to `invited`.
     #[inline]
     pub(in crate::node) fn changed(
         &mut self,
@@ -180,7 +177,7 @@ impl Waiting {
         line.enter(kind, waiter, heard)
     }
 
-    /// What it has waited for; `None`: it did not, or nobody is left in the line.
+    /// Removes a client. Returns its entry only if other clients remain in the queue.
     fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Standing> {
         let line = self.0.get_mut(key)?;
         let left = line.leave(waiter)?;
@@ -222,7 +219,7 @@ impl Waiting {
 }
 
 impl Keyspace {
-    /// Forgets connections of other nodes that have gone without a word.
+    /// Removes the clients of other nodes that have stopped renewing their positions.
     pub fn forget_silent_waiters(&self, now: WallMs) {
         self.remove_waiters(now, &[]);
     }
@@ -240,14 +237,14 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Takes a place in the line of a locked key, or keeps the one it has. True: something is there
-    /// already. `renews`: the connection says again now and then that it waits.
+    /// Enters the queue of a locked key, or renews the position. Returns true if the key already has an element.
+    /// `renews` means that the client renews periodically, and is removed if it stops.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
         self.take_place(key, (kind, None), waiter, renews);
         self.has_some(key, kind)
     }
 
-    /// The same without a look at the key, which may be cold.
+    /// Like [`Self::enter_line`], but does not read the key, which may be cold.
     pub(crate) fn take_place(
         &mut self,
         key: &[u8],
@@ -287,15 +284,15 @@ impl Locked<'_> {
             .is_some_and(|first| first.waiter != waiter)
     }
 
-    /// Gives a place up, whether something was taken or not. What is left is for the next one.
+    /// Leaves the queue, and wakes the next client if elements remain.
     pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
         let left = self.line_of(key).leave(key, waiter);
         let takes_turns = |it: &Standing| AWAITED.contains(&it.kind) || it.group.is_some();
         let Some(Standing { kind, group, .. }) = left.filter(takes_turns) else {
             return;
         };
-        // A key that has left the table meanwhile may have something: whoever comes loads it.
-        // Only a consumer's own read can tell whether its group has more entries, or has been destroyed.
+        // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
+        // whether its group has more entries, or has been destroyed.
         if group.is_some() || self.has_some(key, kind) || self.lacks_cells(key, std::iter::empty())
         {
             let now = self.now;
@@ -360,7 +357,7 @@ mod tests {
         assert!(![1, 2, 3].into_iter().any(|who| enter(&mut fixture, who)));
         push(&mut fixture, 2);
         assert_eq!(invited(&mut fixture), [1]);
-        // More does not invite more at once: the order would be lost.
+        // Waking a second client now could serve them out of order.
         push(&mut fixture, 1);
         pop(&mut fixture);
         assert!(invited(&mut fixture).is_empty());
@@ -387,13 +384,12 @@ mod tests {
         assert!(!enter(&mut fixture, 1), "somebody was faster");
         push(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [1]);
-        // Its time is up before it has come.
+        // The woken client times out before it retries.
         leave(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [2]);
         assert!(enter(&mut fixture, 2));
     }
 
-    /// The lines went with the data: BLPOP, FLUSHALL, and what was pushed then found nobody.
     #[test]
     fn who_waits_goes_on_waiting_after_a_flush() {
         let mut fixture = Fixture::new(4, true);
@@ -436,8 +432,7 @@ mod tests {
         assert_eq!(invited(&mut fixture), [1]);
     }
 
-    /// Each of them was looked for among all others when it came, said again that it waits, and left: seconds, in which
-    /// the partition was locked.
+    /// With a linear search, this would hold the partition's lock for seconds.
     #[test]
     fn a_long_line_keeps_its_order() {
         const MANY: u64 = 20_000;

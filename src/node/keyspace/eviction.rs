@@ -35,11 +35,11 @@ const SAMPLED_PARTITIONS: usize = 3;
 /// few among many partitions.
 const TRIES: usize = 16;
 
-/// What is dead and remembered takes some hundred bytes,
+/// The approximate size of a tombstone.
 const DEAD_BYTES: u64 = 100;
 
-/// and all of it about this part of the bound: while a member is away it only grows, and a cache of nothing but names is
-/// none.
+/// Tombstones may take about this fraction of the limit. They accumulate while a member is down, and would otherwise
+/// displace all values.
 const DEAD_SHARE: u64 = 4;
 
 struct Candidate {
@@ -73,19 +73,19 @@ pub(in crate::node) fn used_bytes(keyspace: &Keyspace, stage: &Stage) -> u64 {
     (keyspace.sums.table_bytes.load(Ordering::Relaxed) + stage.table_bytes as i64).max(0) as u64
 }
 
-/// What came of an eviction.
+/// The outcome of eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     /// The table is within its bound.
     Enough,
-    /// It was let go for as long as one go may take; more goes with the next.
+    /// Memory is still over the limit, and later calls will evict more.
     Growing,
-    /// It is beyond its bound, and nothing more may go.
+    /// Memory is over the limit, and nothing can be evicted.
     Full,
 }
 
-/// Evicts until the table is within `bound`, `most` keys at most: a bound that was lowered by much must not hold up
-/// whoever writes next for as long as all of it takes.
+/// Evicts up to `most` keys, until the memtable is within `bound`. The cap keeps a sharply lowered limit from stalling
+/// the next write.
 pub fn evict_until(
     keyspace: &Keyspace,
     stage: &mut Stage,
@@ -116,8 +116,8 @@ pub fn evict_until(
         {
             (evicted, failures) = (evicted + 1, 0);
         } else if reach == Reach::Everywhere && forget_oldest(keyspace, stage, sampler, reach) {
-            // Nothing that lives may go: the dead do, rather than that a write is refused. Whatever else must go now
-            // need not be looked for so long.
+            // No live key can be evicted, so drop tombstones instead of refusing the write. `is_crowded` makes the next
+            // iterations try them first.
             (evicted, failures, is_crowded) = (evicted + 1, 0, true);
         } else {
             failures += 1;
@@ -144,7 +144,7 @@ impl Reach {
     }
 }
 
-/// Forgets what has been dead for longest in some partition, whoever may not have heard of it.
+/// Drops the oldest tombstone of some partition, even if an owner has not seen it.
 fn forget_oldest(
     keyspace: &Keyspace,
     stage: &mut Stage,
@@ -281,7 +281,7 @@ fn sample(
     }
 }
 
-/// A key that exists: the dead go by themselves, or in their own order.
+/// Only live keys are candidates. Tombstones are dropped separately, oldest first.
 fn is_candidate(slot: &Slot) -> bool {
     slot.entry.is(entry::COUNTED) && !slot.entry.is(entry::LOADING)
 }
@@ -295,8 +295,8 @@ fn expiry_of(space: &Space, slot: &Slot) -> Option<WallMs> {
     }
 }
 
-/// Lets go of a collection that is long past its deadline. Where keys are evicted, the seat may have had it no more,
-/// and ends it for nobody.
+/// Drops the local copy of a long-expired collection. The seat may have evicted its own copy, and would then never
+/// delete it.
 pub fn drop_overdue(keyspace: &Keyspace, stage: &mut Stage, overdue: &Overdue) {
     let mut partition = keyspace.lock(overdue.partition);
     let token = keyspace.place(&overdue.key).token;
@@ -355,7 +355,7 @@ fn drop_key(
     };
     partition.last_dropped = Some(partition.last_dropped.map_or(last, |at| at.max(last)));
     if stage.fanout.is_some() {
-        // Other owners have the key still: its absence here says nothing.
+        // Other owners still have the key, so the floor must not imply that it was deleted.
         partition.floor = std::sync::Arc::default();
         keyspace.floors.lose();
     }

@@ -1,8 +1,8 @@
 //! Active expiry of keys, and removal of old tombstones.
 //!
-//! What happens to keys by themselves: past their deadline they are reaped, and what is dead below the
-//! floor is forgotten. Neither is a delete: a reaped version keeps dot and deadline, so that no
-//! replica sees a difference. Collections have an end of their own (`overdue`).
+//! Expired keys are *reaped*, and tombstones below the floor are dropped (*forgotten*). Neither is a write. A reaped
+//! version loses its value but keeps its dot and expiry time, so replicas still compare equal. Collections expire
+//! differently: see `collections`.
 
 mod collections;
 pub(in crate::node) mod fields;
@@ -25,8 +25,8 @@ use crate::version::Floor;
 
 pub use collections::{Ended, Overdue};
 
-/// Reaps keys that are past their deadline, at most `budget`; how many? Collections are found `overdue`, and looked
-/// at again later. So are hashes with expired fields.
+/// Reaps up to `budget` expired keys, and returns their number. Expired collections and hashes with expired fields are
+/// added to `overdue` instead, and checked again later.
 pub fn reap_due(
     keyspace: &Keyspace,
     stage: &mut Stage,
@@ -37,7 +37,7 @@ pub fn reap_due(
     let mut reaped = 0;
     let before = overdue.len();
     let partitions = keyspace.partition_count();
-    // From anywhere, so that no partition waits for ever behind those that are always busy.
+    // Start at a random partition, so that busy ones do not starve the others.
     let first = stage.sampler.below(usize::from(partitions)) as u16;
     for id in (first..partitions).chain(0..first).map(PartitionId) {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
@@ -166,7 +166,7 @@ fn reap(
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.keys = space.keys.saturating_sub(1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
-        // Among several it stays for as long as what was deleted then: all forget it at the same moment.
+        // In a cluster, queue it by its expiry time, so that all owners drop it together.
         let ended = decoded.last_deadline().filter(|_| stage.fanout.is_some());
         let since = ended.map_or(last, |at| last.max(Hlc::from_wall(at)));
         space.dead.push(since, at.token);
@@ -176,7 +176,7 @@ fn reap(
     gone
 }
 
-/// Counts what is dead and remembered, for whoever looks.
+/// Updates the tombstone count in the keyspace's totals.
 pub fn count_dead(keyspace: &Keyspace) {
     let mut dead = 0;
     for id in keyspace.partition_ids() {
@@ -190,8 +190,8 @@ pub fn count_dead(keyspace: &Keyspace) {
     keyspace.sums.dead.store(dead, Ordering::Relaxed);
 }
 
-/// Forgets dead records that the floor covers, or, where keys are evicted, that all owners have. Looks at no more than
-/// `budget`; at how many?
+/// Drops tombstones that the floor covers or, with eviction on, that all owners have. Examines up to `budget`, and
+/// returns the number examined.
 pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize) -> usize {
     let until = Hlc(keyspace.floors.until.load(Ordering::Relaxed));
     let heard = keyspace.floors.have_all_heard();
@@ -199,14 +199,14 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
     let replay_bound = keyspace.floors.replay_bound();
     let (mut looked, mut forgotten) = (0, 0);
     let partitions = keyspace.partition_count();
-    // From anywhere: what waits in one must not keep others from their turn.
+    // Start at a random partition, so that none starves.
     let first = stage.sampler.below(usize::from(partitions)) as u16;
     for id in (first..partitions).chain(0..first).map(PartitionId) {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
         let floor = Arc::clone(everywhere.as_ref().unwrap_or(&partition.floor));
-        // Where this node cannot say that it knows its own writes, others' have to do.
+        // After dropping records, the node has no floor for its own writes, and uses the other actors' instead.
         let others = || floor.iter().map(|(_, hlc)| hlc).max();
         let by_age = crate::node::sim_hooks::injected_bugs::forgets(heard)
             .then(|| until.min(keyspace.clock.last()));
@@ -233,7 +233,7 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
                     match forget_one(space, stage, token, &key, goes) {
                         Fate::Forgotten => forgotten += 1,
                         Fate::Alive => {}
-                        // Looked at again once the floor has come to where the clock is now.
+                        // Check again when the floor reaches the current time.
                         Fate::Waits => space.dead.push(again, token),
                     }
                 }
@@ -257,7 +257,7 @@ pub(super) fn forget_first(
     id: PartitionId,
     until: Hlc,
 ) -> bool {
-    /// Keys that live again stand among them.
+    /// The queue also holds keys that have been written again.
     const LOOKS: usize = 8;
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
         return false;
@@ -281,7 +281,7 @@ pub(super) fn forget_first(
         }
     }
     if forgotten > 0 {
-        // Another owner may well show us what we had written of it.
+        // Another owner may send back our own writes of the key, which must not look like a rollback.
         partition.last_dropped = Some(keyspace.clock.last());
         let sum = &keyspace.sums.forgotten;
         sum.fetch_add(forgotten, Ordering::Relaxed);
@@ -293,7 +293,7 @@ enum Fate {
     Forgotten,
     /// Written again since, or gone already.
     Alive,
-    /// Dead, but some of its past is above the floor, or not known to all; or its deadline is not past for all.
+    /// A tombstone that must stay: the floor does not cover it, or not every node has seen it or its expiry.
     Waits,
 }
 
@@ -325,7 +325,7 @@ fn forget_one(
     space.hashes.toggle(token, gone.record());
     stage.table_bytes -= gone.bytes() as isize;
     if stage.logged {
-        // The tree may have the key: the applier deletes it there, then the marker goes.
+        // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
             stage.dirty_bytes -= gone.bytes() as isize;
         }

@@ -19,7 +19,7 @@ use crate::version::{ActorTable, Floor};
 pub(super) const START: WallMs = WallMs(1_700_000_000_000);
 
 impl Keyspace {
-    /// The disk does not give this key.
+    /// Marks a key as unreadable, as after a disk error.
     pub(crate) fn spoil(&self, key: &str) {
         let (place, record) = (self.place(key.as_bytes()), record::UNREADABLE);
         let fill = |to: &mut [u8]| to.copy_from_slice(record);
@@ -40,12 +40,12 @@ pub(in crate::node) struct Fixture {
 }
 
 impl Fixture {
-    /// Empty and whole; with `logged`, writes are staged as if there were a log.
+    /// An empty keyspace without cold keys. With `logged`, writes are staged as if there were a log.
     pub(in crate::node) fn new(partitions: u16, logged: bool) -> Self {
         Self::of(Actor(7), partitions, logged)
     }
 
-    /// The same under a name of its own.
+    /// Like [`Self::new`], with the given actor.
     pub(in crate::node) fn of(actor: Actor, partitions: u16, logged: bool) -> Self {
         let mut actors = ActorTable::default();
         let (actor, _) = actors.intern(actor);
@@ -70,7 +70,7 @@ impl Fixture {
         }
     }
 
-    /// Runs a command's part with everything locked.
+    /// Runs `part` with all partitions locked.
     pub(in crate::node) fn run<T>(&mut self, part: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let mut locked = Locked::new(&self.keyspace, Database(0), self.now, &mut self.stage);
         locked.lock_all();
@@ -80,14 +80,14 @@ impl Fixture {
         result
     }
 
-    /// Keys are evicted from now on, beyond a bound that is far away.
+    /// Turns eviction on, with a limit that tests do not reach.
     pub(in crate::node) fn evicts(&self) {
         let eviction = &self.keyspace.eviction;
         eviction.set_policy(EvictionPolicy::AllKeysLru);
         eviction.bound.store(1 << 30, Ordering::Relaxed);
     }
 
-    /// Hands what the worker has summed up to the node.
+    /// Adds the batch's size changes to the keyspace's totals.
     pub(in crate::node) fn settle(&mut self) {
         let (table, dirty) = (&mut self.stage.table_bytes, &mut self.stage.dirty_bytes);
         self.keyspace
@@ -117,7 +117,7 @@ impl Fixture {
         Locked::new(&self.keyspace, Database(0), self.now, &mut self.stage).summaries()
     }
 
-    /// The table's bytes as they are summed up, which must be those of its entries.
+    /// The memtable's accounted size. Asserts that it equals the size of the entries.
     pub(in crate::node) fn bytes(&self) -> i64 {
         let mut there = 0;
         for id in self.keyspace.partition_ids() {

@@ -1,9 +1,10 @@
-//! FLUSHDB and FLUSHALL over many nodes. A flush is a marker: per database a vector
-//! actor → hlc; dots at or below it are dead wherever they are met: in a table, a tree, a log, a late
-//! operation, a replica that was away. Two rounds make one: each member fixes what it has minted, then
-//! the joined vector is made known to all.
+//! FLUSHDB and FLUSHALL in a cluster.
 //!
-//! What is always true: a marker only grows; a dot above it lives, or stays removed, whatever was flushed beside it.
+//! Each database has a *marker*, which is a version vector. Dots at or below it are dead wherever they turn up: in
+//! memory, on disk, in a late operation or on a returning replica. A marker takes two rounds. Each member first reports
+//! its latest timestamps, and then all members receive the joined vector.
+//!
+//! Invariants: a marker only grows. It never changes whether a dot above it is live or removed.
 
 pub(super) mod reclaim;
 
@@ -24,20 +25,19 @@ use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token};
 use crate::version::Floor;
 use reclaim::Emptied;
 
-/// What one member says when a flush begins.
+/// One member's reply in the first round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fixed {
-    /// Up to where this member has minted, and the last that it has heard from other members: in their
-    /// present lives.
+    /// The member's own clock, and the last time received from each peer's current incarnation.
     pub named: Vec<(Actor, Hlc)>,
-    /// Actors of former lives, and those of which nobody present knows whose they are.
+    /// All other known actors, such as earlier incarnations.
     pub others: Vec<(Actor, Hlc)>,
 }
 
-/// The vector of one database, in actors' own names.
+/// The marker of one database, by actor ID.
 pub type Marker = Vec<(Actor, Hlc)>;
 
-/// The marker that follows from what the members have said.
+/// Joins the members' replies into a marker.
 pub fn joined(said: &[Fixed]) -> Marker {
     let mut named = BTreeMap::new();
     let raise = |into: &mut BTreeMap<Actor, Hlc>, (actor, hlc): (Actor, Hlc)| {
@@ -49,7 +49,7 @@ pub fn joined(said: &[Fixed]) -> Marker {
     }
     let mut marker = named.clone();
     for one in said.iter().flat_map(|fixed| &fixed.others) {
-        // Whoever is named speaks for himself: what he minted later lives.
+        // A running actor's reported time takes precedence, so that its later writes survive.
         if !named.contains_key(&one.0) {
             raise(&mut marker, *one);
         }
@@ -61,11 +61,11 @@ pub fn joined(said: &[Fixed]) -> Marker {
     marker.into_iter().collect()
 }
 
-/// Names of keys that a flush leaves, to count them.
+/// The number of surviving keys per partition and database.
 type Left = Vec<(PartitionId, Database, u64)>;
 
 impl Node {
-    /// The first round: fixes under all locks what this node has minted.
+    /// The first round: reads this node's latest timestamps with all partitions locked.
     pub fn fix(&self, locked: &mut Locked<'_>) -> Fixed {
         locked.lock_all();
         let last = self.keyspace.clock.last();
@@ -90,7 +90,7 @@ impl Node {
         Fixed { named, others }
     }
 
-    /// The second round: what is at or below the markers goes, for ever. The error is the reply.
+    /// The second round: persists the markers and deletes all that they cover. The error is the client's reply.
     pub fn take_markers(
         &self,
         locked: &mut Locked<'_>,
@@ -125,7 +125,7 @@ impl Node {
         Ok(())
     }
 
-    /// All markers of this node, for one that may have been away.
+    /// All of this node's markers, for a peer that may have missed some.
     pub fn markers(&self) -> Vec<(Database, Marker)> {
         let actors = self.keyspace.actors.lock();
         let flushed = self.keyspace.flushed.load();
@@ -187,17 +187,17 @@ impl Locked<'_> {
         left
     }
 
-    /// Up to here a marker covers whatever anybody has written: what has nothing later need not be looked
-    /// through, which takes half a second for a million keys.
+    /// The time up to which the marker covers every actor. A memtable without later writes is dropped without a scan,
+    /// which would take half a second per million keys.
     fn all_below(&self, marker: &Floor) -> Option<Hlc> {
         let actors = self.keyspace().actors.lock().len();
         let actors = (0..actors).map(|actor| ActorIndex(actor as u32));
         let covered = actors.map(|actor| marker.get(actor).unwrap_or_default());
-        // Of what was there before this life it is known only that it is older.
+        // For data from before this start, the only known bound is `began`.
         covered.min().filter(|all| *all >= self.keyspace().began)
     }
 
-    /// Empties one database of one partition but for what lives; how many keys do.
+    /// Applies the marker to one database of one partition, and returns the number of surviving keys.
     fn flush_partition(&mut self, id: PartitionId, marker: &Floor, gone: &mut Vec<Space>) -> u64 {
         let (database, mut bytes, mut dirty) = (self.database, 0, 0);
         let mut emptied = self.partition_mut(id).space_mut(database).empty();
@@ -259,7 +259,7 @@ impl Locked<'_> {
         gone.push(emptied);
         self.stage.table_bytes -= bytes;
         self.stage.dirty_bytes -= dirty;
-        // Put back as any write is: into the log too, behind the marker.
+        // Survivors are stored like writes, so they are logged again after the marker.
         let fanning = self.stage.fanout.as_mut().map(|fanout| {
             let on = fanout.on;
             fanout.on = false;
@@ -275,7 +275,7 @@ impl Locked<'_> {
         if let (Some(on), Some(fanout)) = (fanning, &mut self.stage.fanout) {
             fanout.on = on;
         }
-        // These were counted by `put`; the log counts them with the marker.
+        // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
         self.stage
             .changes
             .retain(|change| change.partition != id || change.database != database);
@@ -311,8 +311,7 @@ mod tests {
         assert_eq!(joined(&said), wanted);
     }
 
-    /// Whoever had not met a member since its restart spoke for the life before, and what that had written last outlived the
-    /// flush.
+    /// If a node reported a stale time for a peer's previous incarnation, that incarnation's last writes would survive.
     #[test]
     fn nobody_speaks_for_a_life_that_is_over() {
         let mut config = Config::default();
@@ -333,7 +332,7 @@ mod tests {
             let to = marker.into_iter().find(|(actor, _)| *actor == former);
             to.map(|(_, to)| to)
         };
-        // It may be writing where nobody here hears of it.
+        // It may still be running, and writing out of this node's reach.
         assert_eq!(flushed(Fixed::default()), Some(Hlc(4)));
         node.pulses.named(peer, present);
         let theirs = Fixed {
@@ -368,12 +367,12 @@ mod tests {
         fixture.bytes();
     }
 
-    /// Every entry was looked at with all partitions locked.
+    /// A scan would run with all partitions locked.
     #[test]
     fn what_a_marker_covers_whole_goes_in_a_moment() {
         let clock = Clock::System;
         let mut fixture = Fixture::new(4, false);
-        // Others may have the processor at any moment: of some tries the best counts.
+        // Use the best of several runs, to tolerate scheduling delays.
         let tries = (0..5).map(|_| {
             let began = clock.now();
             for number in 0..20_000 {
@@ -409,7 +408,7 @@ mod tests {
         assert_eq!(left.iter().map(|(.., keys)| keys).sum::<u64>(), 1);
         assert_eq!(fixture.count(), 1);
         fixture.bytes();
-        // Again: nothing more goes.
+        // Applying the marker again changes nothing.
         fixture.run(|l| l.flush_below(&[(Database(0), marker)]));
         assert!(fixture.exists("new"));
     }

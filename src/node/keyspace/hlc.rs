@@ -1,7 +1,7 @@
 //! The hybrid logical clock (HLC).
 //!
-//! The node's hybrid clock, shared by all threads: one atomic, monotone, never beyond the ceiling
-//! that is durable on disk (a restart begins above the ceiling, whatever its wall clock says).
+//! All threads share one monotonic atomic. It never passes the ceiling that is leased on disk. A restart begins above
+//! that ceiling, regardless of the wall clock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,15 +10,15 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 use crate::version::{SkewTooLarge, lease_above, lease_needed, next_hlc, observed};
 
-/// A wall clock that runs past the lease is held so far below the ceiling: each time given out from then on is
-/// the next one, and there is room for more of them than a node mints while its disk stands still.
+/// The clock stops following wall time this far below the ceiling, and then counts up by one. That leaves more
+/// timestamps than a node can use while its disk is stalled.
 const ROOM_MS: u64 = 1_000;
 
-/// A peer that is further ahead of our wall clock is refused: one of the two is wrong, and what it wrote would
-/// rank above everybody else's for as long.
+/// A peer further ahead of our wall clock is refused. One of the clocks is wrong, and the peer's writes would outrank
+/// all others for that long.
 const SKEW_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Last hybrid time minted or seen, and how far it may go.
+/// The latest hybrid time assigned or seen, and its limit.
 #[derive(Debug)]
 pub struct HybridClock {
     last: AtomicU64,
@@ -91,8 +91,8 @@ impl HybridClock {
         }
     }
 
-    /// A peer has said its time: ours becomes at least that, without regard to our wall clock. False: that is
-    /// beyond what is leased, and nothing was changed.
+    /// Advances the clock to a peer's time, regardless of the wall clock. Returns false, and changes nothing, if that
+    /// exceeds the lease.
     #[inline]
     pub fn observe(&self, remote: Hlc) -> bool {
         if remote.0 > self.last.load(Ordering::Relaxed) && !is_planted(Wrong::TimesStayAtHome) {
@@ -119,7 +119,7 @@ impl HybridClock {
         Hlc(self.limit.load(Ordering::Relaxed) + (ROOM_MS << 16))
     }
 
-    /// The lease is durable.
+    /// Raises the limit, once a lease up to `ceiling` is durable.
     pub fn granted(&self, ceiling: Hlc) {
         let limit = ceiling.0.saturating_sub(ROOM_MS << 16);
         self.limit.fetch_max(limit, Ordering::Relaxed);
@@ -127,8 +127,8 @@ impl HybridClock {
 }
 
 impl Node {
-    /// A peer has said its time: ours becomes at least that. False: it is so far ahead that nothing which this
-    /// peer says may be taken in.
+    /// Advances the clock to a peer's time. Returns false if the peer is so far ahead that its messages must be
+    /// rejected.
     #[inline]
     #[must_use]
     pub fn observe(&self, remote: Hlc) -> bool {
@@ -144,8 +144,8 @@ impl Node {
         reached.is_ok()
     }
 
-    /// What this node mints or promises from now on is above that time, and must be so after a restart too:
-    /// the lease comes first, and whoever brought the time waits for the disk.
+    /// Advances the clock to `time`. Later dots and promises must exceed it even after a restart, so this first extends
+    /// the lease if necessary, and blocks on the disk.
     pub(in crate::node) fn come_to(&self, time: Hlc) -> Result<(), SkewTooLarge> {
         let clock = &self.keyspace.clock;
         if clock.observe(time) {
@@ -161,7 +161,7 @@ impl Node {
         Ok(())
     }
 
-    /// Without a log nothing outlives the process: a lease is only what a peer's time is measured by.
+    /// Renews the memory engine's lease. It is not persisted, and only decides when a peer's time is checked for skew.
     pub fn lease_in_memory(&self, now: WallMs) {
         if self.durable.is_none()
             && let Some(ceiling) = self.keyspace.clock.wanted_lease(now)
@@ -203,7 +203,7 @@ mod tests {
         assert!(clock.tick(wall) > at(1_800));
     }
 
-    /// Mints went on above the ceiling, and the next life began below them.
+    /// Otherwise the next incarnation could start below timestamps that were already used.
     #[test]
     fn nothing_is_given_out_above_the_ceiling() {
         let clock = HybridClock::new(at(1_000), at(1_000));

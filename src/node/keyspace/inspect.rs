@@ -1,7 +1,4 @@
 //! Reads the metadata of a key: existence, type, size and idle time.
-//!
-//! What commands ask about a key beside its value: whether it is there, of which type, written since
-//! or used, and how large.
 
 use super::collection::views::SetView;
 use super::locked::{Locked, Refusal};
@@ -16,8 +13,8 @@ const MISSING: u64 = 0;
 /// Set in the fingerprint of a key that has a value.
 const LIVE: u64 = 1;
 
-/// By its fingerprints then and now: has nobody written the key, and has it not expired? A dead
-/// record may have been forgotten meanwhile.
+/// Whether two fingerprints show that the key was neither written nor expired in between. Collecting its tombstone is
+/// no change.
 pub fn is_as_it_was(then: u64, now: u64) -> bool {
     then == now || (then & LIVE == 0 && now == MISSING)
 }
@@ -66,7 +63,7 @@ impl Locked<'_> {
         }
     }
 
-    /// The form of its value, by Redis's name for it; `None`: there is no such key. No use of the key.
+    /// Redis's name for the value's encoding, or `None` for a missing key. Does not count as an access.
     pub fn encoding(&mut self, key: &[u8]) -> Result<Option<Encoding>, Refusal> {
         match self.peek(key) {
             Ok(shown) => return Ok(shown.map(|shown| Encoding::of_string(shown.value))),
@@ -116,7 +113,7 @@ impl Locked<'_> {
         }
         let actors = keyspace.actors.lock();
         let mut hasher = siphasher::sip::SipHasher13::new();
-        // By the actor's own name: the same on every node.
+        // Hash the actor's ID, because its index differs between nodes.
         let mut note = |version: &Dot| {
             let actor = actors.actor(version.actor).map_or(0, |actor| actor.0);
             hasher.write_u64(actor);
@@ -138,11 +135,11 @@ impl Locked<'_> {
                 });
             !decoded.is_dead(now)
         };
-        // A dead record is not taken for a missing one.
+        // Setting bit 1 keeps a tombstone's fingerprint distinct from `MISSING`.
         (hasher.finish() | 2) & !LIVE | if live { LIVE } else { 0 }
     }
 
-    /// The same of a collection: every write mints, so its clock tells of each.
+    /// The fingerprint of a collection. Every write adds a dot, so hashing the clock is enough.
     fn fingerprint_of(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let place = self.place(key);

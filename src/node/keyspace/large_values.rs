@@ -1,27 +1,26 @@
 //! Reference-counted large records.
 //!
-//! Large records are shared by table, log and links instead of copied for each, and the copy that there must
-//! be is made before a partition is locked: whoever holds the lock only refers to it. Encoded entries
-//! leave such records out and say where they belong; they are put in when the entries are written out.
+//! The memtable, the log and the peer links share one copy of a large record, which is made before the partition is
+//! locked. Encoded entries omit the record and remember its offset. It is inserted when the entries are written out.
 
 use bytes::Bytes;
 
 use crate::record::{self, Plain, Simple};
 use crate::version::History;
 
-/// A longer value is copied ahead. Below, a copy under the lock takes some tenths of a millisecond.
+/// Larger values are copied before locking. Copying a smaller one under the lock takes a few tenths of a millisecond.
 pub const AHEAD_BYTES: usize = 1 << 20;
 
-/// Room before such a value: for a past of some twenty actors.
+/// Space reserved before the value for the record's header. It fits a history of about twenty actors.
 const ROOM: usize = 512;
 
-/// Values copied ahead, each with room before it for what begins its record.
+/// Large values that were copied before locking, each with space for a header.
 #[derive(Debug, Default)]
 pub struct Ahead(Vec<Copied>);
 
 #[derive(Debug)]
 struct Copied {
-    /// Address and length of the original: it is borrowed for as long as this is looked for.
+    /// The original's address and length. They identify it, because it stays borrowed during all lookups.
     of: (usize, usize),
     bytes: Vec<u8>,
 }
@@ -31,7 +30,7 @@ fn place_of(value: &[u8]) -> (usize, usize) {
 }
 
 impl Ahead {
-    /// Copies those of these values that are large; nothing is locked yet.
+    /// Copies the large ones among these values. Call this before locking.
     pub fn copy<'k>(&mut self, values: impl Iterator<Item = &'k [u8]>) {
         for value in values.filter(|value| value.len() > AHEAD_BYTES) {
             let mut bytes = Vec::with_capacity(ROOM + value.len());
@@ -44,19 +43,19 @@ impl Ahead {
         }
     }
 
-    /// The same of the value of an encoded record, in the place of all others.
+    /// Copies the value of an encoded record if it is large, and discards earlier copies.
     pub fn copy_record(&mut self, record: &[u8]) {
         self.copy_records(std::iter::once(record));
     }
 
-    /// The same of several.
+    /// Like [`Self::copy_record`], for several records.
     pub fn copy_records<'r>(&mut self, records: impl Iterator<Item = &'r [u8]>) {
         self.clear();
         let long = records.filter(|record| record.len() > AHEAD_BYTES);
         self.copy(long.filter_map(|record| record::plain(record).ok()??.version.value));
     }
 
-    /// This record, if its value has been copied ahead.
+    /// Builds the encoded record around the copy of its value, if there is one.
     #[inline]
     pub(in crate::node) fn take(&mut self, simple: &Simple<'_>) -> Option<Bytes> {
         if self.0.is_empty() {
@@ -66,7 +65,7 @@ impl Ahead {
         self.take_plain(&Plain { history, version })
     }
 
-    /// The same of one with any past.
+    /// Like [`Self::take`], for a record with any history.
     pub(super) fn take_plain(&mut self, plain: &Plain<'_>) -> Option<Bytes> {
         let of = place_of(plain.version.value?);
         let found = self.0.iter().position(|copied| copied.of == of)?;
@@ -77,35 +76,34 @@ impl Ahead {
         Some(Bytes::from(bytes).slice(from..))
     }
 
-    /// The command is done: what it did not need goes.
+    /// Discards unused copies at the end of a command.
     #[inline]
     pub fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// Shared records that belong into encoded entries, each with its place there.
+/// The large records omitted from a buffer of encoded entries, with their offsets.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LeftOut(Vec<(usize, Bytes)>);
 
 impl LeftOut {
-    /// A record belongs here, behind all others.
+    /// Adds a record. Offsets must not decrease.
     pub(in crate::node) fn add(&mut self, at: usize, record: Bytes) {
         self.0.push((at, record));
     }
 
-    /// Is every record where it belongs?
     #[inline]
     pub(in crate::node) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Bytes of those that are not.
+    /// The total size of the omitted records.
     pub(in crate::node) fn bytes(&self) -> usize {
         self.0.iter().map(|(_, record)| record.len()).sum()
     }
 
-    /// The entries with their records.
+    /// Returns `entries` with the omitted records inserted.
     pub(in crate::node) fn put_in(&mut self, entries: Vec<u8>) -> Vec<u8> {
         if self.0.is_empty() {
             return entries;
@@ -151,7 +149,7 @@ mod tests {
         }
     }
 
-    /// After a change of seat its value was copied under the lock.
+    /// Such records are common after a change of seat.
     #[test]
     fn so_is_one_that_others_have_written_before() {
         let value = vec![7; AHEAD_BYTES + 1];
@@ -179,7 +177,7 @@ mod tests {
         );
     }
 
-    /// A copy that nobody had needed was taken for that of the next value in the same buffer.
+    /// An unused copy must not be mistaken for the next value at the same address.
     #[test]
     fn a_copy_does_not_outlive_its_record() {
         let (mut buffer, mut ahead) = (Vec::new(), Ahead::default());

@@ -1,7 +1,6 @@
 //! Frees large values on a background thread.
 //!
-//! What is large is taken apart on a thread of its own: freeing a million elements takes a tenth of a
-//! second, and no lock and no worker is to wait for that.
+//! Freeing a million elements takes a tenth of a second, which must not block a lock or a worker.
 
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -9,40 +8,39 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use crate::env::task;
 use crate::record::Collection;
 
-/// A collection of more logical bytes is not freed where it is dropped: some thousand elements, which
-/// take as long as a hop to another thread is worth.
+/// Larger collections, from a few thousand elements, are worth the handoff to another thread.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// Nor is a longer record: the system takes some milliseconds to have its pages back.
+/// Larger records are handed off too, because returning their pages to the system takes milliseconds.
 const LONG_BYTES: usize = 16 << 20;
 
-/// Things that may wait; beyond, whoever drops one takes it apart himself.
+/// The queue's capacity. When it is full, the caller frees the value itself.
 const WAITING_MAX: usize = 64;
 
 type Garbage = Box<dyn Send>;
 
-/// Is this more than a lock may wait for?
+/// Whether a collection is too large to process under a lock.
 pub(super) fn is_large(collection: &Collection) -> bool {
     collection.bytes() > LARGE_BYTES
 }
 
-/// The same of a record.
+/// Whether a record is too large to free under a lock.
 pub(in crate::node) fn is_long(record: &[u8]) -> bool {
     record.len() > LONG_BYTES
 }
 
-/// Lets go of a collection that is out of its table.
+/// Frees a removed collection, in the background if it is large.
 pub(in crate::node) fn free_collection(gone: Box<Collection>) {
     if is_large(&gone) {
         free(gone);
     }
 }
 
-/// Frees whatever it is, elsewhere and a little later.
+/// Drops a value on the background thread.
 pub(in crate::node) fn free(thing: impl Send + 'static) {
     static QUEUE: OnceLock<Option<SyncSender<Garbage>>> = OnceLock::new();
     if let Some(queue) = QUEUE.get_or_init(start) {
-        // What does not fit comes back, and is freed here.
+        // If the queue is full, the value is dropped here.
         let _ = queue.try_send(Box::new(thing));
     }
 }
@@ -64,12 +62,11 @@ mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::record::Kind;
 
-    /// The lock is held for as long as it takes to say that the set is gone, not to take it apart.
     #[test]
     fn a_large_set_is_deleted_in_a_moment() {
         let clock = Clock::System;
         let mut fixture = Fixture::new(4, false);
-        // Others may have the processor at any moment: of some tries the best counts.
+        // Use the best of several runs, to tolerate scheduling delays.
         let tries = (0..5).map(|_| {
             let began = clock.now();
             fixture.run(|l| {
@@ -87,7 +84,7 @@ mod tests {
         });
         let (built, deleted): (Vec<_>, Vec<_>) = tries.unzip();
         let (built, deleted) = (built.iter().min(), deleted.iter().min());
-        // Taken apart under the lock it takes a tenth of what it took to make.
+        // Freeing it inline would take a tenth of the time needed to build it.
         assert!(
             deleted.map(|took| *took * 30) < built.copied(),
             "{deleted:?} of {built:?}"

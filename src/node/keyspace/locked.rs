@@ -1,7 +1,7 @@
 //! `Locked`: the guard through which a command reads and writes its keys.
 //!
-//! What a command works with: its keys' partitions, locked in order, every key resident. Reads borrow
-//! straight from the table; writes are in [`super::write`].
+//! It holds the locks of the keys' partitions, taken in order. The keys must be resident. Reads borrow directly from
+//! the memtable. Writes are in [`super::write`].
 
 mod excerpts;
 mod read;
@@ -53,14 +53,14 @@ pub struct Locked<'a> {
     pub database: Database,
     /// Wall clock of this batch.
     pub now: WallMs,
-    /// Where writes are noted.
+    /// The worker's write batch.
     pub stage: &'a mut Stage,
-    /// What entries note of it.
+    /// The access time to record in entries.
     pub(in crate::node) used: Use,
     last_place: Option<(*const u8, usize, Place)>,
-    /// Which guard was asked for last: a key's is asked for several times.
+    /// Caches the index of the last guard used, since a key needs it several times.
     last_guard: Cell<usize>,
-    /// The keys that were locked together, and which of them is asked for next.
+    /// The locations of the keys that were locked together. `next_place` is the one expected next.
     places: Vec<(*const u8, usize, Place)>,
     next_place: usize,
     general: Option<Record>,
@@ -123,7 +123,7 @@ impl<'a> Locked<'a> {
             .map_or(next, |pinned| pinned.bound(next))
     }
 
-    /// The keyspace behind.
+    /// The underlying keyspace.
     pub fn keyspace(&self) -> &'a Keyspace {
         self.keyspace
     }
@@ -134,7 +134,7 @@ impl<'a> Locked<'a> {
         self.lock_placed(key, self.keyspace.place(key));
     }
 
-    /// The same where it is known where the key lives.
+    /// Like [`Self::lock_one`], for a key whose location is known.
     #[inline]
     pub fn lock_placed(&mut self, key: &[u8], place: Place) {
         self.remember_place(key, place);
@@ -150,8 +150,8 @@ impl<'a> Locked<'a> {
         self.guards.push((partition, self.keyspace.lock(partition)));
     }
 
-    /// Locks the partitions of several keys, in order, each once, and looks at all that the table has of
-    /// them together (`node/keyspace/prefetch.rs`).
+    /// Locks the partitions of several keys in ascending order, and prefetches their entries
+    /// (`node/keyspace/prefetch.rs`).
     pub fn lock_many<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         let Ok(()) = self.lock_many_by(keys, wait_for);
     }
@@ -193,7 +193,7 @@ impl<'a> Locked<'a> {
         Ok(())
     }
 
-    /// An actor's own name.
+    /// The cluster-wide ID of an actor.
     pub(in crate::node) fn name_of(&mut self, actor: ActorIndex) -> u64 {
         match self.stage.minted_by {
             Some((known, name)) if known == actor => name,
@@ -222,7 +222,7 @@ impl<'a> Locked<'a> {
         self.guards.is_empty()
     }
 
-    /// Where a key lives; remembered for the argument slice that was asked last.
+    /// A key's partition and token. The result is cached by the slice's address.
     #[inline]
     pub fn place(&mut self, key: &[u8]) -> Place {
         if let Some((pointer, len, place)) = self.last_place
@@ -239,7 +239,8 @@ impl<'a> Locked<'a> {
         place
     }
 
-    /// Of keys that were locked together: they are mostly asked for in their order, perhaps several times.
+    /// The cached location of the next key that was locked together. Commands usually visit their keys in order,
+    /// possibly several times.
     #[inline]
     fn next_place(&mut self, key: &[u8]) -> Option<Place> {
         let (pointer, len, place) = *self.places.get(self.next_place)?;
@@ -253,7 +254,7 @@ impl<'a> Locked<'a> {
         Some(place)
     }
 
-    /// The next key may stand in memory where an earlier one stood: names that are made and dropped.
+    /// Clears the location cache. Call this when a new key may reuse an earlier key's address.
     pub fn forget_places(&mut self) {
         self.last_place = None;
         self.places.clear();

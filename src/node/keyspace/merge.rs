@@ -1,5 +1,5 @@
-//! Merges a record from another replica into the keyspace. Taking in what another node holds: one record of one key,
-//! merged into ours under the partition's lock. The one door for operations, answers to reads, hints and repairs.
+//! Merges a record from another replica into the keyspace, under the partition's lock. Replicated writes, read replies,
+//! hints and repairs all take this path.
 
 mod collection;
 mod export;
@@ -24,7 +24,7 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::{Dot, Floor, History};
 
-/// A record as it came, its actors in the sender's numbers.
+/// A received record, which uses the sender's actor indexes.
 #[derive(Clone, Copy, Debug)]
 pub struct Incoming<'a> {
     /// Where its key lives.
@@ -37,22 +37,22 @@ pub struct Incoming<'a> {
     pub actors: &'a [ActorIndex],
 }
 
-/// What became of it.
+/// The outcome of a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absorbed {
-    /// Ours had it all.
+    /// The local copy already included it.
     Known,
-    /// Ours has grown.
+    /// The local copy has changed.
     Changed {
-        /// A live sibling with a greater lww stamp stands beside what came: a plain read does not
-        /// show it (counterexample F6).
+        /// A sibling has a later LWW timestamp, so plain reads do not show the received write (counterexample F6).
         hidden: bool,
     },
-    /// The key must be [loaded](crate::node::Node::load) first, or sifted, which that does as well; nothing was done.
+    /// Nothing was merged. The caller must [load](crate::node::Node::load) the key, which also runs a pending
+    /// incremental delete, and retry.
     Cold,
 }
 
-/// Why a record was not taken in. Nothing was changed.
+/// Why a record was not merged. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAbsorbed {
     /// It does not decode.
@@ -101,7 +101,7 @@ impl Locked<'_> {
             let top = match present {
                 None => Some(None),
                 Some(Peek::Simple(old)) => Some((old.dot.actor == actor).then_some(old.dot.hlc)),
-                // What we know of a longer past is looked at below.
+                // The general path below checks records with a longer history.
                 Some(_) => None,
             };
             if let Some(top) = top.filter(|_| actor == self.keyspace.actor()) {
@@ -109,20 +109,20 @@ impl Locked<'_> {
             }
             let flushed = self.is_flushed_dot(simple.dot);
             match present {
-                // A counter whose value is flushed, and not what was added since.
+                // A FLUSHDB covers the counter's base value but not its increments, so use the general path.
                 _ if !flushed
                     && simple.counted.is_some()
                     && simple.dots().any(|dot| self.is_flushed_dot(dot)) => {}
                 _ if flushed => return Ok(Absorbed::Known),
                 None if self.floor_covers(place, simple.dot) => return Ok(Absorbed::Known),
-                // The same of one whose value is dead here.
+                // Likewise if the floor covers only its base value.
                 None if simple.dots().any(|dot| self.floor_covers(place, dot)) => {}
                 None => {
                     self.put_simple(place, key, &simple, false);
                     return Ok(Absorbed::Changed { hidden: false });
                 }
                 Some(Peek::Simple(old)) if old.dot.actor == actor => {
-                    // One actor's unbroken past: the later state contains the earlier.
+                    // With one actor and no gaps, the later state includes the earlier.
                     let newer = simple.dot.hlc > old.dot.hlc
                         || (simple.dot == old.dot && simple.value < old.value);
                     if !newer {
@@ -137,8 +137,8 @@ impl Locked<'_> {
         self.absorb_general(incoming, mine)
     }
 
-    /// The same of a record whose sender knows more than it says: its floor. An empty record: it has none, and
-    /// what the floor covers is dead.
+    /// Like [`Self::absorb`], with the sender's floor as part of the record's history. An empty record means that the
+    /// sender has none, so all versions below its floor are dead.
     pub fn absorb_under(
         &mut self,
         incoming: &Incoming<'_>,
@@ -148,11 +148,11 @@ impl Locked<'_> {
         if floor.is_empty() && !incoming.record.is_empty() {
             return self.absorb(incoming);
         }
-        // Of a collection that is here in part, too, the floor judges all versions.
+        // The floor applies to all versions, so a partly loaded collection must be loaded in full.
         if self.first_cold(std::iter::once(key)).is_some() {
             return match incoming.record {
                 [] => Ok(Absorbed::Cold),
-                // What takes the place of all of it needs none of it.
+                // A record that supersedes the whole collection needs no load.
                 _ => self.absorb(incoming),
             };
         }
@@ -160,7 +160,7 @@ impl Locked<'_> {
             [] => Record::default(),
             record => translated(&record::decode(record)?, incoming.actors)?,
         };
-        // Of a large one no dot is looked at: its digest tells how far they reach.
+        // For a large collection, the digest bounds the dots without visiting them.
         let large = self.tree_at(place, key).filter(|ours| is_large(ours));
         if let Some(ours) = large {
             theirs.spell_out(floor, &[]);
@@ -182,8 +182,8 @@ impl Locked<'_> {
         })
     }
 
-    /// Our copy of a key for another that holds this: it says what is dead of that, also where nothing is left
-    /// here.
+    /// Our copy of a key, for the peer that sent `theirs`. Its history includes the peer's dots that our floor covers,
+    /// even if no record is left here.
     pub fn copy_against(&self, theirs: &Incoming<'_>) -> Option<Vec<u8>> {
         let Incoming { place, key, .. } = *theirs;
         let ours = self.encoded_at(place, key);
@@ -209,7 +209,7 @@ impl Locked<'_> {
             || self.dots_at(place, key).is_ok_and(|dots| !dots.is_empty())
     }
 
-    /// The versions of a resident key.
+    /// The dots of a resident key's versions.
     fn dots_at(&self, place: Place, key: &[u8]) -> Result<Vec<Dot>, CodecError> {
         let Some(bytes) = self.record_bytes_at(place, key) else {
             return Ok(Vec::new());
@@ -263,17 +263,18 @@ impl Locked<'_> {
         Ok(Absorbed::Changed { hidden })
     }
 
-    /// Another node shows us what we have minted: up to `theirs`, where we know of `ours`. More than we
-    /// know, of a record that we have held without a break, means that we have lost memory: a machine
-    /// was brought back from a snapshot, the process in it. What we would claim as our unbroken past may
-    /// then be alive elsewhere, so that a new actor has to mint (counterexample F1).
+    /// Detects a rollback. `ours` and `theirs` are this actor's latest dots in the local and the received record.
+    ///
+    /// If the peer has a later one, and the record was never dropped here, this process has lost state, for example in
+    /// a restored VM snapshot. Its gapless histories could supersede writes that are still live elsewhere, so it needs
+    /// a new actor (counterexample F1).
     pub(in crate::node) fn recall(&self, place: Place, ours: Option<Hlc>, theirs: Option<Hlc>) {
         let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
             return;
         };
         let dot = Dot::new(self.keyspace.actor(), theirs);
-        // What was dropped, forgotten or flushed may well come back; and a past that reaches no further than we
-        // have said that we know names no write: it is our own word.
+        // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
+        // only echoes that floor.
         let is_expected = is_planted(Wrong::ActorIsReused)
             || self.keyspace.floors.has_said(theirs)
             || self.partition(place.partition).last_dropped.is_some()
@@ -304,10 +305,10 @@ impl Locked<'_> {
         (!found.is(entry::ABSENT | entry::LOADING)).then(|| found.record())
     }
 
-    /// What two copies of a key compare: a hash of its live dots, the same on every node that holds
-    /// the same versions; 0 when there are none. Equal live dots imply equal pasts.
+    /// The digest that replicas compare: a hash of the key's live dots, or 0 if there are none. Equal live dots imply
+    /// equal histories.
     ///
-    /// `actors` is the caller's copy of the table of actors, by index.
+    /// `actors` is the caller's copy of the actor table.
     #[inline]
     pub fn digest_at(&self, place: Place, key: &[u8], actors: &[Actor]) -> Option<u64> {
         let Some(bytes) = self.record_bytes_at(place, key) else {
@@ -318,7 +319,7 @@ impl Locked<'_> {
     }
 }
 
-/// The same of an entry of the table, which may stand for a collection.
+/// The digest of a memtable entry, which may refer to a collection.
 #[inline]
 pub(in crate::node) fn digest_in(
     collections: &Collections,
@@ -331,7 +332,7 @@ pub(in crate::node) fn digest_in(
     }
 }
 
-/// The same of an encoded record.
+/// The digest of an encoded record.
 #[inline]
 pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     let live = match record::peek(bytes) {
@@ -345,7 +346,7 @@ pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     Some(live? ^ crate::node::sim_hooks::injected_bugs::leaf(bytes))
 }
 
-/// The same of a plain record that has these versions.
+/// The digest of a plain record with these dots.
 #[inline]
 pub(super) fn digest_of_dots(mut dots: impl Iterator<Item = Dot>, actors: &[Actor]) -> Option<u64> {
     dots.try_fold(0, |sum, dot| {
@@ -362,7 +363,7 @@ fn dot_hash(actor: Actor, hlc: Hlc) -> u64 {
     (x ^ (x >> 31)) | 1
 }
 
-/// A record with our numbers for the sender's actors, encoded.
+/// Re-encodes a received record with local actor indexes.
 pub fn translated_record(record: &[u8], actors: &[ActorIndex]) -> Result<Vec<u8>, NotAbsorbed> {
     let mut out = Vec::with_capacity(record.len() + 8);
     record::encode(&translated(&record::decode(record)?, actors)?, &mut out);
@@ -379,7 +380,7 @@ pub(super) fn translate(
         .ok_or(NotAbsorbed::UnknownActor(actor.0))
 }
 
-/// The record with our numbers for its actors.
+/// Converts a received record to local actor indexes.
 pub(in crate::node) fn translated(
     record: &Record,
     actors: &[ActorIndex],

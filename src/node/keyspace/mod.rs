@@ -1,9 +1,8 @@
 //! `Keyspace`: the keys of this node, by partition.
 //!
-//! All keys of this node: partitions behind short locks, the clock that names writes, and what every
-//! write must know (policies, limits). A command runs on the thread that read it: it locks the
-//! partitions of its keys, reads, decides, mints, changes the table and stages the log entry.
-//! [`locked::Locked`] is what it works with meanwhile.
+//! It holds the partitions, each with a briefly held lock, the hybrid clock, and the policies and limits that writes
+//! need. A command runs on the thread that received it. Through [`locked::Locked`], it locks its keys' partitions,
+//! reads, assigns dots, changes the memtable and stages a log entry.
 //!
 //! - `partition`, `cold_filter`, `locked`, `long_scripts`: data in memory, and access to it.
 //! - `write`, `collection`, `merge`: local writes and replicated writes.
@@ -63,7 +62,7 @@ use partition::Partition;
 use policy::Policies;
 pub use sums::Sums;
 
-/// What a keyspace is made from.
+/// The parameters of a new keyspace.
 #[derive(Debug)]
 pub struct Founding {
     /// Number of partitions, Q.
@@ -72,19 +71,19 @@ pub struct Founding {
     pub token_key: [u8; 16],
     /// The cluster's key for contexts.
     pub context_key: [u8; 16],
-    /// This life's actor.
+    /// The actor of this incarnation.
     pub actor: ActorIndex,
-    /// All actors ever met.
+    /// All known actors.
     pub actors: ActorTable,
     /// What the clock must stay above.
     pub clock_from: Hlc,
     /// The durable ceiling of the clock.
     pub ceiling: Hlc,
-    /// That of former lives.
+    /// The clock ceiling of earlier incarnations.
     pub leased: Hlc,
-    /// What is known of every partition: all that former lives of a node on its own have written.
+    /// The initial floor of every partition. On a single node, it covers all earlier incarnations.
     pub floor: Floor,
-    /// Does the table hold everything there is?
+    /// There are no cold keys.
     pub complete: bool,
 }
 
@@ -93,57 +92,57 @@ pub struct Founding {
 pub struct Place {
     /// Its partition.
     pub partition: PartitionId,
-    /// Its place inside.
+    /// The hash that orders it within the partition.
     pub token: Token,
 }
 
 /// All keys of this node.
 #[derive(Debug)]
 pub struct Keyspace {
-    /// For what is done for it on other threads.
+    /// A handle for work on other threads.
     pub(super) me: Weak<Self>,
-    /// Whatever former lives have left is not later than this.
+    /// An upper bound on the timestamps of all data from before this start.
     pub(super) began: Hlc,
-    /// They have leased their times up to here, as far as the disk knows.
+    /// The clock ceiling that recovery found on disk.
     pub(super) leased: Hlc,
     partitions: Box<[Mutex<Partition>]>,
     token_key: [u8; 16],
     /// Key of context tags.
     pub context_key: [u8; 16],
-    /// Who mints here: this life's actor, or a later one if the node has lost memory meanwhile.
+    /// The actor of local writes. It is replaced if the node detects a rollback.
     actor: AtomicU32,
-    /// It has, and no new actor mints yet: nothing may be claimed of the past.
+    /// A rollback was detected, and there is no new actor yet. Writes must not claim earlier dots.
     forgetful: AtomicBool,
-    /// All actors ever met, by index.
+    /// All known actors, by index.
     pub actors: Arc<Mutex<ActorTable>>,
-    /// How many there are.
+    /// The length of `actors`.
     pub(super) actors_met: AtomicUsize,
-    /// Names writes.
+    /// Assigns the timestamps of writes.
     pub clock: HybridClock,
-    /// How far floors have come.
+    /// The state of tombstone GC.
     pub floors: Floors,
-    /// What is not in the log yet.
+    /// The open write batches.
     pub(super) staged: Staged,
-    /// Flushed: dots at or below are dead wherever they are met, per database.
+    /// The FLUSHDB marker of each database. Dots at or below it are dead.
     pub flushed: ArcSwap<Vec<Floor>>,
-    /// How often keys have gone without a write of theirs: by a flush, or with their partition.
+    /// Counts the FLUSHDB markers and partition releases that have removed keys without writing them.
     pub(super) resets: AtomicU64,
     /// Conflict policies by prefix.
     pub policies: ArcSwap<Policies>,
     /// Runs their merge functions. Set when the node starts.
     pub(crate) merge_runner: OnceLock<Arc<dyn MergeRunner>>,
-    /// How eviction counts uses, and what it does.
+    /// The eviction policy and memory limit.
     pub eviction: Eviction,
-    /// Now, as entries note their use (seconds since the node started).
+    /// The clock for access times, in seconds since the start.
     pub use_clock: AtomicU32,
-    /// Some partition may have cold keys: commands check residence before they run. Set under the lock of the
-    /// partition whose keys leave: read before that is locked, it says nothing of them.
+    /// Some partition may have cold keys, so commands must check residency. It is set under the evicting partition's
+    /// lock, so read it only after locking.
     pub may_be_cold: AtomicBool,
-    /// Sums.
+    /// Totals and counters.
     pub sums: Sums,
-    /// What this node keeps for owners that cannot be reached.
+    /// Hints and missed lists for unreachable owners.
     pub handoff: Handoff,
-    /// Large collections that a delete is looking through.
+    /// The running incremental deletes.
     pub(super) sieves: Sieves,
     /// Where each partition keeps the intents and decisions of transactions.
     pub(in crate::node) ledgers: LedgerKeys,
@@ -198,31 +197,31 @@ impl Keyspace {
         })
     }
 
-    /// Who mints here.
+    /// The actor of local writes.
     #[inline]
     pub fn actor(&self) -> ActorIndex {
         ActorIndex(self.actor.load(Ordering::Relaxed))
     }
 
-    /// How many actors were ever met. Whoever has a copy of their table sees here that it is old: all workers would meet at
-    /// its lock.
+    /// The number of known actors. Workers use it to validate their copy of the actor table without contending for its
+    /// lock.
     #[inline]
     pub fn actors_met(&self) -> usize {
         self.actors_met.load(Ordering::Acquire)
     }
 
-    /// Has this node lost memory, and must take a new actor before it may extend an interval?
+    /// Whether the node has detected a rollback, and needs a new actor before it may extend an interval.
     #[inline]
     pub fn is_forgetful(&self) -> bool {
         self.forgetful.load(Ordering::Acquire)
     }
 
-    /// An own dot has come back that is not known here. True: this is the first sign of it.
+    /// Records that a peer has an unknown dot of this actor. Returns true the first time.
     pub(super) fn has_forgotten(&self) -> bool {
         !self.forgetful.swap(true, Ordering::AcqRel)
     }
 
-    /// Another actor mints from now on, which has no past.
+    /// Switches to a new actor.
     pub(super) fn renew(&self, actor: ActorIndex) {
         self.actor.store(actor.0, Ordering::Release);
         self.forgetful.store(false, Ordering::Release);
@@ -252,13 +251,13 @@ impl Keyspace {
         self.ledgers.of(self, partition).0
     }
 
-    /// Where a key stands in its partition.
+    /// The hash that orders a key within its partition.
     #[inline]
     pub fn token_of(&self, key: &[u8]) -> Token {
         Token(SipHasher13::new_with_key(&self.token_key).hash(key))
     }
 
-    /// The partition of a key, which costs less than its whole place.
+    /// The partition of a key. This is cheaper than [`Self::place`].
     #[inline]
     pub fn partition_of(&self, key: &[u8]) -> PartitionId {
         slot_of(key).partition(self.partition_count())
@@ -287,7 +286,7 @@ impl Keyspace {
         self.sums.collisions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The same if nobody holds it; not either if there is no such partition.
+    /// Locks a partition, unless it is already locked or does not exist.
     #[inline]
     pub(super) fn try_lock(&self, partition: PartitionId) -> Option<MutexGuard<'_, Partition>> {
         self.partitions.get(usize::from(partition.0))?.try_lock()
@@ -305,7 +304,7 @@ impl Keyspace {
         (0..self.partition_count()).map(PartitionId)
     }
 
-    /// A use of a key in this moment.
+    /// The current access time, for eviction.
     #[inline]
     pub fn use_now(&self) -> Use {
         Use {
@@ -320,7 +319,7 @@ impl Keyspace {
         self.clock.tick(now)
     }
 
-    /// Adds what a worker summed up since its last group.
+    /// Adds size changes to the totals.
     pub fn add_sums(&self, table_bytes: isize, dirty_bytes: isize) {
         if table_bytes != 0 {
             self.sums
@@ -334,7 +333,7 @@ impl Keyspace {
         }
     }
 
-    /// Asks the marker of a database's flushes; it is empty where there was none.
+    /// Calls `ask` with a database's FLUSHDB marker, which is empty if it was never flushed.
     #[inline]
     pub fn flushed_by<T>(&self, database: Database, ask: impl FnOnce(&Floor) -> T) -> T {
         let flushed = self.flushed.load();

@@ -1,7 +1,7 @@
 //! One partition in memory.
 //!
-//! One partition as this node holds it: a table per database, counts, and the two facts that the
-//! minting of dots depends on.
+//! It has a memtable and a key count for each database. Its floor and `last_dropped` decide how much history a new dot
+//! may claim.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ use crate::version::Floor;
 pub struct Space {
     /// Hot records, and markers for keys being loaded or known to be missing.
     pub table: Directory,
-    /// What entries that stand for collections stand for.
+    /// The tree-form collections that entries refer to.
     pub collections: Collections,
-    /// What other owners compare.
+    /// The Merkle tree.
     pub hashes: Hashes,
-    /// Keys of which no more than this is to be read.
+    /// Pending load requests: the part of each key that a command needs.
     pub wanted: BTreeMap<Box<[u8]>, Lack>,
-    /// The tree has cells of collections that are no more: the sweep is to take them.
+    /// The LSM tree has cells of deleted collections, which the sweep must remove.
     pub stale: bool,
-    /// The latest time of all that has come in since the node began, cold or hot, gone or not.
+    /// The latest timestamp written or merged since the start, even if its record has been removed.
     pub newest: Hlc,
     /// Keys that exist, hot or cold; expired ones count until they are reaped, as in Redis.
     pub keys: u64,
@@ -46,14 +46,14 @@ pub struct Space {
     pub(in crate::node) field_checks: FieldChecks,
     /// Tombstones and expired stubs, waiting for the floor.
     pub dead: Dead,
-    /// Who waits for something to come into which key.
+    /// The clients blocked on these keys.
     pub waiting: Waiting,
     /// The collections that were watched last.
     pub(in crate::node) watches: Watches,
 }
 
 impl Space {
-    /// The number of the collection that stands under a key.
+    /// The slab index of a key's collection.
     pub fn number_of(&self, token: Token, key: &[u8]) -> Option<u32> {
         let found = self.table.get(token, key)?;
         let found = found.is(entry::COLLECTION).then(|| found.record())?;
@@ -63,7 +63,7 @@ impl Space {
         }
     }
 
-    /// The collection that an entry stands for.
+    /// The tree-form collection that an entry refers to.
     pub fn standing_for(&self, found: &Entry) -> Option<&Collection> {
         match record::peek(found.record()) {
             Ok(Peek::Collection(number)) => self.collections.get(number),
@@ -71,20 +71,20 @@ impl Space {
         }
     }
 
-    /// The collection of a key has begun a new life, and this was the old one.
+    /// Disposes of a collection's previous generation.
     pub(super) fn end_life(&mut self, key: &[u8], gone: Collection) {
         self.stale |= gone.is_kept();
         self.wanted.remove(key);
         free(gone);
     }
 
-    /// Takes out all there is. Who waits for something to come goes on waiting.
+    /// Takes all data. Blocked clients stay queued.
     #[must_use]
     pub fn empty(&mut self) -> Self {
         let waiting = std::mem::take(&mut self.waiting);
         let rest = Self {
             waiting,
-            // The tree may still have it.
+            // The tree may still hold those writes.
             newest: self.newest,
             ..Self::default()
         };
@@ -95,26 +95,25 @@ impl Space {
 /// What a partition's lock guards.
 #[derive(Debug)]
 pub struct Partition {
-    /// The first stands right here, where the lock is: most keys are its.
+    /// Database 0, which holds most keys, is stored inline next to the lock.
     spaces: SmallVec<[Space; 1]>,
-    /// What this node knows of it without a record that says so (`protocol::gc`).
+    /// The version vector up to which this node has seen every write of the partition (`protocol::gc`).
     pub floor: Arc<Floor>,
-    /// The hybrid time of the last record that was dropped without being forgotten or flushed: a
-    /// later mint on an absent key must not extend its interval below it.
+    /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
+    /// must not extend its interval below it.
     pub last_dropped: Option<Hlc>,
     /// The table holds every record of the partition: a key that is not in it does not exist, and
     /// the tree need not be asked.
     pub complete: bool,
     /// Which keys may be only in the tree, if it is not complete.
     pub(in crate::node) cold: ColdFilter,
-    /// Its hash trees were whole once: a database that has had no space since holds nothing.
+    /// The Merkle trees have been complete, so a database without a `Space` is known to be empty.
     pub hashed: bool,
-    /// The tree still has what there was before the partition was given up: nobody's, until the next
-    /// ingestion takes it. What `evictions` was then tells which time it was: it may be given up again while an ingestion
-    /// is under way.
+    /// Set while the tree holds stale records from before a release, until the next ingestion. The value is `evictions`
+    /// at the release, which distinguishes a second release during that ingestion.
     pub given_up: Option<u64>,
-    /// Records that left the table while the tree kept (or lost) theirs: whoever reads the tree
-    /// into the table compares before and after.
+    /// Incremented when records leave the memtable or the tree. A reader of the tree compares it before and after, to
+    /// detect stale data.
     pub evictions: u64,
 }
 
@@ -190,7 +189,7 @@ impl Partition {
         self.cold = ColdFilter::default();
     }
 
-    /// What the table knows of a key.
+    /// Looks up a key without reading the disk.
     #[inline]
     pub fn look(&self, database: Database, token: Token, key: &[u8]) -> Known<'_> {
         let found = self
@@ -215,20 +214,20 @@ impl Partition {
     }
 }
 
-/// Cells that are to be read of a key that is not all in the table.
+/// The cells to load for a key.
 pub(in crate::node) type Cells = Vec<(Kind, Box<[u8]>)>;
 
-/// What the table knows of a key.
+/// The residency of a key.
 #[derive(Debug)]
 pub enum Known<'a> {
     /// Its record, live or dead.
     Here(&'a Entry),
-    /// Its collection, of which some cells are in the tree alone.
+    /// A partly loaded collection.
     Partly(&'a Collection),
     /// There is no record, here or in the tree.
     Absent,
-    /// Only the tree can tell.
+    /// The key may be on disk.
     Cold,
-    /// The tree is being asked.
+    /// The key is being loaded.
     Loading,
 }

@@ -1,5 +1,5 @@
-//! Conflict policies by key prefix: the longest prefix wins. Facts of the cluster, read on the hot
-//! path through one snapshot.
+//! Conflict policies by key prefix, where the longest prefix wins. They are cluster-wide settings, which the hot path
+//! reads from one snapshot.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ pub enum Conflict {
     Siblings,
 }
 
-/// What holds for the keys under one prefix.
+/// The settings for the keys with one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// See [`Conflict`].
@@ -34,7 +34,7 @@ pub struct Policy {
     pub(crate) reads: Option<Reads>,
 }
 
-/// As the cluster's facts have it: `siblings r=1 w=3 ttl=60`.
+/// The gossiped form: `siblings r=1 w=3 ttl=60`.
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.conflict {
@@ -58,7 +58,8 @@ impl fmt::Display for Policy {
 }
 
 impl Policy {
-    /// The same back. Words of a later version are passed over; `conflict` is what holds if that is one of them.
+    /// Parses the gossiped form, and ignores unknown words from later releases. `conflict` applies if no known mode is
+    /// given.
     pub fn parse(text: &str, conflict: Conflict) -> Self {
         let mut policy = Self {
             conflict,
@@ -160,7 +161,7 @@ impl Policies {
         };
     }
 
-    /// Removes the policy of a prefix; was there one?
+    /// Removes the policy of a prefix. Returns whether there was one.
     pub fn remove(&mut self, prefix: &[u8]) -> bool {
         self.functions.remove(prefix);
         self.by_prefix.remove(prefix).is_some()
@@ -204,7 +205,7 @@ mod tests {
         }
     }
 
-    /// One new word made it none at all.
+    /// One unknown word must not disable the whole policy.
     #[test]
     fn words_of_a_later_version_are_passed_over() {
         for (later, w) in [

@@ -1,10 +1,9 @@
 //! CPU cache prefetch for the keys of upcoming commands.
 //!
-//! A look at keys that commands are about to work on. What they need of the table is seldom near: for each key
-//! three or four lines of memory, one after the other, while a locked partition lets the processor run no
-//! further ahead. Looked at together, the lines of many keys come in the time of one.
+//! A lookup usually has three or four dependent cache misses, and the partition's lock keeps the CPU from running ahead
+//! to the next key. Prefetching many keys together overlaps their misses.
 //!
-//! A hint and nothing else: it changes nothing and waits for nobody.
+//! It is only a hint: it changes nothing and never waits for a lock.
 
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
@@ -15,15 +14,15 @@ use crate::record::Collection;
 use crate::store::table::Directory;
 use crate::types::{Database, Token};
 
-/// So many keys are looked at together: some more than a processor can wait for at once.
+/// Keys prefetched together, slightly more than the cache misses that a CPU can have outstanding.
 pub const TOGETHER: usize = 16;
 
 type Few<T> = SmallVec<[T; TOGETHER]>;
 
 impl Keyspace {
-    /// Looks at these keys, [`TOGETHER`] at most. The places may come from anywhere.
+    /// Prefetches up to [`TOGETHER`] keys. Invalid locations are ignored.
     pub fn glance(&self, keys: impl Iterator<Item = (Database, Place)>) {
-        // A lock that is taken is waited for, and is a barrier to reads: first they are merely read.
+        // Taking a lock is a memory barrier, so first load all the locks' cache lines with plain reads.
         let mut free = Few::new();
         for key @ (_, place) in keys.take(TOGETHER) {
             if free.last() != Some(&key) && self.is_free(place.partition) {
@@ -35,7 +34,7 @@ impl Keyspace {
             held.push(self.try_lock(place.partition));
         }
         let all = free.iter().zip(&held);
-        // One in ten shares its partition with a key before it.
+        // About one key in ten shares its partition with an earlier one.
         let shared = |id| {
             all.clone()
                 .find(|((_, at), _)| at.partition == id)?
@@ -48,7 +47,7 @@ impl Keyspace {
         }));
     }
 
-    /// The same within one key's collection.
+    /// Runs a prefetch inside a key's collection, unless its partition is locked.
     pub fn glance_within(
         &self,
         (database, place): (Database, Place),
@@ -67,7 +66,7 @@ impl Keyspace {
     }
 }
 
-/// Looks at keys whose partitions are locked.
+/// Prefetches keys whose partitions are locked.
 #[inline]
 pub(in crate::node) fn glance<'p>(keys: impl Iterator<Item = (&'p Partition, Database, Token)>) {
     Directory::glance(keys.filter_map(|(partition, database, token)| {

@@ -1,11 +1,10 @@
-//! Iterates over the keyspace.
+//! Operations on the whole keyspace: SCAN, KEYS, RANDOMKEY, counts and local FLUSHDB.
 //!
-//! Walks over the whole keyspace: SCAN and KEYS, RANDOMKEY, counts, flushes. Each takes one
-//! partition's lock at a time, unless the caller holds them all.
+//! Scans lock one partition at a time, unless the caller holds them all.
 //!
-//! SCAN's cursor is 1 + (partition, 12 bits | the token's top 40 bits): below 2^53, stateless, good on
-//! any node and after a restart. Keys that share these bits come in one reply, so a cursor never
-//! stands between two of them; a key that is there throughout is returned at least once.
+//! SCAN's cursor is 1 + (partition, 12 bits | the token's top 40 bits). It is below 2^53, stateless, and valid on any
+//! node and after a restart. Keys that share these bits are returned in one reply. A key that exists throughout a scan
+//! is returned at least once.
 
 mod cold;
 mod digests;
@@ -30,10 +29,10 @@ use crate::types::{Database, PartitionId, Token};
 /// Bits of the token in a cursor.
 const TOKEN_BITS: u32 = 40;
 
-/// One step of a walk.
+/// The result of one scan step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
-    /// Where the next step begins; 0: the walk is over.
+    /// Where the next step begins, or 0 at the end.
     pub cursor: u64,
     /// Live keys, and the type that each shows.
     pub keys: Vec<(Vec<u8>, Kind)>,
@@ -42,28 +41,27 @@ pub struct Scanned {
 /// What INFO shows of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseSummary {
-    /// Keys, expired ones that are not reaped among them.
+    /// The number of keys, including expired ones that are not reaped yet.
     pub keys: u64,
     /// Hot keys with a deadline.
     pub expires: u64,
-    /// What these have left on average, in milliseconds.
+    /// Their average remaining TTL, in milliseconds.
     pub average_ttl_ms: u64,
 }
 
-/// Entries that a step may look at for each key it is asked for: dead ones and other walks' finds
-/// cost time too, and a step holds up its worker.
+/// Entries that a step may examine per requested key. Skipped entries cost time too, and a step blocks its worker.
 const LOOKED_PER_KEY: usize = 10;
 
 fn cursor_of(partition: PartitionId, token: Token) -> u64 {
     1 + (u64::from(partition.0) << TOKEN_BITS | token.0 >> (64 - TOKEN_BITS))
 }
 
-/// The cursor at which a key stands: a walk from there shows it.
+/// A cursor from which a scan returns this key.
 pub fn cursor_at(place: Place) -> u64 {
     cursor_of(place.partition, place.token)
 }
 
-/// The partition that a cursor stands in; beyond the last: the walk is over.
+/// The partition of a cursor. One beyond the last means that the scan has ended.
 pub fn partition_of(cursor: u64) -> PartitionId {
     place_of(cursor).0
 }
@@ -77,7 +75,7 @@ fn place_of(cursor: u64) -> (PartitionId, Token) {
     )
 }
 
-/// The first token behind all that share a cursor with this one.
+/// The first token that has a later cursor.
 fn behind(token: Token) -> Option<Token> {
     let step = 1u64 << (64 - TOKEN_BITS);
     (token.0 & !(step - 1)).checked_add(step).map(Token)
@@ -98,8 +96,8 @@ impl Locked<'_> {
         self.scan_of(cursor, count, durable, &|_| true)
     }
 
-    /// The same over those partitions that `mine` names: the walk stops at the first other one, and
-    /// its cursor is good for a node that has it.
+    /// Like [`Self::scan`], but stops at the first partition that `mine` rejects. An owner of that partition can
+    /// continue from the cursor.
     pub fn scan_of(
         &mut self,
         cursor: u64,
@@ -160,8 +158,8 @@ impl Locked<'_> {
         Scanned { cursor: 0, keys }
     }
 
-    /// A page of the table from a token on, joined with what only the tree has. The table is read
-    /// first and the tree opened after, so a key that moves from one to the other is seen.
+    /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
+    /// is read, so a key that moves between them is not missed.
     fn stretch(
         &mut self,
         select: Select<'_>,
@@ -175,8 +173,7 @@ impl Locked<'_> {
             let Some(space) = partition.space(database) else {
                 return (Vec::new(), None, partition.complete, 0);
             };
-            // Warming may have come to its end while it is loaded: then the table has everything
-            // but the record that the placeholder stands for.
+            // Warming may have marked the partition complete while one key is still loading.
             let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
             let complete = partition.complete && !space.table.page(from).any(is_loading);
             let (mut known, mut looked) = (Vec::new(), 0);
@@ -218,8 +215,7 @@ impl Locked<'_> {
         Stretch { keys, end, looked }
     }
 
-    /// A key by chance, if there is any in the partitions that `mine` names: a random page of a random
-    /// partition, then a walk.
+    /// A random key of the partitions that `mine` accepts. Samples random pages first, and falls back to a scan.
     pub fn random_key(
         &mut self,
         durable: Option<&Durable>,
@@ -324,8 +320,8 @@ impl Locked<'_> {
         all
     }
 
-    /// Empties databases, with every partition locked. What was minted up to now is dead wherever
-    /// it is met again: in the tree, in the log, in an old copy.
+    /// Empties databases with all partitions locked. If `logged`, raises their markers, so that earlier writes in the
+    /// tree, the log or an old copy stay deleted.
     pub fn flush(&mut self, databases: &[Database], logged: bool) {
         if self.is_unlocked() {
             self.lock_all();

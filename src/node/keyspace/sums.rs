@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
-/// Sums that are kept per node; each worker adds per group.
+/// Node-wide totals. Workers add their size changes once per group.
 #[derive(Debug, Default)]
 pub struct Sums {
     /// Logical bytes of the table.
@@ -22,9 +22,9 @@ pub struct Sums {
     pub siblings_created: AtomicU64,
     /// Times that a record from another node has given a key more siblings.
     pub(crate) siblings_received: AtomicU64,
-    /// The most that a write here has left a key with.
+    /// The most siblings that a local write has left on a key.
     pub siblings_max: AtomicU64,
-    /// Writes with a context that has seen nothing.
+    /// Writes with an empty context.
     pub blind_writes: AtomicU64,
     /// Keys that went from several versions to one.
     pub siblings_resolved: AtomicU64,
@@ -40,10 +40,10 @@ pub struct Sums {
     pub collisions: AtomicU64,
     /// Keys that were read from the tree.
     pub cold_reads: AtomicU64,
-    /// Reads of keys that the tree could not give.
+    /// Failed reads of the LSM tree.
     pub unreadable: AtomicU64,
-    /// Dead records forgotten below the floor.
+    /// Tombstones that have been collected.
     pub forgotten: AtomicU64,
-    /// Dead records in the table that wait for it.
+    /// Tombstones in memory that await collection.
     pub dead: AtomicU64,
 }

@@ -1,8 +1,8 @@
 //! The write path of strings.
 //!
-//! Writes under the partition's lock: mint a dot, build the new record, count, index the deadline,
-//! stage the log entry. A record of one version whose past is its own actor's takes the short way and
-//! never leaves its encoding; everything else is decoded and goes through [`Record::write`].
+//! Under the partition's lock, a write assigns a dot, builds the record, updates the key count and expiry index, and
+//! stages a log entry. A record with one version and one actor takes a fast path that never decodes it. The general
+//! path uses [`Record::write`].
 
 mod contexts;
 mod counter;
@@ -31,11 +31,11 @@ use crate::version::{Dot, History, Mint, may_extend, mint};
 /// The deadline of a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// None, or what the key's policy gives.
+    /// The policy's default TTL, if any.
     Unset,
-    /// None, whatever the policy: RENAME and COPY take over the source's.
+    /// No TTL, regardless of the policy. RENAME and COPY use it for a source without one.
     Never,
-    /// That of the version it replaces; of a missing key, what the key's policy gives.
+    /// The current expiry time, or the policy's default for a missing key.
     Keep,
     /// At this wall-clock time.
     At(WallMs),
@@ -61,7 +61,7 @@ impl Locked<'_> {
         }
     }
 
-    /// DEL: a tombstone over all that this node sees. A key that is missing stays unwritten.
+    /// DEL: supersedes all local versions with a tombstone. Writes nothing for a missing key.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Refusal> {
         let exists = match self.exists(key) {
             // Only its reply needs the merged value, so it works when the function does not.
@@ -69,8 +69,8 @@ impl Locked<'_> {
             exists => exists?,
         };
         if !exists {
-            // What has outlived the deadline of a collection would show once that has ended. So would siblings that
-            // merge to nil, once their function changes.
+            // Hidden data must be deleted too: elements that survive a collection's expiry, and siblings that currently
+            // merge to nil. Both could become visible later.
             let place = self.place(key);
             if self.collection_at(place, key).is_some() || self.needs_merge(key) {
                 self.overwrite(key, None, None, None)?;
@@ -167,7 +167,7 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// Stores a simple record that is there but for this.
+    /// Stores a simple record by editing the existing one in place.
     pub(super) fn put_edited(
         &mut self,
         place: Place,
@@ -208,7 +208,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Stores a simple record, minted here or not.
+    /// Stores a simple record, local or received.
     #[inline]
     pub(super) fn put_simple(&mut self, place: Place, key: &[u8], simple: &Simple<'_>, mine: bool) {
         let write = self.write_of(place, key, simple, mine);
@@ -222,9 +222,9 @@ impl Locked<'_> {
         self.enter(&write, content);
     }
 
-    /// May the key's next record be `{actor: [0, t]}` with one version? So when nothing else is in
-    /// its past: no record, or our own unbroken one. What another actor has written is superseded by name: log
-    /// and other owners may hold it, and know of no floor.
+    /// Whether the key's next record can have one version and the history `{actor: [0, t]}`. That needs an absent key,
+    /// or a gapless history of this actor alone. Another actor's writes must be superseded explicitly, because the log
+    /// and other owners may hold them without knowing our floor.
     #[inline]
     pub(super) fn is_short_way(&self, place: Place, key: &[u8]) -> Result<bool, Refusal> {
         let keyspace = self.keyspace;
@@ -240,7 +240,7 @@ impl Locked<'_> {
         Ok(is_ours && self.may_extend(place.partition, found.is(entry::MINE)))
     }
 
-    /// Of a collection, all but its parts: whoever supersedes all of them need not look at each.
+    /// A collection's clock and string cell, without its elements. A write that supersedes them all needs no more.
     pub(super) fn collection_apart(&self, place: Place, key: &[u8]) -> Option<Record> {
         let collection = self.collection_at(place, key)?;
         let strings = collection.single().iter();
@@ -283,7 +283,7 @@ impl Locked<'_> {
             }
         }
         self.note_siblings(key, before, record.sibling_count());
-        // The clock of a collection speaks for all its parts.
+        // Keep a collection's whole clock, because it is what supersedes the elements.
         if !had_parts {
             self.trim(place, &mut record, &seen);
         }
@@ -299,7 +299,7 @@ impl Locked<'_> {
         self.put_record(place, key, record, last);
     }
 
-    /// Stores a record that was minted here.
+    /// Stores the result of a local write.
     pub(in crate::node) fn put_record(
         &mut self,
         place: Place,
@@ -310,7 +310,7 @@ impl Locked<'_> {
         self.put(place, key, record, hlc, true);
     }
 
-    /// Stores a record, minted here or not.
+    /// Stores a record, local or received.
     pub(in crate::node) fn put(
         &mut self,
         place: Place,
@@ -329,7 +329,8 @@ impl Locked<'_> {
         self.put_encoded(place, key, encoded, shown, hlc, mine);
     }
 
-    /// The same in its bytes. `live`: a version has a value; `expiry`: when the last of them has expired.
+    /// Like [`Self::put`], for an encoded record. `live` means that some version has a value, and `expiry` is when the
+    /// last one expires.
     pub(super) fn put_encoded(
         &mut self,
         place: Place,
@@ -360,7 +361,7 @@ impl Locked<'_> {
     }
 }
 
-/// The versions of a record, by name.
+/// The dots of a record's versions.
 pub(in crate::node) fn dots(record: &Record) -> SmallVec<[Dot; 2]> {
     record.dots().collect()
 }

@@ -1,8 +1,7 @@
 //! Finishes a collection write: accounting and logging.
 //!
-//! A changed collection on its way back into the table: counts, bytes and deadline are kept, the change
-//! goes to the log and to other nodes. Whether the change was made here or came from outside, it
-//! ends here.
+//! Both local writes and merges end here. The collection returns to the memtable, the counts, sizes and expiry index
+//! are updated, and the change is added to the write batch.
 
 use smallvec::SmallVec;
 
@@ -17,21 +16,21 @@ use crate::record::{self, Collection, Record};
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, WallMs};
 
-/// A changed collection on its way back into the table, and its change on the way into the log.
+/// The parameters for storing a changed collection.
 pub(in crate::node) struct Settled<'k> {
     pub(in crate::node) place: Place,
     pub(in crate::node) database: Database,
     pub(in crate::node) key: &'k [u8],
-    /// The collection's number, if it has one.
+    /// The collection's slab index, if it has one.
     pub(in crate::node) number: Option<u32>,
     /// The greatest hybrid time in the change.
     pub(in crate::node) last: Hlc,
     pub(in crate::node) used: Use,
     pub(in crate::node) now: WallMs,
     pub(in crate::node) mine: bool,
-    /// When all of it expires.
+    /// The collection's expiry time.
     pub(in crate::node) deadline: Option<WallMs>,
-    /// Its entry [is as the change would leave it](is_noted), and need not be looked for.
+    /// The memtable entry [needs no update](is_noted), so its lookup is skipped.
     pub(in crate::node) is_noted: bool,
 }
 
@@ -42,14 +41,15 @@ fn changed_state(mine: bool, logged: bool) -> u8 {
     mine | dirty | entry::COUNTED | entry::COLLECTION
 }
 
-/// Would one more change of its collection by this node leave an entry as it is? So it is with all but the first of many.
+/// Whether another local write of the collection would leave its entry unchanged. In a burst, this holds after the
+/// first write.
 #[inline]
 pub(in crate::node) fn is_noted(found: &Entry, used: Use, logged: bool) -> bool {
     found.state() == changed_state(true, logged) && used.is_noted(found)
 }
 
 impl Locked<'_> {
-    /// Stores a record that needs a collection, whole.
+    /// Converts a full record with elements to a collection, and stores it.
     pub(in crate::node::keyspace) fn put_collection(
         &mut self,
         place: Place,
@@ -76,8 +76,7 @@ impl Locked<'_> {
         );
     }
 
-    /// Stores a collection that came as a whole or was changed from outside: its greatest hybrid time, and whether
-    /// the change is this node's own.
+    /// Stores a replaced or merged collection. `last` is the change's latest timestamp, and `mine` marks a local write.
     pub(in crate::node) fn settle(
         &mut self,
         (place, key, number): (Place, &[u8], Option<u32>),
@@ -105,8 +104,7 @@ impl Locked<'_> {
 }
 
 impl Settled<'_> {
-    /// Puts the collection, or the plain record that is left of it, into the table, and stages the
-    /// change.
+    /// Stores the collection, as a plain record if it has no elements, and adds the change to the write batch.
     pub(in crate::node) fn settle(
         &self,
         partition: &mut Partition,
@@ -195,7 +193,7 @@ impl Settled<'_> {
             }
             space.table.insert(token, entry);
         }
-        // After the old record has left the index: it may have had the same deadline.
+        // Insert after the old record's removal from the index, since both may have the same expiry time.
         if let Some(at) = deadline {
             space.expiring.insert((at, token));
         }
@@ -247,8 +245,8 @@ impl Settled<'_> {
         stage.packed = record;
     }
 
-    /// Keeps a collection beside the table, if it has any part; what stands for it in its entry. Its bytes were
-    /// `before` when it was settled last.
+    /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.
+    /// `before` is the collection's previously accounted size.
     fn leave_mark(
         &self,
         space: &mut Space,
@@ -270,14 +268,14 @@ impl Settled<'_> {
         } else {
             stage.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);
-            // One that had a number already goes on standing under it: see `settle_again`.
+            // A collection that already has a slab index goes through `settle_again` instead.
             let number = space.collections.add(collection);
             SmallVec::from_slice(&record::collection_mark(number))
         }
     }
 
-    /// What [`Self::settle`] does, where the entry goes on standing for the collection: nothing but its state
-    /// changes. Whether the key has come to count with it.
+    /// The fast path of [`Self::settle`], for a collection that keeps its slab index. Returns the change of the key
+    /// count.
     fn settle_again(
         &self,
         space: &mut Space,

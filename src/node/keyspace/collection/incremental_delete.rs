@@ -1,7 +1,7 @@
 //! Deletes from a large collection in chunks.
 //!
-//! Who has brought a delete that has missed some of a large collection moves its sieve (`record/collection/write/incremental_delete.rs`), and
-//! comes again.
+//! A delete that has not seen every element needs a scan, called a *sieve*
+//! (`record/collection/write/incremental_delete.rs`). The caller advances the scan and then retries the delete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,24 +19,24 @@ use crate::record::Collection;
 use crate::record::collection::Arrival;
 use crate::types::{Database, WallMs};
 
-/// For so long a thread sifts before its clients have their turn; the lock is free after each chunk.
+/// How long a scan runs before it yields to the worker's other tasks. The lock is released after each chunk.
 const TURN: Duration = Duration::from_micros(500);
 
-/// Between two looks of somebody who waits until another has come for a sieve.
+/// The polling interval while another caller's finished scan occupies the collection.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// A sieve that has not moved for so many milliseconds gives way to another one.
+/// A scan that has been idle this long may be replaced by another.
 const YIELDS_MS: u64 = 250;
 
-/// After so many it goes anyway. A command may have other owners asked before it comes again.
+/// A scan that has been idle this long is dropped. Its command may query other owners before it retries.
 const GOES_MS: u64 = 10_000;
 
-/// The keys that may have a sieve. Locked behind their partitions.
+/// The keys that may have a scan. This lock is taken after the partition's.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Sieves(Mutex<BTreeSet<(Database, Box<[u8]>)>>);
 
 impl Sieves {
-    /// [`Collection::is_sifted_for`], so that a sieve is found again.
+    /// Calls [`Collection::is_sifted_for`], and registers the key so that an abandoned scan can be found.
     pub(in crate::node::keyspace) fn is_sifted(
         &self,
         (database, key): (Database, &[u8]),
@@ -53,7 +53,7 @@ impl Sieves {
 }
 
 impl Keyspace {
-    /// Lets go of sieves that nobody has come for: a read that has timed out, a link that has broken.
+    /// Drops scans that were abandoned, for example after a timeout or a broken link.
     pub fn drop_idle_sieves(&self, now: WallMs) {
         let all = self.sieves.0.lock().clone();
         for name @ (database, key) in &all {
@@ -72,7 +72,7 @@ impl Keyspace {
 }
 
 impl Node {
-    /// Sifts what is left to sift of a key.
+    /// Runs a key's pending scan to its end.
     pub(in crate::node) async fn sift(&self, database: Database, key: &[u8]) {
         let (keyspace, place) = (&*self.keyspace, self.keyspace.place(key));
         let (of, lock) = ((database, place, key), || keyspace.lock(place.partition));
@@ -94,7 +94,7 @@ impl Node {
 }
 
 impl Locked<'_> {
-    /// [`Self::absorb`] for somebody who cannot come again, of a key that is all here.
+    /// Like [`Self::absorb`], for a caller that cannot retry. The key must be fully loaded.
     pub fn absorb_at_once(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         self.at_once((incoming.place, incoming.key), |keys| {
             let absorbed = keys.absorb(incoming);
@@ -103,7 +103,7 @@ impl Locked<'_> {
         .unwrap_or(Ok(Absorbed::Cold))
     }
 
-    /// Does what may have to be tried again when a key has been sifted, and sifts it with the lock held.
+    /// Runs `try_it`. If that returns `None`, finishes the key's scan without releasing the lock, and tries once more.
     pub fn at_once<T>(
         &mut self,
         (place, key): (Place, &[u8]),
@@ -124,7 +124,7 @@ impl Locked<'_> {
 /// A key, and where it lives.
 type Named<'k> = (Database, Place, &'k [u8]);
 
-/// One chunk. False: there was nothing to sift.
+/// Scans one chunk. Returns false if nothing was left to scan.
 fn sift(keyspace: &Keyspace, partition: &mut Partition, of: Named<'_>, now: WallMs) -> bool {
     let ours = collection(partition, of).filter(|ours| ours.has_sieve());
     ours.is_some_and(|ours| ours.sift(now, &keyspace.actors.lock()))

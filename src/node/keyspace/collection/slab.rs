@@ -1,8 +1,8 @@
 //! In-memory storage of collections.
 //!
-//! The collections of one database in one partition that are trees. An entry of the table stands for each and carries
-//! its number here: what finds keys (SCAN, eviction, counts) sees entries and nothing else. A packed collection is in
-//! its entry, and is opened as a copy for each use.
+//! Each database of each partition has a slab for its tree-form collections. The key's memtable entry holds the slab
+//! index, so SCAN, eviction and key counts need only the memtable. A packed collection is stored in its entry, and is
+//! opened as a copy for each use.
 
 use std::borrow::Cow;
 
@@ -24,12 +24,12 @@ pub(in crate::node) fn pack(collection: &mut Collection, database: Database) -> 
     is_packed
 }
 
-/// A number by chance for a collection that comes into a table in part, and so for no other.
+/// A random number that identifies one partial load of a collection.
 pub(in crate::node) fn serial() -> u64 {
     crate::env::rng::random_u64()
 }
 
-/// See the module's head.
+/// A slab of collections.
 #[derive(Debug, Default)]
 pub struct Collections {
     slots: Vec<Option<Box<Collection>>>,
@@ -48,7 +48,7 @@ impl Collections {
         self.slots.get_mut(number as usize)?.as_deref_mut()
     }
 
-    /// The collection that the record of an entry is or stands for.
+    /// The collection that an entry's record contains or refers to.
     #[inline]
     pub(in crate::node) fn of(
         &self,
@@ -62,7 +62,7 @@ impl Collections {
         }
     }
 
-    /// The same, to change it. A tree is taken out until it is given back.
+    /// Like [`Self::of`], for writing. A tree-form collection leaves the slab until it is given back.
     #[inline]
     pub(in crate::node) fn lend_of(&mut self, record: &[u8], key: &ElementKey) -> Option<Lent> {
         match record::peek(record).ok()? {
@@ -72,7 +72,7 @@ impl Collections {
         }
     }
 
-    /// The same, for good.
+    /// Like [`Self::lend_of`], but frees the slot.
     pub(in crate::node) fn remove_of(
         &mut self,
         record: &[u8],
@@ -91,7 +91,7 @@ impl Collections {
         }
     }
 
-    /// Keeps a collection; its number.
+    /// Stores a collection, and returns its index.
     pub fn add(&mut self, mut collection: Box<Collection>) -> u32 {
         collection.ensure_generation(serial);
         if let Some(number) = self.free.pop()
@@ -104,7 +104,7 @@ impl Collections {
         (self.slots.len() - 1) as u32
     }
 
-    /// Takes a collection out while it is changed: its number stays its own.
+    /// Takes a collection out for writing. Its slot stays reserved.
     pub fn lend(&mut self, number: u32) -> Option<Box<Collection>> {
         self.slots.get_mut(number as usize)?.take()
     }
@@ -116,7 +116,7 @@ impl Collections {
         }
     }
 
-    /// Takes a collection out for good, lent or not.
+    /// Frees a slot, and returns its collection unless that is lent.
     pub fn remove(&mut self, number: u32) -> Option<Box<Collection>> {
         let taken = self.slots.get_mut(number as usize)?.take();
         self.free.push(number);

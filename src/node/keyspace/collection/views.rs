@@ -1,11 +1,10 @@
 //! Typed views of collections for commands.
 //!
-//! Collections as commands see them: one view per type, to read; what a `Change` does beside putting
-//! and removing, by type. A view borrows a tree from the table, or the copy of a packed collection that
-//! [`Locked`] holds.
+//! Each type has a read-only view, and its own write methods on `Change`. A view borrows a tree-form collection from
+//! the memtable, or the copy of a packed one that [`Locked`] holds.
 //!
-//! Ranks go from 0. Those of hashes and sets go by the hash of the element: the same on every node, so that a cursor of
-//! HSCAN or SSCAN is good on any of them. All fields of a small hash are listed in insertion order.
+//! Ranks start at 0. Hashes and sets are ranked by the element's hash, which is the same on every node, so an HSCAN or
+//! SSCAN cursor works on any of them. A small hash lists its fields in insertion order.
 
 mod bounds;
 mod change;
@@ -52,7 +51,7 @@ pub fn scan_reach(kind: Kind, cursor: u64, count: usize) -> Reach {
 
 fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan {
     let start = place_of(cursor);
-    // Of a collection that is here in part, no further than everything is known.
+    // In a partly loaded collection, stop at the end of the loaded range.
     let known = collection.known_until(kind, start);
     let total = collection.elements_before(kind, |prefix, _| prefix <= known);
     let from = collection.elements_before(kind, |prefix, _| prefix < start);
@@ -132,8 +131,8 @@ impl Locked<'_> {
         Ok(self.collection(key, Kind::List)?.map(ListView))
     }
 
-    /// Makes of ranks by chance, below the size of a key's collection, ranks of elements in its own order. Of one that is
-    /// here in part these are others.
+    /// Maps random ranks below the collection's size to the ranks of loaded elements. They change only if it is partly
+    /// loaded.
     pub fn draw(&mut self, key: &[u8], kind: Kind, ranks: &mut [usize]) {
         let (place, database) = (self.place(key), self.database);
         let space = self.partition_mut(place.partition).space_mut(database);
@@ -185,7 +184,7 @@ impl<'v> HashView<'v> {
         self.0.count(Kind::Hash) - self.expired()
     }
 
-    /// Is there none?
+    /// Whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -214,7 +213,7 @@ impl<'v> HashView<'v> {
         self.0.is_small()
     }
 
-    /// The field of a rank: with a rank by chance, one by chance.
+    /// The field at a rank, unless it has expired. A random rank gives a random field.
     pub fn at(&self, rank: usize) -> Option<(&'v [u8], &'v [u8])> {
         let element = self.0.element_at(Kind::Hash, rank)?;
         let is_live = element.deadline().is_none_or(|at| at > self.1);
@@ -232,7 +231,7 @@ impl<'v> HashView<'v> {
 pub struct SetView<'v>(pub(in crate::node) &'v Collection);
 
 impl<'v> SetView<'v> {
-    /// Are members on the disk alone? Then it can be asked about some, and not walked.
+    /// Whether some members are only on disk. The set then supports lookups of loaded members, but not iteration.
     pub fn is_partial(&self) -> bool {
         self.0.is_partial()
     }
@@ -247,12 +246,12 @@ impl<'v> SetView<'v> {
         self.0.count(Kind::Set)
     }
 
-    /// The same, as SCARD tells it.
+    /// The count that SCARD returns.
     pub fn cardinality(&self) -> usize {
         self.0.cardinality(Kind::Set)
     }
 
-    /// Is there none?
+    /// Whether there are no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -272,7 +271,7 @@ impl<'v> SetView<'v> {
         self.range(0..self.len())
     }
 
-    /// The member of a rank: with a rank by chance, one by chance.
+    /// The member at a rank. A random rank gives a random member.
     pub fn at(&self, rank: usize) -> Option<&'v [u8]> {
         self.0.bytes_at(Kind::Set, rank)
     }

@@ -1,11 +1,13 @@
 //! The write path of collections.
 //!
-//! A write of a collection. [`Locked::change`] takes the key's collection in hand, or begins one; each
-//! changed element gets a dot of its own; when the handle goes, all of it is staged as one delta.
+//! [`Locked::change`] opens or creates a key's collection. Each changed element gets its own dot. When the handle is
+//! dropped, all changes are added to the write batch as one delta.
 //!
-//! What is always true: a change that removed something and minted nothing else mints for it
-//! (counterexample G1); what the handle wrote is staged, also when its command fails half-way, so that
-//! table, log and replicas never differ; a collection without elements is no more.
+//! Invariants:
+//!
+//! - A removal is always followed by a new dot, if necessary one without a version (counterexample G1).
+//! - Changes are staged even if the command fails halfway, so the memtable, the log and the replicas agree.
+//! - A collection without elements ceases to exist.
 
 mod begin;
 mod deadline;
@@ -30,39 +32,39 @@ use crate::version::{Dot, Floor, History, mint};
 
 const IN_HAND: &str = "taken in hand by `change`, and held until the end";
 
-/// See the module's head. Ends, and is staged, when it is dropped.
+/// A handle for writing one collection. Dropping it stores the collection and stages the delta.
 pub struct Change<'c, 'a> {
     locked: &'c mut Locked<'a>,
     place: Place,
     key: &'c [u8],
     kind: Kind,
     collection: Option<Box<Collection>>,
-    /// Its number in the space, once it has one.
+    /// The collection's slab index, if it has one.
     number: Option<u32>,
-    /// Its entry says all that it will say after the change.
+    /// The memtable entry needs no update.
     is_noted: bool,
-    /// The next mint may reach down to the actor's last one.
+    /// The next dot's interval may extend back to this actor's previous dot.
     extend: bool,
     /// What the delta adds to the key's clock.
     history: History,
-    /// Log or other nodes take the delta; otherwise there is none.
+    /// The delta has a consumer. Otherwise it is not built.
     is_heard: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 5]>,
-    /// The version of the first of them, if it is known to be a plain one: it need not be looked up.
+    /// The version of the first changed element, if it is a plain one. This saves a lookup.
     plain: Option<(Dot, Value)>,
-    /// Whatever has changed is new.
+    /// All changed elements are new.
     adds_only: bool,
-    /// Cells that are one to a kind and went.
+    /// The singleton cells that were changed or removed.
     single: SmallVec<[Kind; 1]>,
     /// Something was put or removed.
     touched: bool,
-    /// A key that was missing.
+    /// This write has created the collection.
     begun: bool,
-    /// Something was removed, and nothing was minted since.
+    /// An element was removed, and no dot has been assigned since.
     owes_mint: bool,
     last: Hlc,
-    /// The first that was minted for this change.
+    /// The timestamp of this write's first dot.
     first: Option<Hlc>,
 }
 
@@ -94,7 +96,7 @@ impl Change<'_, '_> {
         self.collection().count(self.kind)
     }
 
-    /// Is there none?
+    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -141,7 +143,7 @@ impl Change<'_, '_> {
         self.put_minted(element, value, mint)
     }
 
-    /// The same of a new collection's elements, in the order in which another has them.
+    /// Like [`Self::put`], for filling a new collection in the element order of its source.
     pub(in crate::node) fn push(&mut self, element: &[u8], value: Value) {
         let mint = self.mint();
         let kind = self.kind;
@@ -173,7 +175,7 @@ impl Change<'_, '_> {
         new
     }
 
-    /// An increment, with which an element has come to `to`: it adds up with those that were not seen here.
+    /// Increments an element to `to`. Concurrent increments are added together.
     pub(in crate::node) fn increment(
         &mut self,
         element: &[u8],
@@ -215,7 +217,7 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Puts an element of a list at the position that `place` makes of the list and the element's dot.
+    /// Inserts a list element at the position that `place` computes from the list and the new dot.
     pub(super) fn put_at(
         &mut self,
         value: &[u8],
@@ -246,7 +248,7 @@ impl Change<'_, '_> {
         self.parts().0.push_beyond(next, value, mint, is_last);
     }
 
-    /// Removes an element; its value, if there was one.
+    /// Removes an element, and returns its value.
     pub fn remove(&mut self, element: &[u8]) -> Option<Value> {
         let (kind, is_heard) = (self.kind, self.is_heard);
         let (collection, history) = self.parts();
@@ -258,7 +260,7 @@ impl Change<'_, '_> {
         Some(removed.into_parts().1)
     }
 
-    /// The rank of an element by chance, as [`Locked::draw`] makes it.
+    /// The rank of a random element. See [`Locked::draw`].
     #[inline]
     pub fn draw(&mut self, chance: u64) -> usize {
         let (kind, mut rank) = (self.kind, chance as usize % self.len().max(1));
@@ -266,8 +268,7 @@ impl Change<'_, '_> {
         rank
     }
 
-    /// Removes the element before which `rank` others stand, by their scores if `scored`; its name and
-    /// its value.
+    /// Removes and returns the element at `rank`, in score order if `scored`.
     pub(super) fn remove_rank(&mut self, rank: usize, scored: bool) -> Option<(Brief, Value)> {
         let (kind, is_heard) = (self.kind, self.is_heard);
         let (collection, history) = self.parts();
@@ -333,7 +334,7 @@ impl Drop for Change<'_, '_> {
     }
 }
 
-/// What becomes of the dots that go: a delta names them, if anybody hears of it.
+/// A callback that adds superseded dots to the delta's history, if a delta is needed.
 #[inline]
 fn gone(is_heard: bool, history: &mut History) -> impl FnMut(Dot) {
     move |dot| {

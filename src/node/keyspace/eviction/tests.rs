@@ -1,7 +1,4 @@
-//! Tests of eviction.
-//!
-//! Eviction: the bound holds, each policy takes what its name says, and a record's past is broken by
-//! it.
+//! Tests of eviction: the memory limit, each policy's choice of keys, and the effect on causal histories.
 
 use super::*;
 use crate::node::keyspace::eviction::victims::EvictionPolicy as Policy;
@@ -53,7 +50,7 @@ impl Fixture {
     }
 }
 
-/// The first write after a CONFIG SET maxmemory waited until all was gone that had to go.
+/// The first write after CONFIG SET maxmemory must not wait for the whole eviction.
 #[test]
 fn a_bound_that_was_lowered_by_much_is_reached_bit_by_bit() {
     let mut fixture = Fixture::with_policy(16, Policy::AllKeysRandom);
@@ -191,7 +188,7 @@ fn one_key_among_many_partitions_is_found() {
     }
 }
 
-/// Once nothing lived any more writes were refused.
+/// Tombstones alone must not cause writes to be refused.
 #[test]
 fn the_dead_go_last_and_are_not_counted_as_evicted() {
     let mut fixture = Fixture::with_policy(4, Policy::AllKeysRandom);
@@ -205,7 +202,7 @@ fn the_dead_go_last_and_are_not_counted_as_evicted() {
     assert_eq!(fixture.evicted(), 1);
 }
 
-/// While a member was away there was less and less room for what lives.
+/// Otherwise tombstones would displace live keys while a member is down.
 #[test]
 fn where_more_than_a_quarter_is_dead_what_died_first_makes_room() {
     let mut fixture = Fixture::with_policy(1, Policy::AllKeysLru);
@@ -222,8 +219,8 @@ fn where_more_than_a_quarter_is_dead_what_died_first_makes_room() {
     assert!(past(b"dead0").is_empty() && !past(b"dead1").is_empty());
 }
 
-/// F1c: an own write may live on elsewhere after its record was dropped here. Were the next mint to
-/// cover everything before it, that write would count as superseded although nobody saw it.
+/// F1c: an evicted write may still exist on another node. If the next write covered all earlier dots, it would
+/// supersede that write without having seen it.
 #[test]
 fn after_an_eviction_the_next_write_claims_nothing_but_itself() {
     let mut fixture = Fixture::with_policy(1, Policy::AllKeysRandom);
@@ -239,11 +236,11 @@ fn after_an_eviction_the_next_write_claims_nothing_but_itself() {
     only.insert(actor, Interval::only(record.siblings()[0].dot.hlc));
     assert_eq!(*record.history(), only);
     assert!(!record.history().covers(dropped));
-    // Held since: now the interval may grow.
+    // The key has stayed in memory since, so its interval may grow.
     fixture.set("k", "x", None);
     let record = fixture.run(|l| l.record(b"k")).expect("decodes");
     assert!(!record.history().covers(dropped));
-    // Once the floor has passed what was dropped, a new key has an unbroken past again.
+    // Once the floor covers the evicted write, new keys get gapless histories again.
     fixture
         .keyspace
         .raise_own_floor(fixture.keyspace.clock.last());
@@ -252,7 +249,7 @@ fn after_an_eviction_the_next_write_claims_nothing_but_itself() {
     assert!(record.history().covers(dropped));
 }
 
-/// On its own a node knows all there ever was, whatever it has evicted.
+/// A single node has seen every write, including the evicted ones.
 #[test]
 fn alone_the_dead_are_forgotten_also_after_an_eviction() {
     let mut fixture = Fixture::with_policy(1, Policy::AllKeysRandom);

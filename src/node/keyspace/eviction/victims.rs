@@ -1,7 +1,7 @@
 //! Chooses the keys to evict.
 //!
-//! Which records leave the table when it is full. Two callers: the cache engine, which loses keys by
-//! Redis's `maxmemory-policy`, and the table over the tree, which only forgets clean copies.
+//! The memory engine deletes keys according to Redis's `maxmemory-policy`. The disk engine uses the same access times
+//! to drop clean copies from its cache.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -98,7 +98,7 @@ impl Eviction {
             .map_or(EvictionPolicy::NoEviction, |(_, policy)| *policy)
     }
 
-    /// Are records evicted when there are too many?
+    /// Whether keys are evicted at the memory limit.
     pub fn is_on(&self) -> bool {
         self.bound.load(Ordering::Relaxed) > 0 && self.policy() != EvictionPolicy::NoEviction
     }
@@ -119,18 +119,18 @@ const LFU_START: u32 = 5;
 const LFU_DECAY_MINUTES: u32 = 1;
 const LFU_FACTOR: u32 = 10;
 
-/// A use of a key, as entries note it: when, in seconds; or how often, in Redis's logarithmic counter, 16 bits of
+/// Records an access in an entry. LRU stores the time in seconds. LFU stores Redis's logarithmic counter: 16 bits of
 /// minutes and 8 bits of count.
 #[derive(Clone, Copy, Debug)]
 pub struct Use {
     /// Seconds since the node started.
     pub now: u32,
-    /// The policy goes by how often.
+    /// The policy is LFU.
     pub frequency: bool,
 }
 
 impl Use {
-    /// How a new entry begins.
+    /// The initial value for a new entry.
     #[inline]
     pub fn first(self) -> u32 {
         if self.frequency {
@@ -140,7 +140,7 @@ impl Use {
         }
     }
 
-    /// Notes one more.
+    /// Records an access.
     #[inline]
     pub fn touch(self, entry: &mut Entry) {
         if self.frequency {
@@ -150,7 +150,7 @@ impl Use {
         }
     }
 
-    /// The same of a write that is about to change an entry. A key that begins anew has no past uses.
+    /// Records a write, before it changes the entry. A recreated key starts without earlier accesses.
     #[inline]
     pub fn write(self, entry: &mut Entry) {
         if entry.is(entry::COUNTED) {
@@ -160,7 +160,7 @@ impl Use {
         }
     }
 
-    /// Would one more change nothing?
+    /// Whether recording an access would leave the entry unchanged.
     #[inline]
     pub fn is_noted(self, entry: &Entry) -> bool {
         !self.frequency && entry.used() == self.now
@@ -174,7 +174,7 @@ impl Use {
     }
 }
 
-/// A cheap source of chance for frequency counters: the low bits of a per-thread counter, mixed.
+/// A cheap per-thread xorshift generator for the LFU counters.
 fn chance() -> u32 {
     thread_local! {
         static STATE: Cell<u32> = const { Cell::new(0x9E37_79B9) };
@@ -200,7 +200,7 @@ pub fn decayed(used: u32, now: u32) -> u32 {
     (used & 0xFF).saturating_sub(minutes / LFU_DECAY_MINUTES)
 }
 
-/// How gladly an entry is given up: greater goes first.
+/// An entry's eviction priority. Higher values are evicted first.
 pub fn idleness(
     entry: &Entry,
     expiry_ms: Option<u64>,

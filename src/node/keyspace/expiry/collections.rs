@@ -1,10 +1,10 @@
 //! Expiry of collections.
 //!
-//! The end of a collection that is past its deadline: whoever coordinates its partition deletes it, as a client would.
+//! The partition's coordinator deletes an expired collection, as a client would.
 //!
-//! No copy deletes the cells by itself, as it does with the value of a string. What was left would be a clock without
-//! cells, and that says of all that it covers that it was removed: a node that was away while others prolonged the
-//! deadline would take their cells from them when it is back.
+//! Replicas must not drop the cells on their own, as they do with a string's value. A clock without cells means that
+//! every covered element was removed. A replica that missed a TTL extension would then delete the elements on all
+//! nodes.
 
 use std::borrow::Cow;
 
@@ -15,11 +15,11 @@ use crate::record::Collection;
 use crate::record::collection::packed_deadline;
 use crate::types::{Database, PartitionId, Token, WallMs};
 
-/// Where other nodes have copies, a collection is ended so long after its deadline unless all is calm: who has moved
-/// the deadline in time may not have been heard yet.
+/// The delay before an expired collection is deleted in an unsettled cluster, where a TTL extension may not have
+/// arrived yet.
 const GRACE_MS: u64 = 60_000;
 
-/// After so long a collection that was not ended is looked at again: others coordinate it, or its time is not up.
+/// When to recheck an expired collection that another node coordinates, or that is in its grace period.
 const AGAIN_MS: u64 = 10_000;
 
 /// A collection that was found to be past its deadline.
@@ -35,26 +35,26 @@ pub struct Overdue {
     pub since: WallMs,
 }
 
-/// What has become of it.
+/// The outcome of deleting an expired collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It has ended.
+    /// It was deleted.
     Yes,
-    /// There is none any more, or its time is not up.
+    /// It no longer exists, or is not due yet.
     Not,
     /// Some of it has to be read first.
     Cold,
 }
 
 impl Keyspace {
-    /// How long after its deadline a collection is ended where all is not calm.
+    /// The delay before an expired collection is deleted in an unsettled cluster. It is 0 on a single node.
     pub fn grace_ms(&self) -> u64 {
         if self.floors.is_alone() { 0 } else { GRACE_MS }
     }
 }
 
 impl Space {
-    /// The deadline of a collection that is past it. It is in the index for the next look, then.
+    /// The expiry time of a collection, if it has passed. Also schedules another check.
     pub(in crate::node) fn overdue_since(
         &mut self,
         token: Token,
@@ -73,8 +73,8 @@ impl Space {
 }
 
 impl Locked<'_> {
-    /// Ends a collection whose deadline was `grace_ms` ago; what that does not rule stays. The caller coordinates its
-    /// partition, and has locked it.
+    /// Deletes a collection that expired at least `grace_ms` ago, except for elements that its deadline does not cover.
+    /// The caller coordinates the partition and holds its lock.
     pub fn end(&mut self, overdue: &Overdue, grace_ms: u64) -> Ended {
         let key = &*overdue.key;
         let place = self.keyspace.place(key);
@@ -93,8 +93,7 @@ impl Locked<'_> {
         Ended::Yes
     }
 
-    /// Ends a collection that is past its deadline. Whoever only has some of its cells in the table has looked whether
-    /// these are enough.
+    /// Deletes an expired collection. If it is partly loaded, the caller must have loaded the cells that are needed.
     pub(in crate::node) fn end_at(&mut self, place: Place, key: &[u8]) {
         let Some(collection) = self.collection_at(place, key) else {
             return;
@@ -109,7 +108,7 @@ impl Locked<'_> {
         self.put_record(place, key, &left, mint.dot.hlc);
     }
 
-    /// Will some of a collection that is past its deadline be left? Then all of it has to be there.
+    /// Whether the collection has expired but some elements survive. It must then be fully loaded.
     pub(in crate::node) fn outlives_its_deadline(&self, collection: &Collection) -> bool {
         let actors = || self.keyspace.actors.lock().clone();
         collection.has_deadline()
@@ -135,7 +134,7 @@ impl Locked<'_> {
         space.collections.get(number)
     }
 
-    /// The number of the collection that stands under a key.
+    /// The slab index of a key's collection.
     pub(in crate::node) fn number_of(&self, place: Place, key: &[u8]) -> Option<u32> {
         let space = self.partition(place.partition).space(self.database)?;
         space.number_of(place.token, key)

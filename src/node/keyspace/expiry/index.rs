@@ -1,7 +1,7 @@
 //! The index of keys by expiry time.
 //!
-//! Deadlines of one database's hot keys in one partition, soonest first, with their sum: INFO's average
-//! is there without a walk.
+//! It holds the resident keys of one database in one partition. It also keeps the sum of their times, so INFO gets the
+//! average TTL without a scan.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +43,8 @@ impl Deadlines {
         Some(due)
     }
 
-    /// The soonest of those whose place lies `share` of 2^64 between the first and the last: for
-    /// sampling. Even as far as the deadlines are spread evenly.
+    /// The first entry at or after the fraction `share` / 2^64 of the time range. A random `share` samples uniformly
+    /// only if the times are evenly spread.
     pub fn sample(&self, share: u64) -> Option<(WallMs, Token)> {
         let (first, last) = (self.by_time.first()?.0.0, self.by_time.last()?.0.0);
         let offset = (u128::from(share) * (u128::from(last - first) + 1)) >> 64;
@@ -52,12 +52,12 @@ impl Deadlines {
         self.by_time.range(from..).next().copied()
     }
 
-    /// How many.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.by_time.len()
     }
 
-    /// None at all?
+    /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.by_time.is_empty()
     }

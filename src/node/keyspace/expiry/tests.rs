@@ -169,7 +169,7 @@ fn a_tombstone_waits_for_the_floor_and_goes_without_a_trace() {
     assert_eq!((fixture.forget(10), fixture.bytes()), (1, 0));
 }
 
-/// Where keys are evicted no floor lasts, and what had died was remembered for ever.
+/// Eviction keeps dropping the floors, so they cannot drive tombstone GC.
 #[test]
 fn where_keys_are_evicted_it_goes_once_all_owners_have_it() {
     let mut fixture = Fixture::new(1, false);
@@ -206,7 +206,7 @@ fn with_a_log_the_tree_hears_of_both() {
         .keyspace
         .raise_own_floor(fixture.keyspace.clock.last());
     assert_eq!(fixture.forget(10), 1);
-    // Not in the log: a replay finds the stub and forgets it again.
+    // This is not logged. After a replay, the tombstone is simply collected again.
     assert_eq!(fixture.stage.entries, 1);
     assert_eq!(fixture.state_of("k"), Some(entry::ABSENT | entry::DIRTY));
     let dirty = fixture.keyspace.sums.dirty_bytes.load(Ordering::Relaxed);
@@ -220,7 +220,7 @@ fn with_a_log_the_tree_hears_of_both() {
     assert_eq!(fixture.count(), 1);
 }
 
-/// One tells the other what it has of the key.
+/// Merges one node's record of the key into the other node.
 fn tell(nodes: &mut [Fixture; 2], from: usize) {
     let place = nodes[from].keyspace.place(b"k");
     let record = nodes[from].run(|l| l.shared_at(place, b"k"));
@@ -237,7 +237,7 @@ fn tell(nodes: &mut [Fixture; 2], from: usize) {
     to.run(|l| l.absorb(&incoming)).expect("it decodes");
 }
 
-/// A node knows all that was written up to then, and may forget what had died by then.
+/// Raises a node's floor and its GC horizon to `until`.
 fn know(node: &Fixture, until: WallMs) {
     let until = Hlc::from_wall(until);
     let known = [0, 1].map(|by| (ActorIndex(by), until));
@@ -247,8 +247,8 @@ fn know(node: &Fixture, until: WallMs) {
     keyspace.floors.until.store(until.0, Ordering::Relaxed);
 }
 
-/// A node whose clock was ahead had forgotten a counter that had ended there. What another still added was a number by
-/// itself, then, and one without a deadline.
+/// If the node whose clock is ahead had collected the expired counter, the late increment would create one without a
+/// TTL.
 #[test]
 fn an_increment_by_a_clock_that_is_behind_ends_with_its_counter() {
     const HOUR_MS: u64 = 3_600_000;
@@ -269,14 +269,14 @@ fn an_increment_by_a_clock_that_is_behind_ends_with_its_counter() {
         assert!(behind.exists("k") && !ahead.exists("k"));
         behind.pass(5_000);
         assert!(!behind.exists("k"));
-        // It is not remembered for ever.
+        // The tombstone is collected eventually.
         ahead.reap(10);
         know(ahead, ahead.now);
         assert_eq!(ahead.forget(10), 1);
     }
 }
 
-/// Hybrid time was an hour ahead of all clocks, and what had ended in that moment passed for long past.
+/// Hybrid time is an hour ahead of all wall clocks here.
 #[test]
 fn whether_a_deadline_is_past_is_told_by_wall_clocks() {
     let mut fixture = Fixture::new(1, false);
@@ -292,8 +292,7 @@ fn whether_a_deadline_is_past_is_told_by_wall_clocks() {
     }
 }
 
-/// Each delete of a key whose past nobody knows to the end stood in the queue for itself, and all of them were looked
-/// at in one go.
+/// Otherwise the queue would grow with every delete while the floor is stuck.
 #[test]
 fn a_key_that_is_deleted_again_and_again_waits_once() {
     let mut fixture = Fixture::new(1, false);
@@ -311,7 +310,7 @@ fn a_key_that_is_deleted_again_and_again_waits_once() {
     let look =
         |fixture: &mut Fixture| forget(&fixture.keyspace, &mut fixture.stage, fixture.now, 8);
     assert_eq!((look(&mut fixture), dead(&fixture)), (0, 20));
-    // The first of them are old enough to be looked at, and their last deletes are not.
+    // The floor covers the keys' first deletes, but not their last.
     let early = fixture.keyspace.clock.last().0 - 40;
     fixture.keyspace.raise_own_floor(Hlc(early));
     let looked = [0; 4].map(|_| look(&mut fixture));
@@ -338,13 +337,13 @@ fn a_collection_ends_as_by_a_delete_and_is_forgotten() {
     fixture.pass(1);
     let overdue = fixture.overdue();
     assert_eq!((overdue.len(), fixture.overdue().len()), (1, 0));
-    // Where others may know better, there is a grace.
+    // It stays during the grace period.
     assert_eq!(fixture.run(|l| l.end(&overdue[0], 60_000)), Ended::Not);
-    // Prolonged since, it stays.
+    // It stays if its TTL was extended meanwhile.
     fixture.delete("set");
     add(&mut fixture, 20_000);
     assert_eq!(fixture.run(|l| l.end(&overdue[0], 0)), Ended::Not);
-    // Whoever does not end it finds it again.
+    // It is found again until it is deleted.
     fixture.pass(20_000);
     assert_eq!(fixture.overdue()[0].key, overdue[0].key);
     fixture.pass(10_000);

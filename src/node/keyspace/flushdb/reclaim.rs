@@ -1,7 +1,7 @@
 //! Frees the tables of a flushed database in the background.
 //!
-//! Spaces of which a flush has left nothing. They leave their partition in a moment; what they held is taken out
-//! of the sums, and taken apart, where no lock waits for it.
+//! The tables are detached in constant time. Subtracting their sizes from the totals and freeing them needs no
+//! partition lock.
 
 use std::sync::Weak;
 
@@ -10,10 +10,10 @@ use crate::node::keyspace::lazy_free::free;
 use crate::node::keyspace::partition::Space;
 use crate::store::table::entry;
 
-/// So many entries are counted here and now: that takes less than a hop to another thread.
+/// Up to this many entries are freed inline, which is cheaper than a handoff to another thread.
 const FEW: usize = 1_000;
 
-/// See the module's head.
+/// Detached tables. Dropping them updates the keyspace's totals.
 #[derive(Default)]
 pub(in crate::node) struct Emptied {
     keyspace: Weak<Keyspace>,
@@ -32,12 +32,12 @@ impl Emptied {
         self.spaces.push(space);
     }
 
-    /// Keys that counted.
+    /// The number of keys in the tables.
     pub(in crate::node) fn keys(&self) -> u64 {
         self.spaces.iter().map(|space| space.keys).sum()
     }
 
-    /// Counts them out, and frees them.
+    /// Drops the tables, in the background if they are large.
     pub(in crate::node) fn let_go(self) {
         let entries: usize = self.spaces.iter().map(|space| space.table.len()).sum();
         if entries > FEW {

@@ -13,7 +13,7 @@ use crate::version::Dot;
 const COPIED_AT: Hlc = Hlc(1);
 
 impl Locked<'_> {
-    /// Puts the collection of an excerpt under a key that has nothing, to end at `expiry` or never.
+    /// Stores an excerpt under an empty key, with an optional expiry time.
     pub fn put_excerpt(
         &mut self,
         key: &[u8],

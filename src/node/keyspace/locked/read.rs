@@ -1,6 +1,6 @@
 //! Reads the visible value of a key.
 //!
-//! What readers see of a key: the winner or the merge of its versions, as its policy says, or its collection.
+//! That is its collection or, depending on its policy, the winner or the merge of its versions.
 
 use std::sync::atomic::Ordering;
 
@@ -138,7 +138,7 @@ impl Locked<'_> {
     }
 }
 
-/// The only version there is.
+/// The value of a record with one version, unless it has expired.
 #[inline]
 fn show_simple(version: Simple<'_>, now: WallMs) -> Option<Shown<'_>> {
     let Simple { value, expiry, .. } = version;

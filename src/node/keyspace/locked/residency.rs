@@ -9,7 +9,7 @@ use crate::record::{CodecError, Collection, Kind};
 use crate::types::Database;
 
 impl Locked<'_> {
-    /// Are all these keys in the table, with all that they hold, or known to be missing?
+    /// The first key that is neither fully loaded nor known to be absent. Requests a full load of it.
     pub fn first_cold<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
         let database = self.database;
         keys.find(|key| {
@@ -18,15 +18,14 @@ impl Locked<'_> {
             match partition.look(database, place.token, key) {
                 Known::Here(_) | Known::Absent => return false,
                 Known::Partly(_) => self.want((place, key), Lack::All),
-                // Somebody may have wanted less.
+                // Cancel any earlier request for only part of the key.
                 Known::Cold | Known::Loading => drop(self.take_wanted(key)),
             }
             true
         })
     }
 
-    /// The same for whoever needs no more of a key's collection than its size, its deadline and these
-    /// cells. True: the key is to be loaded, which reads just that.
+    /// Whether a load is needed for the key's size, expiry time and these cells. If so, requests just those.
     pub fn lacks_cells<'k>(
         &mut self,
         key: &[u8],
@@ -36,7 +35,7 @@ impl Locked<'_> {
         self.lacks_cells_at((place, key), cells)
     }
 
-    /// The same where the place is known.
+    /// Like [`Self::lacks_cells`], for a key whose location is known.
     pub fn lacks_cells_at<'k>(
         &mut self,
         (place, key): (Place, &[u8]),
@@ -70,7 +69,7 @@ impl Locked<'_> {
         true
     }
 
-    /// The same for whoever can say what it needs once the head of the collection is here.
+    /// Like [`Self::lacks_cells`], but `reach` computes the needed cells once the header is loaded.
     pub fn lacks_reach(&mut self, key: &[u8], reach: impl FnOnce(&Collection) -> Reach) -> bool {
         let place = self.place(key);
         if self.lacks_cells_at((place, key), std::iter::empty()) {
@@ -84,7 +83,7 @@ impl Locked<'_> {
         true
     }
 
-    /// The collection of a key, if the table has it in part.
+    /// The key's collection, if it is partly loaded.
     pub fn partly(&mut self, key: &[u8]) -> Option<&Collection> {
         let place = self.place(key);
         let partition = self.partition(place.partition);
@@ -94,7 +93,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Has whoever looked last wanted no more than a part of a collection that is here?
+    /// Whether the pending request is for only some cells of a partly loaded collection.
     pub fn wants_part(&mut self, key: &[u8]) -> bool {
         let partition = self.place(key).partition;
         let space = self.partition(partition).space(self.database);
@@ -102,15 +101,15 @@ impl Locked<'_> {
         wanted.is_some_and(|lack| *lack != Lack::All) && self.partly(key).is_some()
     }
 
-    /// What was wanted of a key; nobody is to read it.
+    /// Cancels and returns the pending load request for a key.
     pub fn take_wanted(&mut self, key: &[u8]) -> Option<Lack> {
         let (partition, database) = (self.place(key).partition, self.database);
         let space = self.partition_mut(partition).space_mut(database);
         space.wanted.remove(key)
     }
 
-    /// Reads what was wanted of a key without letting go of any lock: for a script or a transaction that has begun. Its
-    /// thread waits for the disk. Look again afterwards. Errors: the disk does not give it.
+    /// Loads the requested part of a key without releasing any lock, for a running script or transaction. Blocks the
+    /// thread, and fails on a read error. The caller must check residency again afterwards.
     pub fn read_in_place(
         &mut self,
         node: &Node,

@@ -1,7 +1,6 @@
 //! Merges a collection, or a delta of one, from another replica.
 //!
-//! Taking in what concerns a collection: a delta, whose cells alone are looked at, or a whole record of
-//! another copy.
+//! A delta affects only the cells that it lists.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -41,7 +40,7 @@ impl Locked<'_> {
             })
     }
 
-    /// The same of [`Self::absorb`].
+    /// Whether [`Self::absorb`] would report the key as cold. Nothing is merged.
     pub fn lacks_for_record(&mut self, incoming: &Incoming<'_>) -> bool {
         let Incoming { place, key, .. } = *incoming;
         if self.lacks_cells_at((place, key), std::iter::empty()) {
@@ -116,7 +115,7 @@ impl Locked<'_> {
         true
     }
 
-    /// The same of one that is in our numbers already.
+    /// Merges a decoded delta that already uses local actor indexes.
     pub fn take_delta(
         &mut self,
         (place, key): (Place, &[u8]),
@@ -134,8 +133,8 @@ impl Locked<'_> {
         self.absorb_arrival((place, key), delta.into(), Shape::Delta(&encoded))
     }
 
-    /// The same of one whose cells are not all here: they must be, unless what comes takes the place of
-    /// all of them.
+    /// Merges a full record into a partly loaded collection. That needs a full load, unless the record supersedes every
+    /// cell.
     pub(super) fn absorb_into_part(
         &mut self,
         incoming: &Incoming<'_>,
@@ -151,7 +150,7 @@ impl Locked<'_> {
         Ok(Absorbed::Cold)
     }
 
-    /// Merges a whole record into a collection that is here, or makes one of it.
+    /// Merges a full record into the key's collection, which is created if necessary.
     pub(super) fn absorb_whole(
         &mut self,
         incoming: &Incoming<'_>,
@@ -229,12 +228,12 @@ impl Locked<'_> {
     }
 }
 
-/// A delta with our numbers for its actors.
+/// Decodes a received delta, with local actor indexes.
 pub fn translated_delta(delta: &[u8], actors: &[ActorIndex]) -> Result<Delta, NotAbsorbed> {
     Delta::decode(delta)?.renamed(|actor| translate(actor, actors))
 }
 
-/// The clock of a record, in our numbers for its actors.
+/// The history of a received record, with local actor indexes.
 pub fn translated_clock(record: &[u8], actors: &[ActorIndex]) -> Result<History, NotAbsorbed> {
     Ok(super::translated(&record::decode(record)?, actors)?
         .history()

@@ -10,7 +10,7 @@ use crate::node::keyspace::locked::Locked;
 use crate::record::{self, Peek, Record};
 use crate::version::{Dot, Floor};
 
-/// An encoded record whose history says all that a floor says; `None`: it does not decode.
+/// Re-encodes a record with `floor` added to its history. Returns `None` if it does not decode.
 pub fn spelled(encoded: &[u8], floor: &Floor) -> Option<Vec<u8>> {
     Some(knowing(record::decode(encoded).ok()?, floor))
 }
@@ -23,39 +23,38 @@ fn knowing(mut record: Record, floor: &Floor) -> Vec<u8> {
 }
 
 impl Locked<'_> {
-    /// The record of a resident key as others can keep it: a long one is shared, not copied.
+    /// The encoded record of a resident key, as owned bytes. A large record is shared instead of copied.
     pub fn shared_at(&self, place: Place, key: &[u8]) -> Option<Bytes> {
         let encoded = || Some(self.encoded_at(place, key)?.into_owned().into());
         self.long_at(place, key).or_else(encoded)
     }
 
-    /// The same if it is such a long one.
+    /// The record of a resident key, only if it is large and shared.
     pub fn long_at(&self, place: Place, key: &[u8]) -> Option<Bytes> {
         let space = self.partition(place.partition).space(self.database)?;
         space.table.get(place.token, key)?.shared().cloned()
     }
 
-    /// The record of a resident key whose place is known, encoded: of a collection, all of it. `None` also
-    /// if not all of it is here.
+    /// The full encoded record of a resident key. `None` if it is missing, unreadable or only partly loaded.
     pub fn encoded_at(&self, place: Place, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         let bytes = self.record_bytes_at(place, key)?;
         match record::peek(bytes) {
             Ok(Peek::Collection(_) | Peek::Packed) => {
                 let collection = self.collection_at(place, key)?;
-                // Whoever reads a part for the whole takes the rest for removed.
+                // The receiver would treat the unloaded elements as removed.
                 let whole = Some(collection).filter(|collection| !collection.is_partial());
                 let mut encoded = Vec::new();
                 record::encode(&whole?.record(), &mut encoded);
                 Some(Cow::Owned(encoded))
             }
             Ok(Peek::Simple(_) | Peek::General) => Some(Cow::Borrowed(bytes)),
-            // Nobody else could read it either.
+            // A peer could not decode it either.
             Err(_) => None,
         }
     }
 
-    /// The same for another owner that holds something else: what the floor implies is in its history. Where nothing is
-    /// left here that is all, and says what is dead.
+    /// Like [`Self::encoded_at`], with the floor added to the history, for an owner whose copy differs. For a missing
+    /// key, the floor alone tells the peer which versions are dead.
     pub fn spelled_at(&self, place: Place, key: &[u8]) -> Option<Vec<u8>> {
         let floor = &self.partition(place.partition).floor;
         if floor.is_empty() {
@@ -65,7 +64,7 @@ impl Locked<'_> {
         let record = match bytes.map(|bytes| (record::peek(bytes), bytes)) {
             Some((Ok(Peek::Collection(_) | Peek::Packed), _)) => {
                 let collection = self.collection_at(place, key)?;
-                // As above.
+                // The receiver would treat the unloaded elements as removed.
                 let whole = Some(collection).filter(|collection| !collection.is_partial());
                 whole?.record()
             }
@@ -75,13 +74,13 @@ impl Locked<'_> {
         Some(knowing(record, floor))
     }
 
-    /// Does the disk not give this key? It may hold anything: nobody is to hear that there is nothing.
+    /// Whether reading the key from disk has failed. It must then not be reported as absent.
     pub fn is_unreadable(&self, place: Place, key: &[u8]) -> bool {
         self.record_bytes_at(place, key) == Some(record::UNREADABLE)
     }
 
-    /// Is something that is known and lives behind a greater sibling, so that a plain read does not show it? It may
-    /// have come another way before, or its acknowledgement was lost.
+    /// Whether an already known write is shadowed by a later sibling. It may have arrived by another path, or be resent
+    /// after a lost acknowledgement.
     pub fn hides(&self, incoming: &Incoming<'_>) -> bool {
         let Some(bytes) = self.record_bytes_at(incoming.place, incoming.key) else {
             return false;
@@ -98,7 +97,7 @@ impl Locked<'_> {
         !adds(&theirs) && self.stands_behind(&arrived, &ours)
     }
 
-    /// Do versions that came live in a record without being its winner?
+    /// Whether a received version is live in the record, but is not its winner.
     pub(super) fn stands_behind(&self, arrived: &[Dot], ours: &Record) -> bool {
         let actors = self.keyspace.actors.lock();
         let winner = ours.winner(&actors);
@@ -122,7 +121,7 @@ mod tests {
     use crate::types::{Actor, ActorIndex, Hlc, WallMs};
     use crate::version::Mint;
 
-    /// An operation whose acknowledgement was lost came again, and counted for a write that nobody saw.
+    /// The operation is resent after a lost acknowledgement, and its sender must still learn that it is shadowed.
     #[test]
     fn what_came_before_is_hidden_all_the_same() {
         let mut fixture = Fixture::new(4, false);
@@ -162,8 +161,8 @@ mod tests {
         }
     }
 
-    /// Those whose clocks were ahead had forgotten it, and it was compared and sent again every few seconds, for as long as
-    /// this clock was behind.
+    /// Peers whose clocks are ahead have already collected the key. If it stayed here, anti-entropy would resend it
+    /// every few seconds.
     #[test]
     fn what_has_expired_and_is_forgotten_elsewhere_goes_here_too() {
         let mut here = Fixture::new(4, false);
@@ -185,7 +184,7 @@ mod tests {
         assert!(!here.run(|l| l.has_versions(place, b"k")));
     }
 
-    /// An owner that had missed the delete was told nothing, and kept the value.
+    /// The other owner has missed the delete.
     #[test]
     fn what_was_forgotten_here_is_dead_there() {
         let [mut here, mut there] = [1, 2].map(|actor| Fixture::of(Actor(actor), 4, false));

@@ -1,5 +1,5 @@
-//! Property tests of merging. Nodes that have heard of the same writes and flushes hold the same keyspace, in whatever
-//! order they heard of them, and however often: the laws of the merge, over several keys and databases.
+//! Property tests of merging, over several keys and databases. Nodes that receive the same writes and FLUSHDB markers
+//! converge, regardless of order and duplicates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::version::{Dot, Floor};
 const DATABASES: [Database; 2] = [Database(0), Database(1)];
 const KEYS: [&[u8]; 2] = [b"one", b"two"];
 
-/// What a node hears of another.
+/// A message between nodes.
 #[derive(Clone, Debug)]
 enum Heard {
-    /// A key's record, or what has changed of a collection; the sender's actors by their numbers.
+    /// A record or a delta, with the sender's actor table.
     Write {
         actors: Vec<Actor>,
         database: Database,
@@ -38,7 +38,7 @@ enum Heard {
     Flush(Database, Vec<(Actor, Hlc)>),
 }
 
-/// One write; what does not fit the type that is there is refused, and does nothing.
+/// Runs the write numbered `what`. It fails without effect if the key has another type.
 fn write(l: &mut Locked<'_>, key: &[u8], what: u8, text: &str) -> Result<(), Refusal> {
     let (now, text) = (l.now, text.as_bytes());
     let soon = WallMs(now.0 + 1_000_000);
@@ -126,11 +126,11 @@ fn hear(fixture: &mut Fixture, heard: &Heard) {
             fixture.run(|l| l.flush_below(&[(*database, marker)]));
         }
     }
-    // What it has taken in is no write of its own.
+    // Merged data is not sent on.
     fixture.stage.log.clear();
 }
 
-/// All cells of all keys, with actors by their names.
+/// All cells of all keys, with actor IDs instead of indexes.
 fn held(fixture: &mut Fixture) -> Vec<String> {
     let actors = fixture.keyspace.actors.lock().clone();
     let mut held = Vec::new();
@@ -164,8 +164,7 @@ fn held(fixture: &mut Fixture) -> Vec<String> {
     held
 }
 
-/// One thing that happens at one of two nodes that write: which, in which database, to which key, what, and
-/// which of all that was said so far it hears, if that is what happens.
+/// The writing node (0 or 1), the database, the key, the operation, and for `HEAR` the message to deliver.
 type Step = (usize, usize, usize, u8, u16);
 
 const SET: u8 = 0;
@@ -177,7 +176,7 @@ const POP: u8 = 15;
 const FLUSH: u8 = 17;
 const HEAR: u8 = 18;
 
-/// What the two, and two others, hold once all have heard of everything, each in an order of its own.
+/// The final state of two writers and two other nodes, after each has received all messages in a different order.
 fn hold_at_last(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
     let nodes = (1..=4).map(|name| Fixture::of(Actor(name), 2, true));
     let mut nodes: Vec<Fixture> = nodes.collect();
@@ -196,7 +195,7 @@ fn hold_at_last(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
                 said.extend(staged(node));
             }
             FLUSH => {
-                // All members fix what they have minted; they hear of the marker later.
+                // The first round of FLUSHDB. The marker is delivered later.
                 let fixed = nodes.iter().zip(1..).take(2);
                 let fixed = fixed.map(|(node, name)| (Actor(name), node.keyspace.clock.last()));
                 said.push(Heard::Flush(database, fixed.collect()));
@@ -220,7 +219,7 @@ fn hold_at_last(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
         for heard in order {
             hear(node, heard);
             let now = live(node);
-            // Monotone: a keyspace never goes back on what it has given up.
+            // A removed version never returns.
             assert!(now.is_disjoint(&gone), "{heard:?} brings something back");
             gone.extend(before.difference(&now).copied());
             before = now;
@@ -257,8 +256,8 @@ proptest! {
     }
 }
 
-/// A SET that had seen an increment forgot that with the flush, but only where it was when the marker came; the
-/// increments went on before their node heard of it, and counted once more in some copies than in others.
+/// The marker must not erase which increments a SET has seen. Otherwise a counter that continues before the marker
+/// arrives is counted differently on each replica.
 #[test]
 fn increments_between_the_rounds_of_a_flush_count_alike() {
     let steps = [
@@ -273,7 +272,7 @@ fn increments_between_the_rounds_of_a_flush_count_alike() {
     assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
 }
 
-/// A key went with its flushed value, though it was all that knew of a later removal.
+/// A key whose value is flushed may hold the only record of a later removal.
 #[test]
 fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
     for first in [INCR, SET, PUSH, ADD] {
@@ -291,7 +290,7 @@ fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
     }
 }
 
-/// An owner among several.
+/// A node in a cluster.
 fn owner(name: u64) -> Fixture {
     let mut fixture = Fixture::of(Actor(name), 2, true);
     let view = View::alone(NodeId(name.into()), 2);
@@ -306,7 +305,7 @@ fn know(node: &Fixture, floor: &Floor) {
     node.keyspace.raise_floors(&floors, lost);
 }
 
-/// Time passes, and a node forgets what is dead as far as its own word goes.
+/// Advances time, raises the floor of the node's own writes, and collects tombstones.
 fn forget(node: &mut Fixture) {
     node.now.0 += 1;
     let own = (node.keyspace.actor(), node.keyspace.tick(node.now));
@@ -314,7 +313,7 @@ fn forget(node: &mut Fixture) {
     expiry::forget(&node.keyspace, &mut node.stage, node.now, 10);
 }
 
-/// Each hears what the other has written, and both know that they have.
+/// Exchanges all writes, and raises both floors to cover them.
 fn meet(nodes: &mut [Fixture; 2]) {
     let now = nodes.each_ref().map(|node| node.now);
     let said = nodes.each_mut().map(staged);
@@ -330,8 +329,8 @@ fn meet(nodes: &mut [Fixture; 2]) {
     }
 }
 
-/// What two owners show that both knew of the first writes, and then forgot what was dead after each write that they
-/// made out of each other's sight.
+/// The values on two owners after a network partition heals. Both have seen `before`. Each then runs its writes in
+/// `apart`, with tombstone GC after each.
 fn shown_after_a_cut(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
     let mut nodes = [1, 2].map(owner);
     let written = |node: &mut Fixture, what: u8| {
@@ -358,7 +357,7 @@ fn shown_after_a_cut(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
     })
 }
 
-/// What was deleted came back below the increments of a node that had not heard of it, once the tombstone was forgotten.
+/// The deleted value must not return under a concurrent increment after tombstone GC.
 #[test]
 fn an_increment_beside_a_forgotten_delete_stands_alone() {
     for before in [&[INCR; 5][..], &[SET], &[SET, INCR]] {
@@ -367,15 +366,14 @@ fn an_increment_beside_a_forgotten_delete_stands_alone() {
     }
 }
 
-/// A set that took the deleted counter's place took with it how far its increments had been seen: all of them came back
-/// with the next.
+/// The set that replaces the deleted counter must remember which increments the delete has seen.
 #[test]
 fn an_increment_beside_a_delete_stands_alone_whatever_came_after() {
     let shown = shown_after_a_cut(&[INCR; 2], [&[INCR], &[DELETE, ADD]]);
     assert_eq!(shown, ["1", "1"]);
 }
 
-/// Whoever forgets a counter of its own begins another: increments of the second were taken for those of the first.
+/// A node collects its deleted counter and starts a new one. The new increments must not be mistaken for the old.
 #[test]
 fn a_set_that_has_seen_a_counter_takes_nothing_from_the_next() {
     let shown = shown_after_a_cut(&[INCR; 5], [&[DELETE, INCR], &[SET]]);

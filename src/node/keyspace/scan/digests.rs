@@ -1,7 +1,6 @@
 //! Reads pages of digests for partition sync.
 //!
-//! What this node holds of a stretch of a partition, as an exchange compares it: every record, live or
-//! dead, hot or cold, by its place and the digest of its versions.
+//! A page lists the location and digest of every record in a range, including tombstones and cold records.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +14,10 @@ use crate::protocol::partition_sync::{Held, Place, Stretch};
 use crate::store::table::entry;
 use crate::types::{Actor, Database, PartitionId, Token};
 
-/// A page of what is held.
+/// A page of digests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldPage {
-    /// By place, each once, in order.
+    /// One digest per location, in order.
     pub held: Vec<Held>,
     /// The keys there, in the same order.
     pub keys: Vec<(Place, Vec<u8>)>,
@@ -31,11 +30,11 @@ pub struct HeldPage {
 pub struct Wanted {
     /// The partition.
     pub partition: PartitionId,
-    /// What of it, from where on.
+    /// The range to read.
     pub stretch: Stretch,
-    /// About so many items.
+    /// The approximate page size.
     pub items: usize,
-    /// Databases there are.
+    /// The configured number of databases.
     pub databases: u8,
 }
 
@@ -95,13 +94,13 @@ impl Locked<'_> {
             };
             page.end = page.end.and_then(|end| wanted.next(end));
         }
-        // Nothing more is wanted before the end that was asked for.
+        // If the requested range is exhausted, the page ends with it.
         page.end = page.end.or(wanted.stretch.to);
         Some(page)
     }
 
-    /// Records of one database from a place on, and where they end (`None`: with the database): first of the
-    /// table, then of the tree, so that one that moves from one to the other is seen.
+    /// The records of one database from `at`, and the token at which they stop, if any. The tree is read after the
+    /// memtable, so a record that moves between them is not missed.
     fn found(
         &mut self,
         wanted: &Wanted,
@@ -137,7 +136,7 @@ impl Locked<'_> {
         let Some(durable) = durable.filter(|_| !complete) else {
             return Some((found, end));
         };
-        // Of the disk nothing is read that is not wanted.
+        // Limit the disk read to the requested leaves.
         let leaves = wanted.stretch.leaves.as_ref();
         if let Some(last) = leaves.and_then(|leaves| leaves.end(at))
             && end.is_none_or(|end| last < end)
@@ -174,7 +173,8 @@ impl HeldPage {
     }
 }
 
-/// The digest of a record with its key's name. What does not decode differs from everything.
+/// Combines a record's digest with its key. An undecodable record gets a special digest, so that it differs from an
+/// intact copy.
 fn named(key: &[u8], digest: Option<u64>) -> u64 {
     SipHasher13::new().hash(key).rotate_left(17) ^ digest.unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
 //! Reads records and their digests from the LSM tree.
 //!
-//! Records of the ordered tree with their digests, as exchanges and hash trees compare them: of a
-//! collection the digest of its cells, read as they pass and never made into one.
+//! Partition sync and the Merkle trees use them. A collection's digest is computed while its cells stream past, without
+//! building the collection.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ use crate::store::key::{
 use crate::types::{Actor, Database, PartitionId, Token};
 use crate::version::Floor;
 
-/// A key with its token and its digest; `None`: what stands there does not decode.
+/// A key with its token and digest. The digest is `None` if the record does not decode.
 pub(in crate::node) type Found = (Token, Vec<u8>, Option<u64>);
 
 /// Where to read: one database of a partition, from a token up to another.
@@ -28,8 +28,8 @@ pub(in crate::node) struct Where {
     pub(in crate::node) to: Option<Token>,
 }
 
-/// Some `items` records that are not `known`, all of a token or none, and where they stop if that is
-/// sooner than asked for. `None`: the tree could not be read.
+/// Reads about `items` records that are not `known`, without splitting a token. Also returns the next token if it
+/// stopped early. Returns `None` on a read error.
 pub(in crate::node) fn stored(
     keyspace: &Keyspace,
     durable: &Durable,
@@ -83,7 +83,7 @@ struct Reading<'a> {
     database: Database,
     actors: &'a [Actor],
     found: Vec<Found>,
-    /// A collection whose cells pass by: its place and key, its generation.
+    /// The token, key, generation and running digest of the collection being read.
     open: Option<(Token, Vec<u8>, u64, StoredDigest<'a>)>,
 }
 
@@ -112,7 +112,7 @@ impl Reading<'_> {
         }
     }
 
-    /// A cell of the key before it; of a former life, perhaps.
+    /// Adds a cell to the open collection, unless it is from another generation.
     fn cell(&mut self, rest: &[u8], value: &[u8]) {
         let Some((_, _, generation, digest)) = &mut self.open else {
             return;

@@ -129,7 +129,7 @@ fn keys_that_share_a_cursor_come_in_one_reply() {
                 },
                 &mut bytes,
             );
-            // Ten alone, then thirty that differ below the cursor's bits only.
+            // Ten keys with distinct cursors, then thirty that share one.
             let token = if i < 10 { i << 60 } else { 0xB << 60 | i };
             let key = format!("k{i}");
             let entry = Entry::new(key.as_bytes(), entry::COUNTED, bytes.len(), |record| {

@@ -1,6 +1,4 @@
-//! Writes with a causal context.
-//!
-//! Writes that come with a context: they supersede exactly what that has seen.
+//! Writes with a causal context, which supersede exactly the versions that it covers.
 
 use bytes::Bytes;
 
@@ -62,7 +60,7 @@ impl Locked<'_> {
         Ok((record, mint.dot))
     }
 
-    /// The same over a collection with this clock, of which the context has seen all: no element is looked at.
+    /// The fast path for a context that covers a whole collection. It visits no element.
     fn write_over_all(
         &mut self,
         (place, key): (Place, &[u8]),
@@ -85,7 +83,7 @@ impl Locked<'_> {
         (record, mint.dot)
     }
 
-    /// Is a key a large collection and nothing else, of which a context may have missed elements?
+    /// Whether the key is only a large collection, with elements that the context may not cover.
     pub fn is_partly_seen_by(&mut self, key: &[u8], context: &History) -> bool {
         let place = self.place(key);
         self.tree_at(place, key).is_some_and(|ours| {
@@ -95,7 +93,8 @@ impl Locked<'_> {
         })
     }
 
-    /// DELCTX of such a key; its dot. `None`: nothing was done, the key is to be [loaded](crate::node::Node::load) first.
+    /// DELCTX of a key that [is partly seen](Self::is_partly_seen_by). Returns the delete's dot, or `None` if the
+    /// caller must [load](crate::node::Node::load) the key and retry.
     pub fn delete_seen(&mut self, key: &[u8], context: &History) -> Option<Dot> {
         let (keyspace, place, database, now) =
             (self.keyspace, self.place(key), self.database, self.now);
@@ -113,7 +112,7 @@ impl Locked<'_> {
         self.has_seen(key, context);
         self.changing(place, key);
         arrival.history.insert(mint.dot.actor, mint.interval());
-        // What stays does not travel: log and owners are told what a replica would be, who has none of it.
+        // Only the delete's history is logged and replicated, without the surviving elements.
         let mut encoded = Vec::new();
         record::encode(
             &Record::from_parts(arrival.history.clone(), Vec::new()),
@@ -132,13 +131,13 @@ impl Locked<'_> {
         Some(mint.dot)
     }
 
-    /// The same for somebody who cannot come again.
+    /// Like [`Self::delete_seen`], for a caller that cannot retry.
     pub fn delete_seen_at_once(&mut self, key: &[u8], context: &History) -> Option<Dot> {
         let place = self.place(key);
         self.at_once((place, key), |keys| keys.delete_seen(key, context))
     }
 
-    /// DELCTX of one type: of its cells those go that `context` has seen.
+    /// DELCTX of one type: removes the cells of `kind` that `context` covers.
     pub fn delete_kind(
         &mut self,
         key: &[u8],
@@ -159,7 +158,7 @@ impl Locked<'_> {
     }
 }
 
-/// What says that all is gone that a context has seen.
+/// An empty record that supersedes everything in `context`.
 fn removal(context: &History) -> Arrival {
     Record::from_parts(context.clone(), Vec::new()).into()
 }

@@ -1,8 +1,7 @@
 //! The write path of counters.
 //!
-//! INCR and its family under the partition's lock. A counter that this node alone has written never leaves
-//! its encoding: the digits and the time of the last increment are written anew, as a SET would write
-//! them. All others are decoded and go through [`Record::increment`](crate::record::Record::increment).
+//! If only this node has written a counter, INCR rewrites its digits and timestamp without decoding it, as SET would.
+//! Other counters go through [`Record::increment`](crate::record::Record::increment).
 
 use bytes::Bytes;
 
@@ -17,19 +16,19 @@ use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, Floor, History};
 
-/// What an increment finds, if it can be made in place.
+/// Whether a key qualifies for the fast path.
 enum Found<'r> {
-    /// Nobody ever wrote the key, as far as is known here.
+    /// The key has no record.
     Nothing,
-    /// A string that this node alone has written, held without a break.
+    /// A string that only this node has written, and has never dropped.
     Ours(Simple<'r>),
     /// Anything else.
     Other,
 }
 
 impl Locked<'_> {
-    /// Adds to the number that a string holds; a missing key holds 0. `sum` is given the value and makes the
-    /// new number of it. The deadline stays. What it refuses leaves the key as it was.
+    /// Increments the number in a string, and keeps its TTL. `sum` computes the new number from the current value,
+    /// which is 0 for a missing key. If it fails, the key is unchanged.
     pub fn increment<E: From<Refusal>>(
         &mut self,
         key: &[u8],
@@ -54,14 +53,14 @@ impl Locked<'_> {
                         stamp: simple.stamp,
                     }),
                 });
-                // The actor that was found: another may take over at any time.
+                // Use the record's actor, because the node's actor may be replaced at any time.
                 (simple.dot.actor, total, simple.expiry, Some(counted))
             }
         };
         let hlc = self.tick();
         let mut counted = counted.unwrap_or_else(|| Counted {
             last: hlc,
-            // Others may have noted how far they had seen one that was deleted here: this is another.
+            // Peers may remember having seen a deleted counter of this key. The start time distinguishes the new one.
             began: if self.is_alone() { Hlc(0) } else { hlc },
             from: 0,
             below: None,
@@ -191,7 +190,7 @@ impl Locked<'_> {
             // The seat gets the total. To add to the merged value it would run the function, which may fail there.
             draft.replaced(self.database, key);
         }
-        // A deadline needs a value to be of; siblings become one, as by any write that reads first.
+        // A TTL needs a base value to attach to. Siblings are resolved, as by any read-modify-write.
         if (begins || folds) && expiry.is_some() || siblings > 1 {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
@@ -217,14 +216,15 @@ impl Locked<'_> {
         self.stage.fanout.is_none()
     }
 
-    /// Is what the floor implies left out of this past? Among several a short one stays whole: an owner that has
-    /// missed a write learns from the next one what is dead, and shows no false sibling until it is compared.
+    /// Whether to omit the dots that the floor covers from this history. In a cluster, a short history is kept in full.
+    /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
+    /// it waits for anti-entropy.
     pub(super) fn drops_past(&self, past: &History) -> bool {
         const KEPT: usize = 8;
         self.is_alone() || past.len() > KEPT
     }
 
-    /// Drops what need not be kept of a record that was written here, over these versions.
+    /// Removes redundant history from a changed record. `seen` holds its dots before the change.
     pub(in crate::node) fn trim(&self, place: Place, record: &mut Record, seen: &[Dot]) {
         if self.drops_past(record.history()) {
             record.trim_after(&self.partition(place.partition).floor, seen);

@@ -13,18 +13,18 @@ use crate::record::{self, Peek, Simple};
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, Token, WallMs};
 
-/// One record on its way into the table and the log.
+/// The parameters for storing one record.
 pub(in crate::node) struct Write<'k> {
     pub(in crate::node) place: Place,
     pub(in crate::node) database: Database,
     pub(in crate::node) key: &'k [u8],
     /// Some version has a value (expired or not): the key counts.
     pub(in crate::node) live: bool,
-    /// When the whole key is past its deadline: the last of its versions'.
+    /// When the key's last version expires.
     pub(in crate::node) expiry: Option<WallMs>,
     pub(in crate::node) hlc: Hlc,
     pub(in crate::node) used: Use,
-    /// Minted here, or held without a break since it was.
+    /// This node has written the key, and has not dropped it since.
     pub(in crate::node) mine: bool,
 }
 
@@ -89,7 +89,7 @@ impl Write<'_> {
                 space.hashes.toggle_known(token, found.record(), old_digest);
             }
             self.used.write(found);
-            // What is edited where it stands must have no other holder.
+            // Keep a large old value to free it in the background. An in-place edit needs the only reference.
             let long = found
                 .shared()
                 .filter(|old| is_long(old) && !matches!(content, Content::Edited(_)));
@@ -121,7 +121,7 @@ impl Write<'_> {
         self.index(space, token, change);
     }
 
-    /// For the log and the other owners.
+    /// Adds the record to the write batch.
     #[inline]
     fn note(&self, stage: &mut Stage, entry: &Entry, change: i8) {
         let (Place { partition, token }, database) = (self.place, self.database);
@@ -147,13 +147,13 @@ impl Write<'_> {
     }
 }
 
-/// Whether an entry stands for a collection beside the table.
+/// Whether an entry refers to a tree-form collection.
 #[inline]
 pub(in crate::node) fn is_tree(found: &Entry) -> bool {
     found.is(entry::COLLECTION) && !matches!(record::peek(found.record()), Ok(Peek::Packed))
 }
 
-/// A record takes the place of a collection beside the table.
+/// Removes the tree-form collection of an entry that is being overwritten.
 #[cold]
 pub(in crate::node) fn drop_collection(
     (collections, expiring, hashes): (&mut Collections, &mut Deadlines, &mut Hashes),

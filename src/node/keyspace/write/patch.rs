@@ -1,11 +1,8 @@
-//! Partial writes of long strings.
+//! Partial writes of long strings: SETBIT, SETRANGE, APPEND and BITFIELD.
 //!
-//! Writes of a part of a long string: SETBIT, SETRANGE, APPEND, BITFIELD. Log and other owners are given that part
-//! alone ([`Patch`]), if the version that it changes is sure to be there.
-//!
-//! So it is where the same worker has noted that version before: what one worker logs stands in its order, and so does
-//! what it sends, for as long as the view is the same. An owner that lacks it all the same refuses the operation, and is
-//! sent the whole record as whoever has missed a write is.
+//! Only the changed range (a [`Patch`]) is logged and replicated, if the receiver is sure to have the base version.
+//! That holds if the same worker staged it: a worker's log entries are ordered, and so are its messages within one
+//! view. An owner that lacks the base anyway refuses the patch, and later gets the full record as a missed write.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -21,16 +18,16 @@ use crate::store::table::{Edit, entry};
 use crate::types::{Database, PartitionId, Token};
 use crate::version::Dot;
 
-/// Of shorter strings a part is no shorter than the whole with all that belongs to it.
+/// For shorter strings, a patch with its overhead saves nothing.
 pub(in crate::node) const LONG_BYTES: usize = 2_048;
 
-/// So many long strings are remembered.
+/// The most long strings that a worker tracks.
 const KNOWN_MAX: usize = 64;
 
 /// Where a key lives.
 type Named = (PartitionId, Database, Token);
 
-/// A version that this worker has noted.
+/// A version that this worker has staged.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     of: Named,
@@ -39,25 +36,26 @@ struct Known {
     sent: Option<u64>,
 }
 
-/// What a worker knows of the long strings that it has noted last, and which part of one it changes now.
+/// The long strings that a worker has staged recently, and the range that the current write changes.
 #[derive(Debug, Default)]
 pub struct Parts {
     known: SmallVec<[Known; 2]>,
     next: usize,
     changed: Option<(Dot, Range<usize>)>,
-    /// As many resets as there were when this was looked at last.
+    /// The keyspace's reset count at the last check.
     resets: u64,
 }
 
-/// A patch that the log may have.
+/// A patch that can replace the full record in the log.
 pub(in crate::node) struct Patched {
     pub(in crate::node) bytes: Vec<u8>,
-    /// The others may have it, too.
+    /// It can be sent to the other owners too.
     pub(in crate::node) is_sent: bool,
 }
 
 impl Parts {
-    /// A long record is noted, and sent under this view. What there is for who has its last version.
+    /// Tracks a long record that is staged, and sent under the view `sent`. Returns a patch if this worker also staged
+    /// its base version.
     pub(in crate::node) fn note(
         &mut self,
         of: Named,
@@ -87,8 +85,8 @@ impl Parts {
         })
     }
 
-    /// Which part of what is written next, while nothing has gone from under it: what a flush has taken may be gone
-    /// from the log, too.
+    /// Sets the base version and range of the next write. After a reset, all tracked versions are dropped, because
+    /// replay may no longer find them.
     fn begin(&mut self, changed: (Dot, Range<usize>), resets: u64) {
         if self.resets != resets {
             self.forget();
@@ -96,7 +94,7 @@ impl Parts {
         (self.changed, self.resets) = (Some(changed), resets);
     }
 
-    /// An owner has refused something: it may lack what it was sent before.
+    /// Drops all tracked versions. An owner that has refused an operation may lack them.
     pub fn forget(&mut self) {
         self.known.clear();
         self.next = 0;
@@ -104,7 +102,7 @@ impl Parts {
 }
 
 impl Locked<'_> {
-    /// Writes a part of a string, which is as long afterwards as it has to be, with zeroes in a gap.
+    /// Overwrites part of a string, and extends it with zeroes if necessary.
     pub fn put_part(&mut self, key: &[u8], at: usize, part: &[u8]) -> Result<(), Refusal> {
         if self.edit(key, at, part)? {
             return Ok(());
@@ -119,8 +117,7 @@ impl Locked<'_> {
         self.set_part(key, &value, range)
     }
 
-    /// Gives a string a new value that differs from its last one in this part alone, and in its length. The deadline
-    /// stays.
+    /// Sets a value that differs from the previous one only in `part` and in its length. Keeps the TTL.
     pub fn set_part(
         &mut self,
         key: &[u8],
@@ -132,7 +129,7 @@ impl Locked<'_> {
         })
     }
 
-    /// Writes a string of this length, of which only a part is new.
+    /// Runs `write`, which changes only `part` of a string of this length, so that it can be staged as a patch.
     pub(super) fn with_part<T>(
         &mut self,
         key: &[u8],
@@ -151,7 +148,7 @@ impl Locked<'_> {
         done
     }
 
-    /// The same in the bytes where the value stands, and behind them. False: it has to be copied, and nothing was done.
+    /// Overwrites or extends the value in place. Returns false, and changes nothing, if it must be copied.
     fn edit(&mut self, key: &[u8], at: usize, part: &[u8]) -> Result<bool, Refusal> {
         let place = self.place(key);
         let here = self.record_bytes_at(place, key);
@@ -206,7 +203,7 @@ impl Locked<'_> {
         self.stage.parts.begin(changed, resets);
     }
 
-    /// The version of a key that has one. Where siblings are to be told apart a write keeps to whole records.
+    /// The dot of a key's only live version. `None` under the policy `siblings`, which always uses full records.
     fn only_version(&mut self, key: &[u8]) -> Option<Dot> {
         if self.keyspace.policies.load().of(key).conflict == Conflict::Siblings {
             return None;
@@ -219,7 +216,7 @@ impl Locked<'_> {
         is_there.then_some(version.dot)
     }
 
-    /// Takes in a patch of another node.
+    /// Merges a patch from another node.
     pub fn absorb_patch(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
         let patch = Patch::decode(incoming.record)?;
@@ -253,8 +250,7 @@ impl Locked<'_> {
         absorbed
     }
 
-    /// The same in the bytes where the value stands, if that is all there is to it: one actor has written both versions,
-    /// and nothing else. False: nothing was done.
+    /// Applies a received patch in place, if one actor has written the key's whole history. Otherwise returns false.
     fn edit_from(
         &mut self,
         incoming: &Incoming<'_>,
@@ -279,8 +275,7 @@ impl Locked<'_> {
     }
 }
 
-/// What a patch changes of a record where it stands, if that is all there is to it: one actor has written both versions,
-/// and nothing else.
+/// The in-place edit for a patch, if one actor has written the record's whole history and the patch.
 pub(in crate::node) fn edit_of<'p>(
     patch: &Patch<'p>,
     record: &[u8],

@@ -1,8 +1,8 @@
 //! The fast write path for strings without siblings.
 //!
-//! Writes of strings that other nodes have written before: one version, and a past of several actors
-//! ([`Plain`]). After a change of seat nearly every SET finds one, and so does every other owner that takes it
-//! in. They go from bytes to bytes; what is more involved is told apart here, and decoded elsewhere.
+//! It handles records with one version and several actors in their history ([`Plain`]). After a change of seat, nearly
+//! every SET meets one, on the seat and on the replicas. They are rewritten without full decoding. Anything more
+//! complex falls back to the general path.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::large_values::AHEAD_BYTES;
@@ -14,7 +14,7 @@ use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, History};
 
 impl Locked<'_> {
-    /// SET and the like over such a record. False: it is another, and nothing was done.
+    /// Overwrites a plain record. Returns false, and changes nothing, if the general path is needed.
     pub(super) fn overwrite_plain(
         &mut self,
         place: Place,
@@ -49,8 +49,8 @@ impl Locked<'_> {
         Ok(true)
     }
 
-    /// Takes in such a record where it supersedes another: a write of a seat that had ours in view. `None`:
-    /// it is not that simple, and nothing was done.
+    /// Merges a plain record that supersedes the local one. Returns `None`, and changes nothing, if the general path is
+    /// needed.
     pub(in crate::node::keyspace) fn absorb_plain(
         &mut self,
         incoming: &Incoming<'_>,
@@ -75,8 +75,8 @@ impl Locked<'_> {
         let dot = Dot::new(actor, theirs.version.dot.hlc);
         let old = ours.version.dot;
         let supersedes = history.covers(old) && !ours.history.covers(dot);
-        // What has come twice, or late, could only add to a past that takes nothing away here: that is not worth copies of a
-        // long value under the lock.
+        // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
+        // large value under the lock.
         let is_same =
             dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
         let is_heard = ours.history.covers(dot) || self.floor_covers(place, dot);
@@ -107,7 +107,7 @@ impl Locked<'_> {
         version: Simple<'_>,
         mine: bool,
     ) {
-        /// A past of three actors and what names a version.
+        /// Enough for a history of three actors and a version's header.
         const HEAD_BYTES: usize = 64;
         let last = history.last().max(version.dot.hlc);
         let history = if self.drops_past(&history) {
@@ -141,7 +141,7 @@ mod tests {
     use crate::types::ActorIndex;
     use crate::version::{Floor, Interval, Mint};
 
-    /// One version over a past of some actors.
+    /// A record with one version and a history of several actors.
     fn any_record() -> impl Strategy<Value = Record> {
         let actors = prop::collection::vec((0..4u32, 1..6u64, 0..6u64), 0..4);
         (actors, 0..4u32, 1..12u64, any::<bool>()).prop_map(|(past, actor, hlc, live)| {
@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    /// Anti-entropy had sent what was on its way, with all that its sender knew: it was decoded and written anew.
+    /// Anti-entropy may resend a write with the sender's floor added to its history.
     #[test]
     fn a_long_value_that_comes_again_is_not_looked_at() {
         let mut fixture = Fixture::new(4, false);
@@ -227,7 +227,7 @@ mod tests {
             assert_eq!(fixture.run(|l| l.absorb(&incoming)), Ok(Absorbed::Known));
             assert_eq!(fixture.delete("k"), is_there);
         }
-        // Nor is one written anew for what it has superseded.
+        // A late, superseded record does not cause a rewrite either.
         let mut deleted = fixture.run(|locked| locked.record(b"k")).expect("decodes");
         deleted.know(&[(ActorIndex(9), Hlc(5))].into_iter().collect());
         fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
@@ -236,7 +236,8 @@ mod tests {
         assert_eq!(absorbed, Ok(Absorbed::Known));
     }
 
-    /// A flush that covers all of a space empties it unseen: what a past says of later removals went with it.
+    /// FLUSHDB drops a memtable without a scan if its marker covers `newest`. That must not lose a history that records
+    /// later removals.
     #[test]
     fn a_past_counts_for_how_new_a_space_is() {
         let mut fixture = Fixture::new(4, false);
@@ -283,8 +284,8 @@ mod tests {
         assert!(record.history().iter().any(|entry| entry == me));
     }
 
-    /// An owner that was away shows us our own write, which another has overwritten since. It was taken for a
-    /// sign of lost memory: a new actor minted from then on, and what the old one had written was never forgotten.
+    /// A returning owner sends our own superseded write. A false alarm would switch actors, and the old actor's
+    /// tombstones would never be collected.
     #[test]
     fn an_old_copy_of_our_own_write_is_nothing_new() {
         let mut fixture = Fixture::new(4, false);
@@ -319,8 +320,7 @@ mod tests {
         assert!(!fixture.keyspace.is_forgetful());
     }
 
-    /// Whoever knows all that we had written up to some time says so with its record. That names no write of
-    /// this key, and was taken for one that we had forgotten.
+    /// A peer's history may include the floor that we reported, which is not a write of this key.
     #[test]
     fn our_own_word_is_no_write() {
         let mut fixture = Fixture::new(4, false);

@@ -9,14 +9,14 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, WallMs};
 
 impl Locked<'_> {
-    /// The deadline of a write that names none.
+    /// The expiry time that the key's policy gives to a write without a TTL.
     pub fn policy_expiry(&self, key: &[u8]) -> Option<WallMs> {
         let ttl = self.keyspace.policies.load().of(key).ttl_seconds;
         let ttl = ttl.filter(|_| self.database != Database::INTERNAL)?;
         Some(WallMs(self.now.0.saturating_add(ttl.saturating_mul(1_000))))
     }
 
-    /// EXPIRE, PERSIST, GETEX: a version with the same value and lww stamp, another deadline.
+    /// EXPIRE, PERSIST, GETEX: writes a version with a new expiry time, and the same value and LWW timestamp.
     pub fn set_expiry(&mut self, key: &[u8], expiry: Option<WallMs>) -> Result<bool, Refusal> {
         if let Some(at) = expiry
             && self.stage.draft.is_none()

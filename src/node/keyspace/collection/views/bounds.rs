@@ -26,7 +26,7 @@ impl ScoreBound {
         Span::between(from, to)
     }
 
-    /// As the least: does a score stand before the range?
+    /// For a lower bound: whether the score is below the range.
     pub(super) fn is_above(self, prefix: u64) -> bool {
         match self {
             Self::Included(score) => prefix < score_prefix(score),
@@ -34,7 +34,7 @@ impl ScoreBound {
         }
     }
 
-    /// As the greatest: does a score stand behind the range?
+    /// For an upper bound: whether the score is above the range.
     pub(super) fn is_below(self, prefix: u64) -> bool {
         match self {
             Self::Included(score) => prefix > score_prefix(score),
@@ -48,7 +48,7 @@ impl ScoreBound {
 pub enum LexBound<'b> {
     /// Before all members: `-`.
     Least,
-    /// Behind all members: `+`.
+    /// After all members: `+`.
     Greatest,
     /// This member belongs to the range.
     Included(&'b [u8]),
@@ -65,7 +65,7 @@ impl LexBound<'_> {
         }
     }
 
-    /// Where it stands among members of this score, as the least bound or as the greatest.
+    /// The bound's position among the members with this score, as a lower or an upper bound.
     pub(super) fn mark(self, score: u64, is_greatest: bool) -> Mark {
         match (self, is_greatest) {
             (Self::Least, _) => Mark::FIRST,

@@ -37,7 +37,7 @@ impl Change<'_, '_> {
         self.put(field, Value::Bytes(value.into()))
     }
 
-    /// HINCRBY: a field has come to `sum`. Unseen increments add up.
+    /// HINCRBY: increments a field to `sum`. Concurrent increments are added together.
     pub fn increment_field(&mut self, field: &[u8], sum: i64) {
         self.drop_if_expired(field);
         let mut digits = itoa::Buffer::new();
@@ -45,23 +45,23 @@ impl Change<'_, '_> {
         self.increment(field, &Value::Bytes(digits.into()), None);
     }
 
-    /// SADD: puts a member. One that is there already is written anew, so that the add wins over a
-    /// removal that has not seen it. True: it is new.
+    /// SADD: adds a member, and returns true if it is new. An existing member is written again, so that the add wins
+    /// over a concurrent removal.
     pub fn add(&mut self, member: &[u8]) -> bool {
         self.put(member, Value::none())
     }
 
-    /// ZADD: puts a member with its score, which is a number. True: it is new.
+    /// ZADD: sets a member's score, which must not be NaN. Returns true if the member is new.
     pub fn put_score(&mut self, member: &[u8], score: f64) -> bool {
         self.put(member, Value::Score(score))
     }
 
-    /// ZINCRBY: a member has come to a score, which is a number. Unseen increments add up.
+    /// ZINCRBY: increments a member to `score`, which must not be NaN. Concurrent increments are added together.
     pub fn increment_score(&mut self, member: &[u8], score: f64) {
         self.increment(member, &Value::Score(score), None);
     }
 
-    /// RPUSH: puts an element behind the last.
+    /// RPUSH: appends an element.
     pub fn push_back(&mut self, value: &[u8]) {
         self.push_at_end(value, true);
     }
@@ -98,7 +98,7 @@ impl Change<'_, '_> {
         });
     }
 
-    /// LSET: puts another value in the place of an element. False: there is none of this index.
+    /// LSET: replaces the element at an index. Returns false if there is none.
     pub fn set_at(&mut self, index: usize, value: &[u8]) -> bool {
         let Some(position) = self.position(index) else {
             return false;
@@ -107,7 +107,7 @@ impl Change<'_, '_> {
         true
     }
 
-    /// Removes the element of an index; its value.
+    /// Removes and returns the element at an index.
     pub fn remove_at(&mut self, index: usize) -> Option<Brief> {
         let rank = self.collection().rank_here(Kind::List, index);
         match self.remove_rank(rank, false)? {
@@ -121,7 +121,7 @@ impl Change<'_, '_> {
         Some(self.remove_rank(rank, false)?.0)
     }
 
-    /// ZPOPMIN, ZPOPMAX: removes the member of a rank by score; its score beside it.
+    /// ZPOPMIN, ZPOPMAX: removes and returns the member and score at a rank.
     pub fn remove_scored_member(&mut self, rank: usize) -> Option<(Brief, f64)> {
         let rank = self.collection().rank_here(Kind::SortedSet, rank);
         let (member, score) = self.remove_rank(rank, true)?;
@@ -147,7 +147,7 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Removes the members of these ranks by score; how many there were.
+    /// Removes the members at these score ranks, and returns their number.
     pub fn remove_scored(&mut self, ranks: Range<usize>) -> usize {
         let ranks = self.collection().ranks_here(Kind::SortedSet, ranks);
         let scored = self.collection().ranked(ranks);

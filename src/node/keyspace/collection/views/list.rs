@@ -14,7 +14,7 @@ impl<'v> ListView<'v> {
         self.0.count(Kind::List)
     }
 
-    /// Is there none?
+    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -33,13 +33,12 @@ impl<'v> ListView<'v> {
         self.0.values(self.0.ranks_here(Kind::List, indexes))
     }
 
-    /// How many elements can be walked from its front, or from its back: all, unless some are on the disk alone.
+    /// The number of consecutive loaded elements at the front or the back.
     pub fn known(&self, is_back: bool) -> usize {
         self.0.known_at_end(is_back)
     }
 
-    /// The indexes of the elements that are `wanted`, as they are met from the front or from the back, among the first
-    /// so many there.
+    /// The indexes of the elements equal to `wanted`, searching up to `at_most` elements from the front or the back.
     pub fn find<'w>(
         &self,
         wanted: &'w [u8],

@@ -27,7 +27,7 @@ impl<'v> SortedSetView<'v> {
         self.0.ranks_of_all(Kind::SortedSet, here)
     }
 
-    /// What must be here for a member's rank to be known, counted from the least or from the greatest.
+    /// What must be loaded to compute a member's rank, from the lowest or the highest score.
     pub fn reach_of_rank(&self, member: &[u8], is_back: bool) -> Reach {
         let Some(score) = self.score(member).map(score_prefix) else {
             return Reach::Named(Kind::SortedSet, vec![member.into()]);
@@ -36,7 +36,7 @@ impl<'v> SortedSetView<'v> {
         Reach::RankOf(span.limited(is_back, usize::MAX))
     }
 
-    /// Where the members between these bounds stand by their scores. The error: what must be here first.
+    /// The span of the score index between two lexicographic bounds. The error says what must be loaded first.
     pub fn span_by_lex(&self, bounds: [LexBound<'_>; 2]) -> Result<Span, Reach> {
         let ends = Reach::Ends(Kind::SortedSet, 1, 1);
         if self.0.lacking(ends.clone()).is_some() {
@@ -44,7 +44,7 @@ impl<'v> SortedSetView<'v> {
         }
         let score_at = |rank| self.at(rank).map(|(_, score)| score_prefix(score));
         let score = score_at(0).filter(|first| score_at(self.len() - 1) == Some(*first));
-        // Among several scores, or within what marks do not tell apart, bounds stand nowhere in the index.
+        // The index can locate the bounds only if all scores are equal and the bounds fit in a mark.
         let score = score.filter(|_| bounds.iter().all(|bound| bound.len() < MARK_BYTES));
         let ([least, greatest], score) = (bounds, score.ok_or(Reach::All)?);
         Ok(Span::between(
@@ -58,7 +58,7 @@ impl<'v> SortedSetView<'v> {
         self.0.count(Kind::SortedSet)
     }
 
-    /// Is there none?
+    /// Whether there are no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -6,7 +6,7 @@ use crate::record::Kind;
 use crate::record::collection::{Brief, FIELD_DEADLINE_MAX, Value};
 use crate::types::WallMs;
 
-/// All that a key of a collection's type shows.
+/// The visible contents of a collection.
 #[derive(Clone, Debug)]
 pub struct Whole {
     kind: Kind,
@@ -59,7 +59,7 @@ impl Locked<'_> {
         }))
     }
 
-    /// Puts a collection in the place of whatever the key shows: every element under a dot of its own.
+    /// Replaces a key with a collection. Each element gets its own dot.
     pub fn put_all(&mut self, key: &[u8], whole: Whole) -> Result<(), Refusal> {
         if !whole.deadlines.is_empty() {
             let fields = whole.elements.iter().zip(whole.deadlines);

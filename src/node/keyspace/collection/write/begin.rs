@@ -12,19 +12,19 @@ use crate::store::table::{Entry, entry};
 use crate::types::Hlc;
 use crate::version::History;
 
-/// What was found of a key. The rest is as in [`Change`].
+/// The result of looking up a key for writing. See [`Change`] for the other fields.
 struct Taken {
     place: Place,
     /// Its collection, if it is live.
     live: Option<Lent>,
-    /// It has one that has expired.
+    /// The key has an expired collection.
     expired: bool,
     is_noted: bool,
     extend: bool,
 }
 
 impl<'a> Locked<'a> {
-    /// Takes a key in hand to change its collection; a missing key begins one. Errors: WRONGTYPE.
+    /// Opens a key's collection for writing, or creates it. Fails with WRONGTYPE.
     #[inline]
     pub fn change<'c>(&'c mut self, key: &'c [u8], kind: Kind) -> Result<Change<'c, 'a>, Refusal> {
         let taken = self.take_in_hand(key, kind)?;
@@ -77,7 +77,7 @@ impl<'a> Locked<'a> {
         })
     }
 
-    /// The same of a key that must be there: a missing one is left alone.
+    /// Like [`Self::change`], but returns `None` for a missing key.
     #[inline]
     pub fn change_there<'c>(
         &'c mut self,
@@ -86,7 +86,7 @@ impl<'a> Locked<'a> {
     ) -> Result<Option<Change<'c, 'a>>, Refusal> {
         let taken = self.take_in_hand(key, kind)?;
         if taken.live.is_none() {
-            // Is it another type?
+            // Fails if the key has another type.
             self.collection(key, kind)?;
             return Ok(None);
         }
@@ -95,7 +95,6 @@ impl<'a> Locked<'a> {
 }
 
 impl<'c, 'a> Change<'c, 'a> {
-    /// Nothing has changed yet.
     #[inline]
     fn of(locked: &'c mut Locked<'a>, (key, kind): (&'c [u8], Kind), taken: Taken) -> Self {
         let (number, collection) = taken.live.unzip();
@@ -122,8 +121,8 @@ impl<'c, 'a> Change<'c, 'a> {
         }
     }
 
-    /// A new life of the key over what is left of the last one, which this write has seen. `expired`: a
-    /// collection is. Its end goes before, and may leave some of it.
+    /// Starts a new generation that supersedes the key's remaining record. An `expired` collection is deleted first,
+    /// and any elements that survive its expiry are kept.
     fn begin(&mut self, expired: bool) -> Result<(), Refusal> {
         let keyspace = self.locked.keyspace;
         if expired {

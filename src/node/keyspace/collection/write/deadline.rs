@@ -21,7 +21,7 @@ impl Change<'_, '_> {
         self.single.push(Kind::Deadline);
     }
 
-    /// What a deadline rules that is given now. Where nobody else has a copy that is all, and need not be said.
+    /// The encoded history that a new deadline covers. Empty on a single node, where it covers everything.
     fn seen(&self) -> Bytes {
         let keyspace = self.locked.keyspace;
         if keyspace.floors.is_alone() {
@@ -32,8 +32,8 @@ impl Change<'_, '_> {
         self.collection().seen(keyspace.actor(), &floor, &actors)
     }
 
-    /// A new collection has the deadline that its key's policy gives; one that is no more has none. One that another node
-    /// has given its deadline ends with what is written here, too.
+    /// Updates the deadline at the end of a write. An emptied collection loses it, and a new one gets its policy's TTL.
+    /// A deadline set by another node is extended to cover this write.
     pub(super) fn settle_deadline(&mut self) {
         let keyspace = self.locked.keyspace;
         let Some(collection) = &mut self.collection else {
@@ -66,7 +66,7 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Takes in hand what has outlived the deadline, if anything has.
+    /// Opens the elements that have survived the collection's expiry. Returns false if there are none.
     pub(super) fn take_left(&mut self) -> Result<bool, Refusal> {
         let (token, key, keyspace) = (self.place.token, self.key, self.locked.keyspace);
         let left = self.locked.collection_at(self.place, key);

@@ -6,11 +6,11 @@ use super::Change;
 use crate::record::collection::delta;
 use crate::record::{Collection, Kind};
 
-/// Of more new elements each is looked at where it stands.
+/// A new collection with more elements is encoded by iterating over it, instead of looking up each name.
 const FEW: usize = 64;
 
 impl Change<'_, '_> {
-    /// What has changed, for whoever takes it.
+    /// Encodes the changes. Empty if the delta has no consumer.
     pub(super) fn delta(&mut self, collection: &Collection) -> Vec<u8> {
         if !self.is_heard {
             return Vec::new();

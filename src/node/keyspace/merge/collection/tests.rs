@@ -9,13 +9,13 @@ use crate::store::log::{Body, DeltaRef, Entries};
 use crate::types::planted::{Wrong, plant};
 use crate::types::{Actor, ActorIndex, WallMs};
 
-/// What one node staged, taken in by another: the first entry's key, deltas and records.
+/// Merges the staged writes of `from` into `to`, as writes of actor 8.
 fn deliver(from: &mut Fixture, to: &mut Fixture) -> Vec<Absorbed> {
     let (index, _) = to.keyspace.actors.lock().intern(Actor(8));
     deliver_named(from, to, &[index])
 }
 
-/// The same between nodes that have names of their own.
+/// Like [`deliver`], but keeps the sender's actor IDs.
 fn pass(from: &mut Fixture, to: &mut Fixture) {
     let names = from.keyspace.actors.lock().entries().to_vec();
     let mut known = to.keyspace.actors.lock();
@@ -31,7 +31,7 @@ fn deliver_named(from: &mut Fixture, to: &mut Fixture, actors: &[ActorIndex]) ->
         let entry = entry.expect("what was staged");
         let (key, bytes) = match entry.body {
             Body::Record { key, record, .. } => (key, record),
-            // For this node's log alone.
+            // This entry is not replicated.
             Body::Opaque(_) if entry.kind == EntryKind::BESIDE => continue,
             Body::Opaque(bytes) => {
                 assert_eq!(entry.kind, EntryKind::DELTA);
@@ -91,7 +91,7 @@ fn a_delta_of_another_node_is_merged_and_counted() {
     assert_eq!(members(&mut b).len(), 501);
     assert_eq!(b.count(), 1);
     b.bytes();
-    // A removal takes what it saw, and the key goes with its last member.
+    // A removal affects only the members that it has seen.
     a.run(|l| {
         let mut change = l.change(b"s", Kind::Set).expect("a set");
         for number in 0..500 {
@@ -120,8 +120,6 @@ fn a_delta_of_another_node_is_merged_and_counted() {
     b.bytes();
 }
 
-/// A delete that has seen all of a large set costs what it says, wherever it arrives; one that has not
-/// leaves what it had not seen.
 #[test]
 fn a_delete_of_a_large_set_takes_what_it_saw() {
     for unseen in [false, true] {
@@ -147,7 +145,7 @@ fn a_delete_of_a_large_set_takes_what_it_saw() {
     }
 }
 
-/// Each was taken out by itself, for half a second a million under the partition's lock.
+/// Removing members one by one would hold the partition's lock for half a second per million.
 #[test]
 fn a_delete_that_has_missed_a_few_keeps_these_and_lets_go_of_the_rest_at_once() {
     let [mut a, mut b] = pair();
@@ -203,7 +201,7 @@ fn expire(fixture: &mut Fixture, at: Option<WallMs>) {
     assert!(set.expect("a set"));
 }
 
-/// A's earlier add is lost on its way, its later one comes; the delete must not take the one for seen with the other.
+/// A's first add is delayed, and its second arrives. The delete must not treat the first as seen.
 #[test]
 fn f2_a_delete_leaves_an_earlier_add_that_it_has_missed() {
     for wrong in [None, Some(Wrong::ClearedIsAVector)] {
@@ -224,7 +222,7 @@ fn f2_a_delete_leaves_an_earlier_add_that_it_has_missed() {
     plant(None);
 }
 
-/// With one dot for all three, the first that came would have made the others look removed.
+/// If all three shared one dot, the first to arrive would make the others look removed.
 #[test]
 fn f2_elements_of_one_write_may_come_one_by_one() {
     let [mut a, mut b] = pair();
@@ -250,8 +248,7 @@ fn f2_elements_of_one_write_may_come_one_by_one() {
     }
 }
 
-/// It was away while others prolonged a deadline that it knew: it let the cells go by itself a minute after, and took
-/// them from everybody when it was back.
+/// B misses a PERSIST. If it expired the set on its own, it would delete the members on all nodes.
 #[test]
 fn a_deadline_that_was_moved_meanwhile_takes_nothing_from_others() {
     for by_itself in [false, true] {
@@ -268,7 +265,7 @@ fn a_deadline_that_was_moved_meanwhile_takes_nothing_from_others() {
         }
         let overdue = b.overdue();
         assert_eq!((overdue.len(), a.overdue().len()), (1, 0));
-        // It does not coordinate the partition. If it ended it all the same:
+        // B is not the coordinator. `by_itself` shows the damage if it deleted the set anyway.
         let ended = by_itself && b.run(|l| l.end(&overdue[0], 0)) == Ended::Yes;
         assert_eq!(ended, by_itself);
         pass(&mut b, &mut a);
@@ -280,7 +277,7 @@ fn a_deadline_that_was_moved_meanwhile_takes_nothing_from_others() {
     }
 }
 
-/// F13. What EXPIRE had not seen, and who did not know of it, lives on; what was added under it ends with it.
+/// F13: an element added concurrently with EXPIRE survives. One added by a node that knew the deadline expires.
 #[test]
 fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
     for knows in [false, true] {
@@ -299,7 +296,7 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
         pass(&mut a, &mut b);
         b.stage.log = theirs;
         pass(&mut b, &mut a);
-        // Who writes under it now does not put under it what EXPIRE had not seen.
+        // A later write does not extend the deadline to the concurrent element.
         b.stage.log.clear();
         add(&mut b, "w");
         pass(&mut b, &mut a);
@@ -317,7 +314,7 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
             let overdue = b.overdue();
             assert_eq!(b.run(|l| l.end(&overdue[0], 0)), Ended::Yes);
         } else {
-            // Whoever writes before anybody has come by finds what is left.
+            // A write that precedes active expiry finds the surviving element.
             add(&mut b, "z");
         }
         pass(&mut b, &mut a);
@@ -330,8 +327,8 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
     }
 }
 
-/// Who writes under another node's deadline shows it with the write. Taken without being heard of, it outlived a DEL of
-/// whoever had missed the EXPIRE.
+/// A write carries the deadline that it was made under. If the receiver's history omitted that dot, the deadline would
+/// survive the receiver's DEL.
 #[test]
 fn a_deadline_that_comes_with_a_write_has_been_heard_of() {
     let [mut a, mut b] = pair();
@@ -348,7 +345,7 @@ fn a_deadline_that_comes_with_a_write_has_been_heard_of() {
     assert!(record.dots().all(|dot| record.history().covers(dot)));
 }
 
-/// What will be left of it shows only once it has ended: a DEL before that takes it all the same.
+/// The surviving elements are invisible until the expiry is processed, but DEL must remove them too.
 #[test]
 fn a_delete_takes_what_would_outlive_a_deadline() {
     let [mut a, mut b] = pair();
@@ -364,7 +361,7 @@ fn a_delete_takes_what_would_outlive_a_deadline() {
     assert_eq!((members(&mut b).len(), b.count()), (0, 0));
 }
 
-/// Who has brought it may never come again; whoever brings another one would wait for ever.
+/// Its caller may never retry, and other deletes of the key would wait forever.
 #[test]
 fn a_sieve_that_nobody_comes_for_goes() {
     let [mut a, _] = pair();
