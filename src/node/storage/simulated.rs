@@ -1,7 +1,7 @@
 //! Drives the flusher, the cache and the loader in the simulator, as tasks instead of threads.
 //!
-//! They take the same steps as the threads, with random pauses between the steps. So writes, evictions and crashes happen
-//! in the middle of a flush or a load.
+//! They take the same steps as the threads, with random pauses between the steps. So writes, evictions and crashes
+//! happen in the middle of a flush or a load.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -37,8 +37,9 @@ impl Need {
     };
 }
 
-/// Limits how often a queue of waiting work is searched for cold keys. A key may be evicted again before its turn, which
-/// is worth another search. But work that always waits, or a cache that is too small, must not cause one each time.
+/// Limits how often a queue of waiting work is searched for cold keys. A key may be evicted again before its turn,
+/// which is worth another search. But work that always waits, or a cache that is too small, must not cause one each
+/// time.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
     /// The position in the queue where the last first search has ended.

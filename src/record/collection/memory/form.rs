@@ -3,8 +3,9 @@
 //! A small collection of one type is [packed](super::packed); any other keeps its elements in trees. The limits are
 //! those of Redis's listpacks and intsets, except that a packed list also has at most [`LIST_ELEMENTS_MAX`] elements.
 //!
-//! Every method of [`Collection`] works on both forms. Those that return an [`Element`](crate::record::collection::Element) read a tree
-//! that is built from the packed elements on first use. The next write then continues with that tree.
+//! Every method of [`Collection`] works on both forms. Those that return an
+//! [`Element`](crate::record::collection::Element) read a tree that is built from the packed elements on first use. The
+//! next write then continues with that tree.
 
 use std::sync::OnceLock;
 

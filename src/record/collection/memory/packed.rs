@@ -1,7 +1,7 @@
 //! The elements of a small collection, packed into one byte string.
 //!
-//! This is storage only: it finds, inserts and removes elements. [`Collection`](crate::record::collection::Collection) decides what a write
-//! or a merge does, in the same code for this form and for the tree.
+//! This is storage only: it finds, inserts and removes elements. [`Collection`](crate::record::collection::Collection)
+//! decides what a write or a merge does, in the same code for this form and for the tree.
 //!
 //! Elements are stored in the order in which clients see them: a hash by creation time, a set by the hash of the
 //! member, a sorted set by score and a list by position.

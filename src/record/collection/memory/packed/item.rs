@@ -64,8 +64,8 @@ impl Base {
 pub(in crate::record::collection) struct Stamps {
     /// The dot of the value that is shown.
     pub(in crate::record::collection) dot: Dot,
-    /// The creation time of a hash field (see [`order`](crate::record::collection::memory::order)), or else the time of the
-    /// dot.
+    /// The creation time of a hash field (see [`order`](crate::record::collection::memory::order)), or else the time of
+    /// the dot.
     pub(in crate::record::collection) created: Hlc,
 }
 
