@@ -210,7 +210,7 @@ mod tests {
 
     /// With a new ID, an admitted node would find its name taken, and the cluster would wait for the old ID forever.
     #[test]
-    fn who_asks_again_is_the_same() {
+    fn a_repeated_join_uses_the_same_id() {
         let directory = tempfile::tempdir().expect("a directory");
         let asked = Identity::asking(directory.path()).expect("made");
         let again = Identity::asking(directory.path()).expect("read");
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_once_and_read_ever_after() {
+    fn the_identity_is_created_once_and_then_read() {
         let directory = tempfile::tempdir().expect("a directory");
         let made = Identity::of(directory.path(), 256).expect("made");
         assert_eq!(Identity::of(directory.path(), 64).expect("read"), made);

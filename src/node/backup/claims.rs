@@ -178,7 +178,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_copy_claims_what_it_knows_and_has_not() {
+    fn a_copy_claims_missing_versions_below_its_floor() {
         for vouches in [false, true] {
             let mut claims = Claims::default();
             see(&mut claims, &HINTS, false);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_owners_each_knows_what_the_other_has_missed() {
+    fn two_copies_claim_each_others_deleted_versions() {
         let mut claims = Claims::default();
         claims.begin();
         see(&mut claims, &[("both", 1, 1), ("first", 1, 2)], false);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_not_understood_claims_nothing() {
+    fn a_copy_with_an_unknown_format_claims_nothing() {
         let mut claims = Claims::default();
         see(&mut claims, &HINTS, false);
         claims.begin();

@@ -28,7 +28,7 @@ fn mint(actor: u32, hlc: u64) -> Mint {
 }
 
 #[test]
-fn a_record_by_itself_names_the_actors_that_it_needs() {
+fn a_portable_record_lists_exactly_its_actors() {
     let mut record = Record::default();
     for (actor, value) in [(7, "later"), (2, "x")] {
         let payload = Payload::value(value.as_bytes().to_vec());
@@ -62,7 +62,7 @@ fn a_record_by_itself_names_the_actors_that_it_needs() {
 
 /// The backup comes from a cluster whose clocks were a year ahead.
 #[test]
-fn what_is_of_a_time_to_come_is_written_anew() {
+fn a_record_from_the_future_is_restored_only_with_anew() {
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
     let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
@@ -91,7 +91,7 @@ fn what_is_of_a_time_to_come_is_written_anew() {
 
 /// One member is only in memory, and the others are only on disk.
 #[test]
-fn a_set_that_is_here_in_part_is_saved_whole() {
+fn a_partly_loaded_set_is_backed_up_in_full() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
     config.storage.engine = Engine::Fjall;
@@ -164,7 +164,7 @@ fn a_set_that_is_here_in_part_is_saved_whole() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_record_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+    fn parsing_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
         let _ = Portable::parse(&bytes);
     }
 }

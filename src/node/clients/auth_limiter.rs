@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_tries_a_second_and_address() {
+    fn each_address_gets_ten_attempts_per_second() {
         let guesses = Guesses::default();
         let (one, other) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
         let judged = (0..100)
@@ -152,7 +152,7 @@ mod tests {
 
     /// Fixed windows would allow twenty attempts around a boundary.
     #[test]
-    fn no_second_has_more_than_ten_wherever_it_begins() {
+    fn the_limit_applies_to_a_sliding_window() {
         let guesses = Guesses::default();
         let one = IpAddr::from([127, 0, 0, 1]);
         let judged: Vec<u64> = (5_000..12_345)
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_of_addresses_is_bounded_and_forgotten_after_a_second() {
+    fn the_address_table_is_bounded_and_expires() {
         let guesses = Guesses::default();
         let address = |n: u32| IpAddr::from((n + 1).to_be_bytes());
         for n in 0..ADDRESSES as u32 {

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_eval_leaves_is_bounded_and_what_is_loaded_stays() {
+    fn eval_scripts_are_evicted_and_loaded_scripts_stay() {
         let scripts = Scripts::default();
         scripts.pass(name(0), b"zero");
         scripts.load(name(0), b"zero");

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_is_felt_at_once() {
+    fn a_cut_wakes_its_waiter() {
         let (faults, other) = (Faults::default(), NodeId(7));
         faults.allow();
         let mut context = Context::from_waker(Waker::noop());

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_heard_of_a_former_life_stays_with_it() {
+    fn each_incarnation_keeps_its_own_last_time() {
         let (pulses, peer) = (Pulses::default(), NodeIndex(1));
         pulses.lives(peer, Actor(1), Hlc(5));
         pulses.heard_at(peer, Hlc(9));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_over_when_the_entry_names_another() {
+    fn a_new_actor_in_the_member_entry_ends_the_incarnation() {
         let (pulses, peer) = (Pulses::default(), NodeIndex(1));
         pulses.named(peer, Actor(1));
         pulses.lives(peer, Actor(1), Hlc(5));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_unanswered_question_is_kept() {
+    fn the_oldest_unanswered_request_is_kept() {
         let (pulses, peer) = (Pulses::default(), NodeIndex(1));
         pulses.asked(peer, 1_000);
         pulses.asked(peer, 1_500);

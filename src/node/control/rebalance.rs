@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_tells_its_pace_while_it_runs() {
+    fn a_running_transfer_reports_its_rate() {
         let transfers = Transfers::default();
         let (partition, with) = (PartitionId(3), NodeId(7));
         transfers.received(partition, with, 9);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_stands_still_while_it_says_the_same() {
+    fn an_unchanged_report_accumulates_stall_time() {
         let transfers = Transfers::default();
         let report = |left| {
             Some(Report {

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_are_joined_and_a_ticket_covers_all_before_it() {
+    fn events_are_merged_and_a_ticket_covers_earlier_ones() {
         let news = SeatNews::default();
         let (from, p) = (NodeId(2), PartitionId(3));
         let epoch = |hlc| Epoch {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_node_says_is_what_another_does() {
+    fn settings_and_policies_propagate_to_another_node() {
         let (founder, other) = (node(), node());
         founder.facts.listen();
         let mut facts = Registers::default();
@@ -365,7 +365,7 @@ mod tests {
 
     /// If the whole policy were ignored, GET would show one sibling, and the next write would discard the others.
     #[test]
-    fn a_policy_of_a_later_version_holds_as_far_as_it_is_known() {
+    fn the_known_options_of_a_later_policy_apply() {
         let node = node();
         let mut facts = Registers::default();
         for (at, text) in [(1, "siblings ttl=60"), (2, "merge w=3 x=1")] {
@@ -382,7 +382,7 @@ mod tests {
 
     /// Gossip would silently drop the policy after the client had received OK.
     #[test]
-    fn a_policy_too_many_is_refused_where_it_is_said() {
+    fn a_policy_over_the_limit_is_refused_up_front() {
         let node = node();
         let policy = Policy::default();
         let mut facts = Registers::default();
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_where_nobody_listens() {
+    fn no_ticket_is_issued_without_a_consumer_or_a_change() {
         let node = node();
         assert_eq!(node.say_policy(b"p", None), None);
         node.facts.listen();

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_is_invited_while_something_is_left() {
+    fn clients_are_woken_in_order_while_elements_remain() {
         let mut fixture = Fixture::new(4, true);
         assert!(![1, 2, 3].into_iter().any(|who| enter(&mut fixture, who)));
         push(&mut fixture, 2);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_in_vain_keeps_its_place_and_who_gives_up_hands_it_on() {
+    fn a_woken_client_keeps_its_position_until_it_leaves() {
         let mut fixture = Fixture::new(4, true);
         enter(&mut fixture, 1);
         enter(&mut fixture, 2);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_goes_on_waiting_after_a_flush() {
+    fn wait_queues_survive_flushdb() {
         let mut fixture = Fixture::new(4, true);
         enter(&mut fixture, 1);
         fixture.run(|l| l.flush(&[Database(0)], true));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn other_types_are_nothing_to_wait_for() {
+    fn only_clients_waiting_for_the_keys_type_are_woken() {
         let mut fixture = Fixture::new(4, true);
         fixture.run(|l| l.enter_line(KEY, Kind::SortedSet, client(1), false));
         enter(&mut fixture, 2);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_is_passed_over_and_forgotten() {
+    fn an_unresponsive_client_is_skipped_and_removed() {
         let mut fixture = Fixture::new(4, true);
         fixture.run(|l| l.enter_line(KEY, Kind::List, client(1), true));
         enter(&mut fixture, 2);

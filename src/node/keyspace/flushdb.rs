@@ -295,7 +295,7 @@ mod tests {
     use crate::node::replication::routing_table::{NodeIndex, View};
 
     #[test]
-    fn whoever_is_named_speaks_for_himself() {
+    fn a_running_actors_reported_time_takes_precedence() {
         let (a, b, gone) = (Actor(1), Actor(2), Actor(3));
         let said = [
             Fixed {
@@ -313,7 +313,7 @@ mod tests {
 
     /// If a node reported a stale time for a peer's previous incarnation, that incarnation's last writes would survive.
     #[test]
-    fn nobody_speaks_for_a_life_that_is_over() {
+    fn an_ended_incarnation_is_not_reported_as_running() {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("opens");
@@ -369,7 +369,7 @@ mod tests {
 
     /// A scan would run with all partitions locked.
     #[test]
-    fn what_a_marker_covers_whole_goes_in_a_moment() {
+    fn a_fully_covered_memtable_is_dropped_without_a_scan() {
         let clock = Clock::System;
         let mut fixture = Fixture::new(4, false);
         // Use the best of several runs, to tolerate scheduling delays.
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_the_marker_lives() {
+    fn keys_above_the_marker_survive() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("old", "1", None);
         let at = fixture.keyspace.clock.last();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn time_rises_through_a_wall_clock_that_stands_or_steps_back() {
+    fn the_clock_advances_when_wall_time_stops_or_steps_back() {
         let clock = HybridClock::new(Hlc(0), at(1_000_000));
         let mut last = Hlc(0);
         for wall in [1_000, 1_000, 999, 1, 2_000, 0] {
@@ -205,7 +205,7 @@ mod tests {
 
     /// Otherwise the next incarnation could start below timestamps that were already used.
     #[test]
-    fn nothing_is_given_out_above_the_ceiling() {
+    fn no_timestamp_exceeds_the_ceiling() {
         let clock = HybridClock::new(at(1_000), at(1_000));
         let ceiling = clock.wanted_lease(WallMs(1_000)).expect("there is none");
         clock.granted(ceiling);

@@ -127,7 +127,7 @@ mod tests {
     use crate::version::Dot;
 
     #[test]
-    fn a_record_made_ahead_is_the_record() {
+    fn a_precopied_record_equals_its_normal_encoding() {
         let value = vec![7; AHEAD_BYTES + 1];
         for (expiry, stamp) in [(None, 5), (Some(WallMs(9)), 5), (Some(WallMs(9)), 4)] {
             let simple = Simple {
@@ -151,7 +151,7 @@ mod tests {
 
     /// Such records are common after a change of seat.
     #[test]
-    fn so_is_one_that_others_have_written_before() {
+    fn a_record_with_several_actors_is_precopied_too() {
         let value = vec![7; AHEAD_BYTES + 1];
         let dot = Dot::new(ActorIndex(3), Hlc(5));
         let mut plain = Plain {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_to_their_places() {
+    fn omitted_records_are_inserted_at_their_offsets() {
         let mut left_out = LeftOut::default();
         left_out.add(2, Bytes::from_static(b"one"));
         left_out.add(2, Bytes::from_static(b"two"));

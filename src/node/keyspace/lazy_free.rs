@@ -63,7 +63,7 @@ mod tests {
     use crate::record::Kind;
 
     #[test]
-    fn a_large_set_is_deleted_in_a_moment() {
+    fn a_large_set_is_not_freed_under_the_lock() {
         let clock = Clock::System;
         let mut fixture = Fixture::new(4, false);
         // Use the best of several runs, to tolerate scheduling delays.

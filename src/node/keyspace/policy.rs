@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_has_a_text_that_is_frozen() {
+    fn the_policy_text_format_is_stable() {
         let all = Policy {
             conflict: Conflict::Siblings,
             r: Some(1),
@@ -207,7 +207,7 @@ mod tests {
 
     /// One unknown word must not disable the whole policy.
     #[test]
-    fn words_of_a_later_version_are_passed_over() {
+    fn unknown_policy_words_are_ignored() {
         for (later, w) in [
             ("siblings x=1 w=3", Some(3)),
             ("siblings x w=3", Some(3)),

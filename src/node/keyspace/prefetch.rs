@@ -83,7 +83,7 @@ mod tests {
     use crate::types::PartitionId;
 
     #[test]
-    fn it_waits_for_nobody_and_takes_any_place() {
+    fn prefetch_skips_locked_and_invalid_partitions() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", "v", None);
         let place = fixture.keyspace.place(b"k");

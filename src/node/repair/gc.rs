@@ -226,7 +226,7 @@ mod tests {
     /// After a start, an unread partition counts as used, and is released if the node does not own it. If that disabled
     /// the node's floor there, later tombstones would never be collected.
     #[test]
-    fn who_lets_go_of_nothing_of_its_own_knows_what_it_writes_later() {
+    fn a_release_without_own_writes_does_not_block_later_floors() {
         let mut fixture = Fixture::new(1, false);
         let keyspace = Arc::clone(&fixture.keyspace);
         let p = PartitionId(0);
@@ -245,7 +245,7 @@ mod tests {
 
     /// Peers may send that floor back in a collection's history. It must not look like a write that this node has lost.
     #[test]
-    fn what_was_said_alone_is_an_own_word_among_others() {
+    fn a_single_nodes_floor_counts_as_reported_after_peers_join() {
         let fixture = Fixture::new(1, false);
         let keyspace = &fixture.keyspace;
         let said = keyspace.tick(fixture.now);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_dropped_something_knows_nothing_by_itself() {
+    fn a_release_invalidates_floors_learned_before_it() {
         let mut fixture = Fixture::new(2, false);
         fixture.set("k", "v", None);
         let keyspace = Arc::clone(&fixture.keyspace);

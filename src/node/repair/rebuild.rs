@@ -201,7 +201,7 @@ mod tests {
     const C: NodeId = NodeId(3);
 
     #[test]
-    fn it_takes_all_other_owners() {
+    fn a_rebuild_needs_all_other_owners() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join(FILE);
         let wholeness = Wholeness::new(Some(directory.path().to_owned()));
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_be_reached_is_waited_for_and_when_all_lost_theirs_nothing_more_is_to_be_had() {
+    fn a_rebuild_waits_for_unreachable_owners_but_not_removed_ones() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
         let away = view([true, false]);
@@ -264,7 +264,7 @@ mod tests {
 
     /// W may have been lower when the lost data was written.
     #[test]
-    fn the_w_of_today_says_nothing_of_yesterdays_writes() {
+    fn a_rebuild_needs_all_owners_even_if_w_equals_n() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
         let mut view = view([true, true]);
@@ -279,7 +279,7 @@ mod tests {
 
     /// The node loses its disk before reads switch to the layout in which it is an owner.
     #[test]
-    fn a_newcomer_gets_back_what_it_had_been_given() {
+    fn a_joining_node_rebuilds_its_incoming_partitions() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
         let mut view = view([true, true]);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_alone_has_all_there_is() {
+    fn a_single_node_finishes_its_rebuild_at_once() {
         let wholeness = Wholeness::new(None);
         wholeness.lose().expect("no file");
         let alone = View::alone(NodeId(1), 2);

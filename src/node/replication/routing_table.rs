@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_knows_no_layout_serves_nobody_alone() {
+    fn a_node_without_a_layout_owns_and_coordinates_nothing() {
         let mut view = View::alone(NodeId(1), 64);
         assert!(view.has_layout());
         view.take_no_part();

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_told_apart_by_their_words() {
+    fn failures_are_counted_by_error_code() {
         let peers = Peers::default();
         for text in [
             "NOQUORUM W=2 not met (acked 1); the write may still become visible",

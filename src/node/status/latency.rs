@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_seconds_are_kept_and_the_longest_of_all() {
+    fn recent_samples_and_the_all_time_maximum_are_kept() {
         let events = Events::default();
         for at_seconds in 0..200 {
             let millis = 1_000 - at_seconds;

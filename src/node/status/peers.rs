@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_frame_does_not_put_a_clock_back() {
+    fn a_delayed_frame_does_not_look_like_clock_skew() {
         let (others, peer) = (Others::default(), NodeId(2));
         assert_eq!(others.of(peer).ahead_ms(), None);
         for late in [3, 2_000, 1, 900] {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_from_when_it_began() {
+    fn since_is_the_last_change_of_reachability() {
         let others = Others::default();
         let mut view = View::alone(NodeId(1), 2);
         let mut known = view.nodes[0].clone();

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_disk_stands_still_is_not_ready() {
+    fn a_node_with_a_stalled_disk_is_not_ready() {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
@@ -202,7 +202,7 @@ mod tests {
 
     /// A machine may boot with its clock hours ahead, and have it corrected later.
     #[test]
-    fn a_clock_that_is_set_back_cuts_nobody_off() {
+    fn setting_the_clock_back_does_not_affect_readiness() {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_warms_up_is_ready_if_nobody_else_is() {
+    fn a_warming_node_is_ready_if_no_other_owner_is_warm() {
         let mut view = three(&[0, 1]);
         view.routes = view.routes[..1].to_vec().into();
         assert!(!others_are_warm(&view));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_cut_off_writes_nothing() {
+    fn partitions_without_a_write_quorum_are_counted() {
         let view = three(&[0, 1, 2]);
         for sloppy in [true, false] {
             assert_eq!(unwritable(&view, sloppy, |_| true), 0);

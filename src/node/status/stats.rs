@@ -348,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_stands_still_when_a_group_takes_seconds() {
+    fn a_commit_that_takes_seconds_counts_as_a_stall() {
         let (stats, worker) = (Stats::default(), Arc::new(WorkerStats::new(0)));
         stats.add_worker(Arc::clone(&worker));
         worker.commits(7);

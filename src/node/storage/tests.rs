@@ -187,7 +187,7 @@ impl Store {
 }
 
 #[test]
-fn what_was_committed_is_there_after_a_stop_without_drain() {
+fn committed_writes_survive_a_restart_without_a_flush() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for i in 0..1_000 {
@@ -205,7 +205,7 @@ fn what_was_committed_is_there_after_a_stop_without_drain() {
 }
 
 #[test]
-fn a_drained_store_starts_cold_and_reads_from_the_tree() {
+fn a_flushed_store_restarts_cold_and_reads_from_the_tree() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for i in 0..500 {
@@ -231,7 +231,7 @@ fn a_drained_store_starts_cold_and_reads_from_the_tree() {
 }
 
 #[test]
-fn the_table_stays_under_its_bound_and_loses_nothing() {
+fn eviction_enforces_the_cache_limit_without_losing_keys() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut small = config(directory.path());
     small.cache_bytes = 100_000;
@@ -267,7 +267,7 @@ fn the_table_stays_under_its_bound_and_loses_nothing() {
 
 /// A load's placeholder must not hide its key from SCAN.
 #[test]
-fn a_walk_sees_cold_keys_and_those_being_loaded() {
+fn scan_returns_cold_and_loading_keys() {
     use crate::store::table::{Entry, entry};
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
@@ -317,7 +317,7 @@ fn a_walk_sees_cold_keys_and_those_being_loaded() {
 }
 
 #[test]
-fn warming_makes_the_table_whole_again() {
+fn a_warmed_store_needs_no_disk_reads() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for i in 0..3_000 {
@@ -359,7 +359,7 @@ fn warming_makes_the_table_whole_again() {
 }
 
 #[test]
-fn a_hash_of_two_fields_goes_through_the_same_path() {
+fn a_hash_record_survives_replay_and_flush() {
     use crate::record::{self, Kind, Payload, Record};
     use crate::version::{History, mint};
     use bytes::Bytes;
@@ -408,7 +408,7 @@ fn a_hash_of_two_fields_goes_through_the_same_path() {
 
 /// Otherwise writes would wait forever for a failed flusher.
 #[test]
-fn writes_wait_for_the_applier_only_while_it_works() {
+fn writes_do_not_wait_for_a_failed_flusher() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut small = config(directory.path());
     small.dirty_bytes = 0;
@@ -423,7 +423,7 @@ fn writes_wait_for_the_applier_only_while_it_works() {
 
 /// The log's lock is held during disk writes, so status requests must not need it.
 #[test]
-fn a_report_waits_for_no_disk() {
+fn a_report_does_not_take_the_log_lock() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("k", "v");
@@ -449,7 +449,7 @@ fn a_second_start_on_the_directory_is_refused() {
 }
 
 #[test]
-fn a_key_of_a_hundred_kilobytes_is_as_good_as_any() {
+fn a_100_kb_key_survives_a_flush() {
     let directory = tempfile::tempdir().expect("a directory");
     let long = "k".repeat(100_000);
     let store = Store::open(&config(directory.path()));

@@ -95,7 +95,7 @@ mod tests {
     use crate::node::keyspace::fixture::Fixture;
 
     #[test]
-    fn nothing_is_left_and_sums_add_up() {
+    fn emptying_a_partition_drops_and_counts_all_keys() {
         let mut fixture = Fixture::new(4, true);
         for n in 0..100 {
             fixture.set(&format!("k{n}"), "v", Some(1_000));

@@ -52,7 +52,7 @@ impl Fixture {
 
 /// The first write after CONFIG SET maxmemory must not wait for the whole eviction.
 #[test]
-fn a_bound_that_was_lowered_by_much_is_reached_bit_by_bit() {
+fn a_sharply_lowered_limit_is_reached_in_steps() {
     let mut fixture = Fixture::with_policy(16, Policy::AllKeysRandom);
     for i in 0..250 {
         fixture.set(&format!("k{i}"), "some value", None);
@@ -96,7 +96,7 @@ fn noeviction_takes_nothing() {
 }
 
 #[test]
-fn lru_takes_what_was_not_used_for_longest() {
+fn lru_evicts_the_least_recently_used_keys() {
     let mut fixture = Fixture::with_policy(4, Policy::AllKeysLru);
     for i in 0..200 {
         fixture.set(&format!("used{i}"), "v", None);
@@ -119,7 +119,7 @@ fn lru_takes_what_was_not_used_for_longest() {
 }
 
 #[test]
-fn lfu_takes_what_was_used_least_often() {
+fn lfu_evicts_the_least_frequently_used_keys() {
     let mut fixture = Fixture::with_policy(4, Policy::AllKeysLfu);
     for i in 0..200 {
         fixture.set(&format!("often{i}"), "v", None);
@@ -143,7 +143,7 @@ fn lfu_takes_what_was_used_least_often() {
 }
 
 #[test]
-fn ttl_takes_what_would_expire_first() {
+fn volatile_ttl_evicts_the_keys_that_expire_first() {
     let mut fixture = Fixture::with_policy(4, Policy::VolatileTtl);
     for i in 0..200 {
         fixture.set(&format!("soon{i}"), "v", Some(10_000));
@@ -190,7 +190,7 @@ fn one_key_among_many_partitions_is_found() {
 
 /// Tombstones alone must not cause writes to be refused.
 #[test]
-fn the_dead_go_last_and_are_not_counted_as_evicted() {
+fn tombstones_are_dropped_last_and_not_counted_as_evicted() {
     let mut fixture = Fixture::with_policy(4, Policy::AllKeysRandom);
     fixture.set("dead", "v", None);
     fixture.delete("dead");
@@ -204,7 +204,7 @@ fn the_dead_go_last_and_are_not_counted_as_evicted() {
 
 /// Otherwise tombstones would displace live keys while a member is down.
 #[test]
-fn where_more_than_a_quarter_is_dead_what_died_first_makes_room() {
+fn the_oldest_tombstones_are_dropped_above_a_quarter_of_the_limit() {
     let mut fixture = Fixture::with_policy(1, Policy::AllKeysLru);
     for i in 0..100 {
         fixture.set(&format!("dead{i}"), "v", None);
@@ -251,7 +251,7 @@ fn after_an_eviction_the_next_write_claims_nothing_but_itself() {
 
 /// A single node has seen every write, including the evicted ones.
 #[test]
-fn alone_the_dead_are_forgotten_also_after_an_eviction() {
+fn a_single_node_collects_tombstones_after_an_eviction() {
     let mut fixture = Fixture::with_policy(1, Policy::AllKeysRandom);
     fixture.set("evicted", "v", None);
     assert!(fixture.evict(0));

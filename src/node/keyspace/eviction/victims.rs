@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_go_both_ways() {
+    fn policy_names_round_trip() {
         for (name, policy) in NAMES {
             assert_eq!(EvictionPolicy::parse(name), Some(policy));
             assert_eq!(policy.name(), name);

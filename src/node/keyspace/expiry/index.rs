@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_sum_is_that_of_what_is_there(
+        fn the_index_and_its_sum_match_a_model(
             steps in prop::collection::vec((0_u64..50, 0_u64..4, any::<bool>()), 0..200),
         ) {
             let (mut deadlines, mut model) = (Deadlines::default(), BTreeSet::new());

@@ -51,7 +51,7 @@ impl Fixture {
 }
 
 #[test]
-fn keys_past_their_deadline_are_reaped_and_then_forgotten() {
+fn expired_keys_are_reaped_and_then_collected() {
     let mut fixture = Fixture::new(4, false);
     for i in 0..100 {
         fixture.set(&format!("soon{i}"), "v", Some(1_000));
@@ -102,7 +102,7 @@ fn a_budget_holds_and_every_partition_gets_its_turn() {
 }
 
 #[test]
-fn a_deadline_that_was_moved_or_taken_away_reaps_nothing() {
+fn a_changed_or_removed_ttl_does_not_expire_the_key() {
     let mut fixture = Fixture::new(4, false);
     for key in ["overwritten", "persisted", "prolonged", "deleted"] {
         fixture.set(key, "v", Some(1_000));
@@ -171,7 +171,7 @@ fn a_tombstone_waits_for_the_floor_and_goes_without_a_trace() {
 
 /// Eviction keeps dropping the floors, so they cannot drive tombstone GC.
 #[test]
-fn where_keys_are_evicted_it_goes_once_all_owners_have_it() {
+fn with_eviction_a_tombstone_is_collected_once_all_owners_have_it() {
     let mut fixture = Fixture::new(1, false);
     fixture.evicts();
     fixture.set("early", "v", None);
@@ -187,7 +187,7 @@ fn where_keys_are_evicted_it_goes_once_all_owners_have_it() {
 }
 
 #[test]
-fn with_a_log_the_tree_hears_of_both() {
+fn reaping_and_tombstone_gc_mark_the_key_dirty() {
     let mut fixture = Fixture::new(4, true);
     fixture.set("k", "v", Some(1_000));
     fixture.stage.clear();
@@ -250,7 +250,7 @@ fn know(node: &Fixture, until: WallMs) {
 /// If the node whose clock is ahead had collected the expired counter, the late increment would create one without a
 /// TTL.
 #[test]
-fn an_increment_by_a_clock_that_is_behind_ends_with_its_counter() {
+fn an_increment_from_a_slow_clock_expires_with_its_counter() {
     const HOUR_MS: u64 = 3_600_000;
     for writer in 0..2 {
         let mut nodes = [1, 2].map(|actor| Fixture::of(Actor(actor), 1, false));
@@ -278,7 +278,7 @@ fn an_increment_by_a_clock_that_is_behind_ends_with_its_counter() {
 
 /// Hybrid time is an hour ahead of all wall clocks here.
 #[test]
-fn whether_a_deadline_is_past_is_told_by_wall_clocks() {
+fn gc_of_expired_keys_uses_wall_time() {
     let mut fixture = Fixture::new(1, false);
     fixture.set("k", "1", Some(1_000));
     fixture.pass(1_000);
@@ -294,7 +294,7 @@ fn whether_a_deadline_is_past_is_told_by_wall_clocks() {
 
 /// Otherwise the queue would grow with every delete while the floor is stuck.
 #[test]
-fn a_key_that_is_deleted_again_and_again_waits_once() {
+fn a_repeatedly_deleted_key_is_queued_once() {
     let mut fixture = Fixture::new(1, false);
     let keys: Vec<String> = (0..20).map(|i| format!("k{i}")).collect();
     for _ in 0..100 {
@@ -322,7 +322,7 @@ fn a_key_that_is_deleted_again_and_again_waits_once() {
 }
 
 #[test]
-fn a_collection_ends_as_by_a_delete_and_is_forgotten() {
+fn an_expired_collection_is_deleted_and_then_collected() {
     let mut fixture = Fixture::new(4, true);
     let add = |fixture: &mut Fixture, at: u64| {
         let at = WallMs(fixture.now.0 + at);

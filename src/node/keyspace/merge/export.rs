@@ -123,7 +123,7 @@ mod tests {
 
     /// The operation is resent after a lost acknowledgement, and its sender must still learn that it is shadowed.
     #[test]
-    fn what_came_before_is_hidden_all_the_same() {
+    fn a_duplicate_write_is_still_reported_as_hidden() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", "ours", None);
         let (place, last) = (fixture.keyspace.place(b"k"), fixture.keyspace.clock.last());
@@ -164,7 +164,7 @@ mod tests {
     /// Peers whose clocks are ahead have already collected the key. If it stayed here, anti-entropy would resend it
     /// every few seconds.
     #[test]
-    fn what_has_expired_and_is_forgotten_elsewhere_goes_here_too() {
+    fn a_peers_floor_removes_an_expired_version() {
         let mut here = Fixture::new(4, false);
         let (place, now) = (here.keyspace.place(b"k"), here.now);
         here.set("k", "v", Some(3_600_000));
@@ -186,7 +186,7 @@ mod tests {
 
     /// The other owner has missed the delete.
     #[test]
-    fn what_was_forgotten_here_is_dead_there() {
+    fn the_floor_conveys_a_collected_delete() {
         let [mut here, mut there] = [1, 2].map(|actor| Fixture::of(Actor(actor), 4, false));
         let place = here.keyspace.place(b"k");
         here.set("k", "old", None);

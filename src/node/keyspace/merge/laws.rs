@@ -245,7 +245,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn whoever_has_heard_the_same_holds_the_same(
+    fn nodes_with_the_same_messages_converge(
         steps in prop::collection::vec((0..2usize, 0..2usize, 0..2usize, 0..22u8, any::<u16>()), 1..40),
         order in prop::collection::vec(any::<u16>(), 64),
     ) {
@@ -359,7 +359,7 @@ fn shown_after_a_cut(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
 
 /// The deleted value must not return under a concurrent increment after tombstone GC.
 #[test]
-fn an_increment_beside_a_forgotten_delete_stands_alone() {
+fn an_increment_concurrent_with_a_collected_delete_starts_from_zero() {
     for before in [&[INCR; 5][..], &[SET], &[SET, INCR]] {
         let shown = shown_after_a_cut(before, [&[INCR], &[DELETE]]);
         assert_eq!(shown, ["1", "1"], "{before:?}");
@@ -368,20 +368,20 @@ fn an_increment_beside_a_forgotten_delete_stands_alone() {
 
 /// The set that replaces the deleted counter must remember which increments the delete has seen.
 #[test]
-fn an_increment_beside_a_delete_stands_alone_whatever_came_after() {
+fn deleted_increments_stay_deleted_after_a_type_change() {
     let shown = shown_after_a_cut(&[INCR; 2], [&[INCR], &[DELETE, ADD]]);
     assert_eq!(shown, ["1", "1"]);
 }
 
 /// A node collects its deleted counter and starts a new one. The new increments must not be mistaken for the old.
 #[test]
-fn a_set_that_has_seen_a_counter_takes_nothing_from_the_next() {
+fn a_concurrent_set_does_not_cancel_a_recreated_counter() {
     let shown = shown_after_a_cut(&[INCR; 5], [&[DELETE, INCR], &[SET]]);
     assert_eq!(shown, ["8", "8"]);
 }
 
 #[test]
-fn a_deleted_counter_is_forgotten_when_all_have_heard_of_it() {
+fn a_deleted_counter_is_collected_once_all_nodes_have_seen_the_delete() {
     let mut nodes = [1, 2].map(owner);
     for (at, what) in [(0, INCR), (1, DELETE)] {
         nodes[at]

@@ -40,7 +40,7 @@ proptest! {
 
     /// Cursors only grow, so a walk ends however much is written meanwhile.
     #[test]
-    fn a_walk_meets_every_key_that_stays(
+    fn a_scan_returns_every_key_that_exists_throughout(
         partitions in prop::sample::select(vec![1_u16, 2, 64]),
         stable in 0_usize..900,
         count in prop::sample::select(vec![1_usize, 10, 100, 5_000]),
@@ -79,7 +79,7 @@ proptest! {
 }
 
 #[test]
-fn a_walk_over_a_table_at_rest_gives_each_key_once() {
+fn a_scan_without_writes_returns_each_key_once() {
     let mut fixture = Fixture::new(16, false);
     for i in 0..5_000 {
         fixture.set(&format!("k{i}"), "v", None);
@@ -94,7 +94,7 @@ fn a_walk_over_a_table_at_rest_gives_each_key_once() {
 }
 
 #[test]
-fn a_step_looks_at_some_pages_only_however_many_are_dead() {
+fn a_scan_step_is_bounded_despite_many_tombstones() {
     let mut fixture = Fixture::new(1, false);
     for i in 0..20_000 {
         fixture.set(&format!("k{i}"), "v", None);
@@ -156,7 +156,7 @@ fn any_number_is_a_cursor() {
 }
 
 #[test]
-fn expired_keys_are_counted_but_neither_walked_over_nor_drawn() {
+fn scan_and_randomkey_skip_expired_keys() {
     let mut fixture = Fixture::new(4, false);
     for i in 0..50 {
         fixture.set(&format!("old{i}"), "v", Some(1_000));
@@ -174,7 +174,7 @@ fn expired_keys_are_counted_but_neither_walked_over_nor_drawn() {
 }
 
 #[test]
-fn every_key_may_be_drawn() {
+fn randomkey_can_return_every_key() {
     let mut fixture = Fixture::new(4, false);
     for i in 0..20 {
         fixture.set(&format!("k{i}"), "v", None);
@@ -186,7 +186,7 @@ fn every_key_may_be_drawn() {
 }
 
 #[test]
-fn summaries_count_keys_deadlines_and_what_is_left() {
+fn summaries_report_keys_expires_and_average_ttl() {
     let mut fixture = Fixture::new(4, false);
     fixture.set("for ever", "v", None);
     fixture.set("soon", "v", Some(1_000));
@@ -209,7 +209,7 @@ fn summaries_count_keys_deadlines_and_what_is_left() {
 }
 
 #[test]
-fn a_flush_empties_what_it_names_and_nothing_else() {
+fn flushdb_empties_only_the_named_databases() {
     let mut fixture = Fixture::new(4, true);
     for i in 0..100 {
         fixture.set(&format!("k{i}"), "v", Some(1_000));

@@ -176,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_name_behind_a_past_is_that_of_the_version(record in any_record()) {
+        fn plain_dot_agrees_with_the_decoded_version(record in any_record()) {
             let bytes = encoded(&record);
             if record::peek(&bytes) == Ok(record::Peek::General) {
                 let plain = record::plain(&bytes).expect("encoded here");
@@ -186,7 +186,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_taken_in_from_bytes_is_what_the_merge_makes(
+        fn the_fast_path_agrees_with_the_general_merge(
             ours in any_record(),
             theirs in any_record(),
         ) {
@@ -211,7 +211,7 @@ mod tests {
 
     /// Anti-entropy may resend a write with the sender's floor added to its history.
     #[test]
-    fn a_long_value_that_comes_again_is_not_looked_at() {
+    fn a_duplicate_of_a_large_value_is_not_rewritten() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
         let mut record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
@@ -239,7 +239,7 @@ mod tests {
     /// FLUSHDB drops a memtable without a scan if its marker covers `newest`. That must not lose a history that records
     /// later removals.
     #[test]
-    fn a_past_counts_for_how_new_a_space_is() {
+    fn a_records_history_raises_the_newest_timestamp() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", "ours", None);
         let later = Hlc(fixture.keyspace.clock.last().0 + (1 << 30));
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overwrite_keeps_the_past_of_others() {
+    fn an_overwrite_keeps_the_history_of_other_actors() {
         let mut fixture = Fixture::new(4, false);
         let theirs = Dot::new(ActorIndex(9), Hlc(5));
         let past = Record::from(Simple {
@@ -287,7 +287,7 @@ mod tests {
     /// A returning owner sends our own superseded write. A false alarm would switch actors, and the old actor's
     /// tombstones would never be collected.
     #[test]
-    fn an_old_copy_of_our_own_write_is_nothing_new() {
+    fn an_old_copy_of_a_local_write_is_not_a_rollback() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", "ours", None);
         let ours = fixture.run(|locked| locked.record(b"k")).expect("decodes");
@@ -322,7 +322,7 @@ mod tests {
 
     /// A peer's history may include the floor that we reported, which is not a write of this key.
     #[test]
-    fn our_own_word_is_no_write() {
+    fn an_echo_of_the_reported_floor_is_not_a_rollback() {
         let mut fixture = Fixture::new(4, false);
         fixture.set("k", "ours", None);
         let keyspace = Arc::clone(&fixture.keyspace);

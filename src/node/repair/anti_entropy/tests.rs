@@ -130,7 +130,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_tree_is_what_is_there(
+    fn incrementally_updated_trees_equal_rebuilt_ones(
         seed in any::<u64>(),
         before in 0..150_usize,
         pages in 0..3_usize,
@@ -151,7 +151,7 @@ proptest! {
 
 /// Shows that the test above can fail.
 #[test]
-fn a_change_that_is_not_told_shows() {
+fn a_change_that_bypasses_the_tree_is_detected() {
     let mut fixture = Fixture::new(PARTITIONS, false);
     fixture.set("k", "v", None);
     build(&fixture.keyspace, usize::MAX);
@@ -167,7 +167,7 @@ fn a_change_that_is_not_told_shows() {
 }
 
 #[test]
-fn a_flush_begins_anew_and_who_is_alone_has_no_tree() {
+fn trees_are_unready_until_built_and_after_flushdb() {
     let mut fixture = Fixture::new(PARTITIONS, false);
     fixture.set("old", "1", None);
     let rows = [Row::Partitions(PartitionId(0), PARTITIONS)];

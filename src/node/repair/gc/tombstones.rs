@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_stands_there_once_and_comes_in_turn() {
+    fn tokens_are_queued_once_and_popped_in_order() {
         let mut dead = Dead::default();
         for at in 1..1_000 {
             dead.push(Hlc(at), Token(at % 3));

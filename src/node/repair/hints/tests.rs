@@ -42,7 +42,7 @@ fn members(writes: std::ops::Range<u64>) -> Hint {
 
 /// It is called every few milliseconds, under the lock that writes need.
 #[test]
-fn whether_anything_is_kept_is_known_without_a_look_at_all_of_it() {
+fn is_empty_does_not_merge_pending_deltas() {
     let (handoff, mut stage) = (Handoff::default(), Stage::unlogged());
     assert!(handoff.is_empty());
     assert!(handoff.take(members(1..100), &mut stage));

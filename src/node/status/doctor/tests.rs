@@ -77,7 +77,7 @@ fn with_storage(change: impl FnOnce(&mut Storage)) -> Vec<(&'static str, String)
 }
 
 #[test]
-fn a_healthy_cluster_hears_nothing() {
+fn a_healthy_cluster_has_no_findings() {
     assert_eq!(after(|_| {}), []);
     // Right after a start nothing has been heard of the others yet.
     let just_started = |facts: &mut Facts| {
@@ -111,13 +111,13 @@ fn a_failed_log_and_a_full_disk_are_critical() {
 }
 
 #[test]
-fn a_disk_that_does_not_give_a_key_is_told() {
+fn a_read_error_is_reported() {
     let damaged = with_storage(|it| it.unreadable = 1);
     assert_eq!(damaged, about("keys-unreadable", "a"));
 }
 
 #[test]
-fn an_applier_that_lags_is_told_before_writes_wait() {
+fn a_lagging_flusher_is_reported_before_writes_wait() {
     let lags = with_storage(|it| it.undrained_bytes = GIGABYTE);
     assert_eq!(lags, about("applier-behind", "a"));
     let waits = with_storage(|it| it.is_behind = true);
@@ -125,7 +125,7 @@ fn an_applier_that_lags_is_told_before_writes_wait() {
 }
 
 #[test]
-fn limits_are_told_when_they_are_near() {
+fn nearly_reached_limits_are_reported() {
     let open = after(|facts| facts.machine.descriptors = Some((950, 1_000)));
     assert_eq!(open, about("open-files", "a"));
     let clients = after(|facts| facts.machine.clients = (9_000, 10_000));
@@ -152,7 +152,7 @@ fn a_certificate_is_reported_from_30_days_before_it_expires() {
 }
 
 #[test]
-fn owners_that_are_away_are_critical_once_too_few_are_left() {
+fn unreachable_owners_are_critical_below_the_quorum() {
     let silent = after(|facts| facts.others[0].reachable = false);
     assert_eq!(silent, about("node-silent", "b"));
     let both = after(|facts| {
@@ -166,7 +166,7 @@ fn owners_that_are_away_are_critical_once_too_few_are_left() {
 }
 
 #[test]
-fn a_node_that_refuses_is_not_taken_for_a_dead_one() {
+fn a_refusing_node_is_not_reported_as_unreachable() {
     let refuses = after(|facts| {
         facts.others[1].reachable = false;
         facts.others[1].refusal = Some("the peer closed: another secret.".to_owned());
@@ -187,7 +187,7 @@ fn clocks_may_differ_by_a_second() {
 }
 
 #[test]
-fn what_is_kept_for_a_node_is_late_once_it_has_been_back_for_a_while() {
+fn handoff_is_late_once_the_owner_has_been_back_for_a_minute() {
     let kept = |since_ms, age, missed| {
         after(move |facts| {
             let other = &mut facts.others[0];
@@ -205,7 +205,7 @@ fn what_is_kept_for_a_node_is_late_once_it_has_been_back_for_a_while() {
 }
 
 #[test]
-fn deletes_that_wait_for_a_silent_node_are_told() {
+fn tombstones_held_for_an_unreachable_node_are_reported() {
     let many = |facts: &mut Facts| facts.dead = 1_000_000;
     assert_eq!(after(many), [], "they are about to be forgotten");
     let found = after(|facts| {
@@ -231,7 +231,7 @@ fn changing(step: Step, waits_for: &str, still_ms: u64) -> impl FnOnce(&mut Fact
 }
 
 #[test]
-fn a_change_that_stands_still_names_who_is_waited_for() {
+fn a_stalled_layout_change_names_the_blocking_node() {
     // Not stalled: another node's transfers may take any time.
     assert_eq!(after(changing(Step::Acknowledge, "b", 500)), []);
     assert_eq!(after(changing(Step::Transfer, "b", 60 * MINUTE)), []);
@@ -252,7 +252,7 @@ fn a_change_that_stands_still_names_who_is_waited_for() {
 }
 
 #[test]
-fn a_newcomer_that_a_dead_member_keeps_out_is_told_with_the_dead_one() {
+fn a_blocked_join_names_the_unreachable_member() {
     let held = after(|facts| {
         facts.others[0].reachable = false;
         facts.held = Some((vec!["d".to_owned()], vec!["b".to_owned()]));
@@ -262,7 +262,7 @@ fn a_newcomer_that_a_dead_member_keeps_out_is_told_with_the_dead_one() {
 }
 
 #[test]
-fn layouts_may_differ_while_gossip_is_on_its_way() {
+fn layouts_may_differ_briefly() {
     let differs = |differs_ms| {
         after(move |facts| {
             (facts.others[0].layout, facts.others[0].differs_ms) = (3, differs_ms);
@@ -273,7 +273,7 @@ fn layouts_may_differ_while_gossip_is_on_its_way() {
 }
 
 #[test]
-fn lost_data_and_missing_copies_are_told() {
+fn lost_data_and_missing_copies_are_reported() {
     let lacking = after(|facts| facts.ring.lacking = 12);
     assert_eq!(lacking, about("data-lacking", "a"));
     let members = |members| after(move |facts| facts.replicas.members = members);
@@ -299,7 +299,7 @@ fn intents_are_reported_once_recovery_is_overdue() {
 }
 
 #[test]
-fn every_kind_has_a_name_of_its_own_and_a_section_in_the_runbook() {
+fn every_finding_has_a_unique_name_and_a_runbook_section() {
     let runbook = include_str!("../../../../docs/troubleshooting.md");
     let mut names = BTreeSet::new();
     let mut last = Severity::Critical;

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_said_as_people_say_them() {
+    fn sizes_durations_and_lists_are_formatted() {
         let sizes = [0, 999, 1_000, 640_000, 1_230_000_000].map(size);
         assert_eq!(
             sizes,

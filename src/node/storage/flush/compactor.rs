@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tree_is_bloated_past_its_bound_only_and_never_a_small_one() {
+    fn only_a_large_tree_above_the_threshold_is_bloated() {
         let sizes = |data_bytes, entries| TreeSizes {
             data_bytes,
             entries,

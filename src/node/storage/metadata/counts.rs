@@ -134,7 +134,7 @@ mod tests {
     use crate::types::Hlc;
 
     #[test]
-    fn counts_come_back_and_a_flush_voids_what_was_before_it() {
+    fn counts_round_trip_and_flushdb_voids_earlier_changes() {
         let mut counts = Counts::new(4);
         let change = |at| Change {
             partition: PartitionId(3),

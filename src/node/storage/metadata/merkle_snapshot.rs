@@ -133,7 +133,7 @@ mod tests {
     use crate::types::{Token, hex};
 
     #[test]
-    fn trees_come_back_and_what_is_cut_does_not() {
+    fn trees_round_trip_and_truncated_input_is_rejected() {
         let mut tree = HashTree::default();
         tree.toggle(Token(7), 0x0102_0304_0506_0708);
         tree.toggle(Token(u64::MAX), 9);

@@ -284,7 +284,7 @@ mod tests {
     use crate::types::hex;
 
     #[test]
-    fn floors_are_written_as_ever() {
+    fn floor_encoding_matches_the_fixture() {
         let floor: Floor = [(ActorIndex(1), Hlc(0x0102_0304)), (ActorIndex(7), Hlc(9))]
             .into_iter()
             .collect();
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_comes_back_and_garbage_does_not() {
+    fn metadata_round_trips_and_garbage_is_rejected() {
         let mut floor = Floor::default();
         floor.raise(ActorIndex(2), Hlc(77));
         let mut floors: Floors = (3..9).map(|id| (PartitionId(id), floor.clone())).collect();

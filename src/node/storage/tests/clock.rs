@@ -6,7 +6,7 @@ use crate::version::lease_above;
 
 /// If the clock followed a peer beyond its lease, it would restart below timestamps that it had already used.
 #[test]
-fn a_restart_begins_above_what_was_given_out_after_a_peer_was_ahead() {
+fn the_clock_stays_monotonic_across_a_restart_after_a_peer_was_ahead() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     let now = store.clock.wall();

@@ -61,7 +61,7 @@ impl Store {
 
 /// F15: a load under the lock would block the partition.
 #[test]
-fn f15_while_a_cold_key_is_read_other_keys_of_its_partition_go_on() {
+fn f15_a_load_does_not_block_its_partition() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 2);
     let begun = store
@@ -86,7 +86,7 @@ fn f15_while_a_cold_key_is_read_other_keys_of_its_partition_go_on() {
 /// F15: a command that waited for a load must see the key's state at the time it gets the lock, which may differ from
 /// what was read.
 #[test]
-fn f15_a_command_that_waited_looks_again() {
+fn f15_a_command_rechecks_its_key_after_a_load() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 1);
     let join = || {
@@ -107,7 +107,7 @@ fn f15_a_command_that_waited_looks_again() {
 
 /// Otherwise a command whose keys exceed the cache would retry forever.
 #[test]
-fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
+fn a_cache_hold_suspends_eviction() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 50);
     let keys: Vec<String> = (0..50).map(|i| format!("{{tag}}{i}")).collect();
@@ -145,7 +145,7 @@ fn while_the_cache_is_held_nothing_that_was_brought_in_leaves() {
 /// reader installs its stale value, and an acknowledged write is lost. The placeholder prevents this, because all other
 /// commands wait for it.
 #[test]
-fn g6_nobody_writes_or_evicts_a_key_behind_its_readers_back() {
+fn g6_a_loading_key_cannot_be_written_or_evicted() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 1);
     let key = "{tag}0";
@@ -173,7 +173,7 @@ fn g6_nobody_writes_or_evicts_a_key_behind_its_readers_back() {
 
 /// FLUSHALL removes the placeholder, so the read's result is stale.
 #[test]
-fn g6_a_read_that_was_overtaken_by_a_flush_installs_nothing() {
+fn g6_a_read_overtaken_by_flushall_installs_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 1);
     let key = "{tag}0";
@@ -202,7 +202,7 @@ fn g6_a_read_that_was_overtaken_by_a_flush_installs_nothing() {
 /// A script's synchronous load removes the placeholder too. The one that the first reader then finds belongs to another
 /// read.
 #[test]
-fn g6_a_read_that_was_overtaken_in_place_installs_nothing() {
+fn g6_a_read_overtaken_by_a_synchronous_load_installs_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 1);
     let (key, loader) = ("{tag}0", &store.durable.loader);
@@ -230,7 +230,7 @@ fn g6_a_read_that_was_overtaken_in_place_installs_nothing() {
 
 /// The partition is marked complete while the key is still a placeholder.
 #[test]
-fn g6_a_walk_meets_a_key_that_is_loaded_while_warming_ends() {
+fn g6_scan_returns_a_key_that_is_loading_when_warming_ends() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), 1);
     let loader = &store.durable.loader;
@@ -250,7 +250,7 @@ fn g6_a_walk_meets_a_key_that_is_loaded_while_warming_ends() {
 
 /// G6: SCAN reads the memtable first and opens the tree afterwards, so it finds a key that moves between them.
 #[test]
-fn g6_a_walk_misses_no_key_that_moves_between_table_and_tree() {
+fn g6_scan_returns_keys_that_move_between_memtable_and_tree() {
     const KEYS: usize = 300;
     let directory = tempfile::tempdir().expect("a directory");
     let store = cold_store(directory.path(), KEYS);
@@ -293,7 +293,7 @@ fn g6_a_walk_misses_no_key_that_moves_between_table_and_tree() {
 
 /// Otherwise the evicted keys would briefly appear absent, and a write would supersede them unseen.
 #[test]
-fn the_first_keys_that_leave_the_table_are_looked_for_in_the_tree_at_once() {
+fn the_first_eviction_enables_tree_lookups_before_unlocking() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("k", "v");
@@ -305,7 +305,7 @@ fn the_first_keys_that_leave_the_table_are_looked_for_in_the_tree_at_once() {
 
 /// If a partition sync omitted the evicted keys, the other owners would treat them as deleted.
 #[test]
-fn a_page_has_the_keys_that_leave_the_table_while_it_is_read() {
+fn a_sync_page_includes_concurrently_evicted_keys() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
     config.node.data_dir = directory.path().to_string_lossy().into_owned();

@@ -88,7 +88,7 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<u32> {
 }
 
 #[test]
-fn a_collection_comes_back_from_the_log_alone() {
+fn a_collection_is_recovered_from_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..100);
@@ -107,7 +107,7 @@ fn a_collection_comes_back_from_the_log_alone() {
 
 /// Replay must not discard the delete as if the FLUSHDB marker covered it.
 #[test]
-fn what_is_deleted_after_a_flush_stays_deleted() {
+fn a_collection_deleted_after_flushdb_stays_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     {
@@ -130,7 +130,7 @@ fn what_is_deleted_after_a_flush_stays_deleted() {
 }
 
 #[test]
-fn a_collection_comes_back_from_tree_and_log() {
+fn a_collection_is_recovered_from_tree_and_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..1_000);
@@ -179,7 +179,7 @@ fn a_change_of_one_cell_writes_one_cell() {
 }
 
 #[test]
-fn cells_of_a_former_life_stay_dead_and_are_swept() {
+fn cells_of_an_earlier_generation_are_ignored_and_swept() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..300);
@@ -205,7 +205,7 @@ fn cells_of_a_former_life_stay_dead_and_are_swept() {
 }
 
 #[test]
-fn a_deadline_survives_and_is_kept() {
+fn a_collection_ttl_survives_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..10);
@@ -232,7 +232,7 @@ fn a_deadline_survives_and_is_kept() {
 }
 
 #[test]
-fn a_walk_sees_cold_collections_that_have_something_to_show() {
+fn scan_returns_only_live_cold_collections() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for key in ["there", "emptied", "expired"] {
@@ -259,7 +259,7 @@ fn a_walk_sees_cold_collections_that_have_something_to_show() {
 /// The node is killed after ingesting its first set, before the metadata records that the tree has cells. A string has
 /// replaced the set meanwhile.
 #[test]
-fn cells_that_the_tree_does_not_know_of_are_swept() {
+fn cells_ingested_without_metadata_are_swept() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, halfway) = open_halfway(&config(directory.path()));
     store.add("{s}", 0..200);
@@ -296,7 +296,7 @@ fn cells_that_the_tree_does_not_know_of_are_swept() {
 /// The log holds only the peer's concurrent string. If replay took it for the key's full state, the members would be
 /// lost on all owners.
 #[test]
-fn what_another_node_wrote_beside_a_set_does_not_replace_it() {
+fn replay_keeps_a_set_beside_a_peers_concurrent_string() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut several = config(directory.path());
     several.alone = false;
@@ -341,7 +341,7 @@ fn what_another_node_wrote_beside_a_set_does_not_replace_it() {
 
 /// A hint holds one write from before a FLUSHDB and one from after it, and is logged as received.
 #[test]
-fn what_a_flush_has_killed_of_a_delta_stays_dead() {
+fn replay_applies_the_flushdb_marker_to_a_delta() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut several = config(directory.path());
     several.alone = false;
@@ -375,7 +375,7 @@ fn what_a_flush_has_killed_of_a_delta_stays_dead() {
 
 /// Otherwise flushing a large set would block every key of its partition.
 #[test]
-fn a_large_collection_is_written_down_while_others_have_the_lock() {
+fn cells_are_encoded_without_the_partition_lock() {
     const MEMBERS: u32 = 5_000;
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open_with(&config(directory.path()), |storage| {
@@ -396,7 +396,7 @@ fn a_large_collection_is_written_down_while_others_have_the_lock() {
 
 /// The log records the delete's context, but not the members that survive it.
 #[test]
-fn what_a_context_has_missed_of_a_large_set_outlives_a_restart() {
+fn members_unseen_by_a_delete_survive_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     for (unseen, drains) in [(3, false), (3, true), (3_000, true)] {
         let (key, seen) = (format!("s{unseen}{drains}"), 2_000);

@@ -29,7 +29,7 @@ impl Store {
 }
 
 #[test]
-fn a_counter_does_not_grow_with_the_lives_of_its_node() {
+fn a_counter_does_not_grow_with_restarts() {
     let directory = tempfile::tempdir().expect("a directory");
     let keys = ["plain", "set", "expiring", "hash"];
     let mut sizes: Vec<Vec<Option<usize>>> = Vec::new();

@@ -82,7 +82,7 @@ fn on_disk(directory: &Path, fill: impl FnOnce(&Store)) -> (Store, impl Sized, i
 
 /// Runs random pushes and pops on a list that is evicted as often as possible.
 #[test]
-fn a_list_in_part_is_a_list() {
+fn a_partly_loaded_list_matches_a_model() {
     for seed in 1..=3u64 {
         let directory = tempfile::tempdir().expect("a directory");
         let mut small = config(directory.path());
@@ -156,7 +156,7 @@ fn a_list_in_part_is_a_list() {
 /// Repeats LMOVE on one end until the loaded range there is used up. The element must not be positioned next to the
 /// other end's loaded range.
 #[test]
-fn what_is_put_back_stands_where_it_was() {
+fn a_push_after_a_pop_stays_at_the_same_end() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, hold, _) = on_disk(directory.path(), |store| store.push(KEY, 0..LARGE));
     for taken in 0..400 {
@@ -178,7 +178,7 @@ fn what_is_put_back_stands_where_it_was() {
 }
 
 #[test]
-fn an_end_of_a_cold_list_comes_alone() {
+fn push_and_pop_load_only_the_ends_of_a_cold_list() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, hold, whole) = on_disk(directory.path(), |store| store.push(KEY, 0..LARGE * 3));
     assert_eq!(store.push_one(true, 1), LARGE as usize * 3 + 1);
@@ -193,7 +193,7 @@ fn an_end_of_a_cold_list_comes_alone() {
 /// Members are added and removed during an SSCAN. It returns every member that stays, and no step loads much more than
 /// it returns.
 #[test]
-fn a_scan_reads_step_by_step() {
+fn sscan_loads_a_cold_set_incrementally() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, hold, whole) = on_disk(directory.path(), |store| store.add("s", 0..LARGE * 3));
     let (mut cursor, mut steps, mut seen) = (0, 0, BTreeSet::new());

@@ -11,7 +11,7 @@ use crate::types::{Actor, ActorIndex, Hlc, PartitionId};
 use crate::version::{Dot, Floor, Mint};
 
 #[test]
-fn a_value_of_a_former_life_is_overwritten_for_good() {
+fn overwrites_across_restarts_leave_no_siblings() {
     let directory = tempfile::tempdir().expect("a directory");
     for value in ["first", "second", "third"] {
         let store = Store::open(&config(directory.path()));
@@ -33,7 +33,7 @@ fn floor_of(store: &Store, by: ActorIndex) -> Vec<Option<Hlc>> {
 }
 
 #[test]
-fn what_is_known_comes_back_from_log_and_tree() {
+fn floors_are_recovered_from_log_and_tree() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut several = config(directory.path());
     several.alone = false;
@@ -59,7 +59,7 @@ fn what_is_known_comes_back_from_log_and_tree() {
 
 /// If the old floors returned after the rebuild, a lost write that arrives later as a hint would be treated as deleted.
 #[test]
-fn what_was_known_before_a_loss_does_not_come_back() {
+fn floors_from_before_a_loss_at_startup_are_not_recovered() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut several = config(directory.path());
     several.alone = false;
@@ -116,7 +116,7 @@ impl Store {
 
 /// The rebuild may have finished by the next start, so the log itself must invalidate the floors.
 #[test]
-fn what_was_known_before_a_loss_counts_for_no_later_life() {
+fn floors_from_before_a_loss_at_runtime_are_not_recovered() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = one_of_several(directory.path());
     let by = store.keyspace.actor();
@@ -132,7 +132,7 @@ fn what_was_known_before_a_loss_counts_for_no_later_life() {
 /// A single node has no peer to rebuild from, so it counts as complete again. Its next start assumes that it has all
 /// writes of the actor that logged floors last.
 #[test]
-fn who_has_lost_memory_says_so_under_its_new_name() {
+fn a_loss_is_logged_under_the_new_actor() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
     config.node.data_dir = directory.path().to_string_lossy().into_owned();
@@ -167,7 +167,7 @@ fn who_has_lost_memory_says_so_under_its_new_name() {
 /// Repair sends an unlogged write to other owners, and the node is killed. If its recovered floor covered that write,
 /// all owners would drop both the write and the value that it replaced.
 #[test]
-fn what_was_not_logged_in_time_is_not_taken_for_dead() {
+fn a_logged_floor_does_not_cover_an_unlogged_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = one_of_several(directory.path());
     store.set("k", "old");
@@ -192,7 +192,7 @@ fn what_was_not_logged_in_time_is_not_taken_for_dead() {
 
 /// A floor learned from another owner must not be durable before the writes that it covers.
 #[test]
-fn what_is_learned_waits_for_what_it_rests_on() {
+fn a_learned_floor_waits_for_open_write_batches() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = one_of_several(directory.path());
     let mut slow = Worker::of(&store);
@@ -268,7 +268,7 @@ impl Store {
 /// A backup's actors follow the current one in the actor table. Replay must not conclude that the current one is an
 /// earlier incarnation.
 #[test]
-fn what_is_written_over_a_restored_key_outlives_a_kill() {
+fn an_overwrite_of_a_restored_key_survives_a_kill() {
     for is_drained in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let store = Store::open(&config(directory.path()));
@@ -288,7 +288,7 @@ fn what_is_written_over_a_restored_key_outlives_a_kill() {
 /// The floor must not cover a backup's actors. Otherwise their writes that are restored after a restart would be
 /// treated as deleted.
 #[test]
-fn one_backup_follows_the_other_whatever_lives_are_between() {
+fn backups_can_be_restored_across_restarts() {
     let directory = tempfile::tempdir().expect("a directory");
     let lives: [[(&str, &[Actor]); 2]; 3] = [
         [("a", &[GONE]), ("b", &[GONE, LATER])],
@@ -311,7 +311,7 @@ fn one_backup_follows_the_other_whatever_lives_are_between() {
 
 /// Unlike the node's own records, a restored one does not implicitly supersede the writes of earlier incarnations.
 #[test]
-fn what_is_restored_takes_nothing_away() {
+fn replaying_a_restored_record_keeps_local_versions() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("set", 0..3);
@@ -330,7 +330,7 @@ fn what_is_restored_takes_nothing_away() {
 
 /// The backup holds lost writes of this node's own earlier incarnation.
 #[test]
-fn what_is_restored_after_a_loss_outlives_a_kill() {
+fn data_restored_after_a_loss_survives_a_kill() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());
     let store = Store::open(&config);

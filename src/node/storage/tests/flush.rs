@@ -136,7 +136,7 @@ fn cases() -> impl Iterator<Item = ((Kind, &'static str), Course)> {
 }
 
 #[test]
-fn of_two_siblings_the_later_is_left() {
+fn a_sibling_written_after_flushdb_survives() {
     for case in cases() {
         let later = |store: &Store| {
             let sibling = written(store, 8, Kind::String, "");
@@ -151,7 +151,7 @@ fn of_two_siblings_the_later_is_left() {
 }
 
 #[test]
-fn what_was_removed_after_it_stays_removed() {
+fn a_member_removed_after_flushdb_stays_removed() {
     for case in cases() {
         let later = |store: &Store| {
             let added = written(store, 8, Kind::Set, "new");
@@ -172,7 +172,7 @@ fn what_was_removed_after_it_stays_removed() {
 
 /// Only a full load shows which cells the marker covers. The set may turn out empty, or be evicted first.
 #[test]
-fn a_large_set_in_doubt_comes_out_right() {
+fn flushdb_of_a_partly_loaded_set_keeps_counts_and_hashes_correct() {
     for (is_removed, is_evicted) in [(true, false), (false, true)] {
         let directory = tempfile::tempdir().expect("a directory");
         let mut several = config(directory.path());

@@ -4,7 +4,7 @@ use super::ingestion::open_halfway;
 use super::*;
 
 #[test]
-fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
+fn a_release_drops_earlier_writes_and_keeps_later_ones() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
     let store = Store::open(&config);
@@ -51,7 +51,7 @@ fn what_was_let_go_does_not_come_back_and_what_came_later_stays() {
 
 /// The second release happens while the write is being flushed.
 #[test]
-fn what_comes_between_two_partings_goes_with_the_second() {
+fn a_second_release_drops_a_write_made_after_the_first() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, halfway) = open_halfway(&config(directory.path()));
     store.set("{gone}0", "old");

@@ -47,7 +47,7 @@ impl Store {
 
 /// Rewriting all hints in each flush could cost an idle node a quarter of a gigabyte every ten seconds.
 #[test]
-fn hints_go_to_the_tree_once() {
+fn only_changed_hints_are_flushed() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for key in ["a", "b", "c"] {

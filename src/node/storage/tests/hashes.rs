@@ -34,7 +34,7 @@ pub(super) fn roots(store: &Store) -> Vec<u64> {
 }
 
 #[test]
-fn cold_records_are_in_the_tree_as_hot_ones_are() {
+fn cold_and_resident_records_hash_alike() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for i in 0..2_000 {
@@ -80,7 +80,7 @@ fn cold_records_are_in_the_tree_as_hot_ones_are() {
 }
 
 #[test]
-fn trees_outlive_a_stop_after_which_nothing_was_written() {
+fn merkle_trees_are_recovered_only_from_the_end_of_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());
     (config.alone, config.cache_bytes) = (false, 0);
@@ -141,7 +141,7 @@ fn trees_outlive_a_stop_after_which_nothing_was_written() {
 
 /// Tombstone GC is not logged, so a restart would find the tombstone again until the next flush.
 #[test]
-fn what_was_forgotten_and_may_come_back_keeps_its_tree_from_being_kept() {
+fn a_merkle_tree_is_not_saved_while_tombstone_gc_is_unflushed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());
     config.alone = false;
@@ -191,7 +191,7 @@ fn held(store: &Store, mut stretch: Stretch, items: usize) -> HeldPage {
 }
 
 #[test]
-fn a_page_of_some_leaves_has_what_lies_in_them() {
+fn a_page_lists_exactly_the_keys_in_the_requested_leaves() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(directory.path());
     let store = Store::open(&config);

@@ -42,7 +42,7 @@ impl Store {
 }
 
 #[test]
-fn it_begins_when_the_set_is_large_follows_it_and_goes_with_it() {
+fn the_score_index_is_created_updated_and_deleted_with_its_set() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.score(0..1_000, 1.0);
@@ -68,7 +68,7 @@ fn it_begins_when_the_set_is_large_follows_it_and_goes_with_it() {
 }
 
 #[test]
-fn what_is_saved_of_a_damaged_tree_trusts_no_index() {
+fn salvage_invalidates_score_indexes() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.score(0..LARGE, 1.0);
@@ -80,7 +80,7 @@ fn what_is_saved_of_a_damaged_tree_trusts_no_index() {
 }
 
 #[test]
-fn a_head_with_an_index_still_opens() {
+fn the_indexed_header_fixture_round_trips() {
     let frozen = include_str!("../../../../tests/fixtures/collection_v2_head_indexed.hex").trim();
     let head = Head::decode(&unhex(frozen)).expect("opens for ever");
     assert!(head.is_indexed && head.counts.as_slice() == [(Kind::SortedSet, 300)]);
@@ -90,7 +90,7 @@ fn a_head_with_an_index_still_opens() {
 }
 
 #[test]
-fn a_head_with_landmarks_still_opens() {
+fn the_header_fixture_with_landmarks_round_trips() {
     let frozen = include_str!("../../../../tests/fixtures/collection_v2_head_ranked.hex").trim();
     let head = Head::decode(&unhex(frozen)).expect("opens for ever");
     let mut again = Vec::new();

@@ -36,7 +36,7 @@ pub(super) fn open_halfway(config: &DurableConfig) -> (Store, Halfway) {
 /// A write made after the segment is sealed may be flushed too. If the log were not fsynced first, a power loss could
 /// leave half of a transaction.
 #[test]
-fn what_the_tree_keeps_the_log_has_kept_before() {
+fn the_log_is_fsynced_before_an_ingestion_commits() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _, meanwhile) = open_flawed(&config(directory.path()));
     store.set("a", "v");
@@ -65,7 +65,7 @@ fn what_the_tree_keeps_the_log_has_kept_before() {
 
 /// If the ingestion continued, the next one would delete the writes made since the release.
 #[test]
-fn a_partition_that_cannot_be_cleared_loses_nothing_new() {
+fn a_read_error_in_a_released_partition_loses_no_new_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
     let (store, is_damaged, _) = open_flawed(&config);
@@ -90,7 +90,7 @@ fn a_partition_that_cannot_be_cleared_loses_nothing_new() {
 
 /// For example, clients may briefly use up all file descriptors.
 #[test]
-fn an_ingestion_that_cannot_begin_is_no_failure() {
+fn a_failure_to_create_a_segment_does_not_fail_the_node() {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = SimDisk::new();
     let store = Store::open_with(&config(directory.path()), |storage| {
@@ -113,7 +113,7 @@ fn an_ingestion_that_cannot_begin_is_no_failure() {
 
 /// Otherwise the log would leave no room to flush the write, even after a restart.
 #[test]
-fn a_long_write_is_refused_where_it_does_not_fit_twice() {
+fn a_large_write_is_refused_unless_it_fits_twice() {
     const MB: usize = 1 << 20;
     let directory = tempfile::tempdir().expect("a directory");
     let disk = SimDisk::new();

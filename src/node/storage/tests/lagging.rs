@@ -118,7 +118,7 @@ fn open_lagging(config: &DurableConfig) -> (Store, Arc<AtomicU64>) {
 
 /// A spinning flusher would take a core from the compaction that it waits for.
 #[test]
-fn the_applier_rests_while_compaction_lags() {
+fn the_flusher_does_not_spin_while_compaction_lags() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, ticks) = open_lagging(&config(directory.path()));
     store.set("k", "v");
@@ -133,7 +133,7 @@ fn the_applier_rests_while_compaction_lags() {
 
 /// Otherwise a compaction or a flush could fill the disk.
 #[test]
-fn room_is_kept_for_what_the_tree_will_write_by_itself() {
+fn the_reserve_includes_pending_flushes_and_compactions() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open_lagging(&config(directory.path()));
     assert_eq!(store.durable.reserve_bytes(), MERGE_BYTES);
@@ -146,7 +146,7 @@ fn room_is_kept_for_what_the_tree_will_write_by_itself() {
 
 /// Operators need to see free space before writes are refused.
 #[test]
-fn the_room_on_the_disk_is_told_while_it_is_watched() {
+fn free_space_is_reported_only_while_it_is_monitored() {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = SimDisk::new();
     disk.set_capacity(Some(1 << 30));
@@ -164,7 +164,7 @@ fn the_room_on_the_disk_is_told_while_it_is_watched() {
 
 /// Old and new files coexist during a compaction, which could push free space below the reserve.
 #[test]
-fn a_tree_is_rewritten_where_that_costs_no_writes() {
+fn compaction_starts_only_if_it_causes_no_refused_writes() {
     const GB: u64 = 1 << 30;
     let directory = tempfile::tempdir().expect("a directory");
     let disk = SimDisk::new();
@@ -198,7 +198,7 @@ fn a_tree_is_rewritten_where_that_costs_no_writes() {
 
 /// Otherwise BGSAVE or a shutdown would stall flushes, and therefore writes, until the compaction ends.
 #[test]
-fn a_drain_does_not_wait_for_the_rewrite_of_a_large_tree() {
+fn a_requested_flush_does_not_wait_for_a_large_compaction() {
     const GB: u64 = 1 << 30;
     let directory = tempfile::tempdir().expect("a directory");
     let (disk, rewrite) = (SimDisk::new(), Arc::new(Mutex::new(())));
@@ -226,7 +226,7 @@ fn a_drain_does_not_wait_for_the_rewrite_of_a_large_tree() {
 
 /// This must hold even if the tree contains collections.
 #[test]
-fn a_start_asks_the_tree_for_nothing_that_the_log_has_whole() {
+fn replaying_full_records_reads_nothing_from_the_tree() {
     let directory = tempfile::tempdir().expect("a directory");
     let several = DurableConfig {
         alone: false,

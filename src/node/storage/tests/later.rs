@@ -38,7 +38,7 @@ fn refusal(config: DurableConfig) -> OpenError {
 
 /// If this node reported the key as absent under its floor, a GET on another node would delete it.
 #[test]
-fn a_key_of_which_only_a_later_version_knows_is_refused() {
+fn a_key_in_a_later_format_is_refused() {
     for value in [&[4, 0, 0][..], LATER_HEAD] {
         let directory = tempfile::tempdir().expect("a directory");
         let config = config(directory.path());
@@ -55,7 +55,7 @@ fn a_key_of_which_only_a_later_version_knows_is_refused() {
 
 /// The cells must not be mistaken for those of an earlier generation.
 #[test]
-fn cells_stay_whose_head_only_a_later_version_knows() {
+fn the_sweep_keeps_cells_whose_header_has_a_later_format() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
     let store = Store::open(&config);
@@ -76,7 +76,7 @@ fn cells_stay_whose_head_only_a_later_version_knows() {
 
 /// The floor would cover a skipped write, so all owners would treat it as deleted.
 #[test]
-fn a_log_that_only_a_later_version_understands_is_refused() {
+fn a_log_entry_in_a_later_format_is_refused_unless_optional() {
     let place = (PartitionId(0), Database(0), Token(0));
     let (mut record, mut delta) = (Vec::new(), Vec::new());
     append_record(&mut record, 0, place.0, place.1, place.2, b"k", &[4, 0, 0]);
@@ -115,7 +115,7 @@ fn a_log_that_only_a_later_version_understands_is_refused() {
 
 /// This must not count as a disk error, which causes 30 s of retries and a scan of the whole tree.
 #[test]
-fn a_log_that_goes_on_from_what_only_a_later_version_understands_is_refused() {
+fn a_logged_delta_on_a_header_in_a_later_format_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = config(directory.path());
     let store = Store::open(&config);

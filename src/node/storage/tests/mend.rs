@@ -74,7 +74,7 @@ fn life(store: &Store) -> Actor {
 
 /// If the next actor took the lost index, it would inherit the lost actor's writes.
 #[test]
-fn nobody_takes_the_place_of_an_actor_whose_name_is_lost() {
+fn the_index_of_a_lost_actor_is_not_reused() {
     for alone in [true, false] {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path();
@@ -124,7 +124,7 @@ fn remove(directory: &Path) {
 
 /// If several nodes on one volume set their trees aside, no copy would remain.
 #[test]
-fn a_tree_that_cannot_be_read_for_a_moment_stays() {
+fn a_transient_open_error_does_not_set_the_tree_aside() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let store = Store::open(&of_several(path));

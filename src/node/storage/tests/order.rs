@@ -59,7 +59,7 @@ impl Store {
 
 /// An older write may be logged after the newer one was flushed, and so be the only one that is replayed.
 #[test]
-fn a_group_that_comes_late_hides_no_later_write() {
+fn a_late_group_does_not_override_a_newer_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     let mut late = Worker::of(&store);
@@ -128,7 +128,7 @@ fn a_tombstone_stays_while_a_start_would_replay_an_older_write() {
 
 /// On a single node, a write implicitly has all earlier incarnations in its causal history.
 #[test]
-fn two_lives_in_one_log_make_no_siblings() {
+fn several_incarnations_in_one_log_create_no_siblings() {
     let directory = tempfile::tempdir().expect("a directory");
     for life in 0..5 {
         let store = Store::open(&config(directory.path()));
@@ -165,7 +165,7 @@ struct Lived {
 /// Workers write the same keys and commit in random order, with flushes and kills in between. Each key must recover to
 /// its last acknowledged state or a later one.
 #[test]
-fn nothing_acknowledged_is_lost_in_whatever_order_groups_come_into_the_log() {
+fn acknowledged_writes_survive_any_commit_order() {
     const KEYS: usize = 6;
     const WORKERS: usize = 3;
     const LIVES: u64 = 30;

@@ -112,7 +112,7 @@ impl Store {
 
 /// Covers SISMEMBER, SADD, SREM and SCARD.
 #[test]
-fn a_member_of_a_cold_set_comes_alone() {
+fn commands_load_only_the_named_members_of_a_cold_set() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..LARGE);
@@ -145,7 +145,7 @@ fn a_member_of_a_cold_set_comes_alone() {
 
 /// A digest request needs only headers. Waiting for each key with a second load would read the whole set.
 #[test]
-fn heads_that_are_read_together_come_alone() {
+fn a_batch_of_header_reads_loads_no_members() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     let keys = ["s", "t", "u"];
@@ -176,7 +176,7 @@ fn heads_that_are_read_together_come_alone() {
 
 /// Runs random operations, flushes and restarts.
 #[test]
-fn a_set_in_part_is_a_set() {
+fn a_partly_loaded_set_matches_a_model() {
     for seed in 1..=4u64 {
         let directory = tempfile::tempdir().expect("a directory");
         let mut small = config(directory.path());
@@ -220,7 +220,7 @@ fn a_set_in_part_is_a_set() {
 
 /// The marker covers the members on disk, but not the one in memory.
 #[test]
-fn a_flush_takes_what_is_not_here_too() {
+fn flushdb_deletes_unloaded_members() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..LARGE);
@@ -255,7 +255,7 @@ fn a_flush_takes_what_is_not_here_too() {
 /// Another owner lacks the set, and its floor applies to the unloaded members too. The set must not be mistaken for an
 /// empty one.
 #[test]
-fn a_set_in_part_is_not_refuted_as_an_empty_one() {
+fn merging_a_peers_absence_loads_the_whole_set() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..LARGE);
@@ -286,7 +286,7 @@ fn a_set_in_part_is_not_refuted_as_an_empty_one() {
 
 /// Another owner's delete covers the set's clock, so no member needs to be loaded.
 #[test]
-fn a_set_in_part_is_deleted_by_its_clock() {
+fn a_partly_loaded_set_is_deleted_by_its_clock() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..LARGE);
@@ -321,7 +321,7 @@ fn a_set_in_part_is_deleted_by_its_clock() {
 
 /// The set is partly loaded during warming. Commands on a complete partition would not check for missing members.
 #[test]
-fn a_partition_with_a_set_in_part_is_not_all_here() {
+fn a_partition_with_a_partly_loaded_set_is_not_complete() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..LARGE);
@@ -369,7 +369,7 @@ fn a_partition_with_a_set_in_part_is_not_all_here() {
 
 /// Otherwise recovery could need more memory than the running node did.
 #[test]
-fn a_start_reads_of_a_large_set_what_the_log_names() {
+fn replay_loads_only_the_logged_members_of_a_large_set() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     for key in ["s", "deleted"] {

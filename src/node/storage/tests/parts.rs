@@ -43,7 +43,7 @@ impl Worker {
 }
 
 #[test]
-fn a_part_is_logged_for_what_it_is_and_is_there_after_a_crash() {
+fn a_partial_write_is_logged_as_a_patch_and_survives_a_crash() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut expected = vec![0; 100_000];
     let mut store = Store::open(&config(directory.path()));
@@ -76,7 +76,7 @@ fn a_part_is_logged_for_what_it_is_and_is_there_after_a_crash() {
 }
 
 #[test]
-fn a_part_of_what_has_expired_is_a_part_of_nothing() {
+fn a_partial_write_to_an_expired_string_starts_empty() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     let mut worker = Worker::new(&store);
@@ -96,7 +96,7 @@ fn a_part_of_what_has_expired_is_a_part_of_nothing() {
 
 /// The patch is written before the FLUSHDB, but logged after it.
 #[test]
-fn a_flush_leaves_nothing_of_a_part_that_is_logged_after_it() {
+fn flushdb_covers_a_patch_that_is_logged_late() {
     for drained in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let store = Store::open(&config(directory.path()));

@@ -41,7 +41,7 @@ fn harm(directory: &Path) {
 
 /// Without a rebuild, one damaged block would permanently break reads, partition syncs and compaction.
 #[test]
-fn what_can_be_read_of_a_damaged_tree_stays() {
+fn a_rebuild_keeps_the_readable_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let store = Store::open(&config(path));
@@ -75,7 +75,7 @@ fn what_can_be_read_of_a_damaged_tree_stays() {
 
 /// The error was transient, so the tree passes verification and is kept.
 #[test]
-fn after_a_read_that_failed_the_next_start_reads_all_of_the_tree() {
+fn a_read_error_makes_the_next_start_verify_the_tree() {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, note) = (directory.path(), directory.path().join("unread"));
     let store = Store::open_with(&config(path), |storage| {
@@ -96,7 +96,7 @@ fn after_a_read_that_failed_the_next_start_reads_all_of_the_tree() {
 
 /// If several nodes on one volume discarded data during a short outage, no copy would remain.
 #[test]
-fn what_the_disk_gives_a_moment_later_stays() {
+fn a_transient_read_error_causes_no_rebuild() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("bad", "v");
@@ -120,7 +120,7 @@ fn what_the_disk_gives_a_moment_later_stays() {
 
 /// The process was killed after it had moved the old tree aside.
 #[test]
-fn a_new_tree_takes_its_place_with_the_next_start() {
+fn startup_completes_an_interrupted_tree_swap() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let store = Store::open(&config(path));

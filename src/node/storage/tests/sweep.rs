@@ -49,7 +49,7 @@ fn flush(keyspace: &Keyspace, durable: &Durable, now: WallMs) {
 
 /// The end of the ingestion must not cancel the sweep that FLUSHDB has requested.
 #[test]
-fn a_flush_during_an_ingestion_is_swept() {
+fn flushdb_during_an_ingestion_is_swept() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _, meanwhile) = open_flawed(&config(directory.path()));
     for i in 0..100 {
@@ -72,7 +72,7 @@ fn a_flush_during_an_ingestion_is_swept() {
 }
 
 #[test]
-fn a_cold_collection_goes_after_its_deadline() {
+fn a_cold_collection_expires() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..10);
@@ -102,7 +102,7 @@ fn a_cold_collection_goes_after_its_deadline() {
 
 /// The older write was logged late. Without the tombstone, replay would resurrect the key.
 #[test]
-fn a_delete_stays_in_the_tree_while_the_log_tells_of_an_older_write() {
+fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut cold = config(directory.path());
     cold.cache_bytes = 0;
@@ -135,7 +135,7 @@ fn a_delete_stays_in_the_tree_while_the_log_tells_of_an_older_write() {
 
 /// An endless sweep would read hundreds of megabytes a second on an idle node.
 #[test]
-fn the_walk_ends_when_nothing_dies_any_more() {
+fn the_sweep_stops_when_no_record_can_expire() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("stays", "v");
@@ -159,7 +159,7 @@ fn the_walk_ends_when_nothing_dies_any_more() {
 
 /// Otherwise a power loss could undo the marker after half of its keys were deleted.
 #[test]
-fn a_flush_is_on_the_disk_before_the_tree_lets_go_of_anything() {
+fn flushdb_is_durable_before_the_sweep_deletes_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _, meanwhile) = open_flawed(&config(directory.path()));
     store.set("k", "v");
@@ -182,7 +182,7 @@ fn a_flush_is_on_the_disk_before_the_tree_lets_go_of_anything() {
 
 /// Retrying the damaged range forever would leave all later partitions unswept.
 #[test]
-fn the_walk_passes_over_a_partition_that_cannot_be_read() {
+fn the_sweep_skips_an_unreadable_partition() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, is_damaged, _) = open_flawed(&config(directory.path()));
     let bad = store.keyspace.place(b"bad").partition;

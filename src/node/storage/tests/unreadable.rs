@@ -113,7 +113,7 @@ impl Tree for Flawed {
 
 /// Retrying the load forever would hang the client, or block a peer's link.
 #[test]
-fn a_key_that_the_disk_does_not_give_is_refused_until_it_does() {
+fn an_unreadable_key_is_refused_until_the_disk_recovers() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("bad", "old");
@@ -178,7 +178,7 @@ fn a_key_that_the_disk_does_not_give_is_refused_until_it_does() {
 }
 
 #[test]
-fn a_member_that_the_disk_does_not_give_is_refused_too() {
+fn an_unreadable_member_is_refused_until_the_disk_recovers() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.add("s", 0..2_000);
@@ -225,7 +225,7 @@ fn a_member_that_the_disk_does_not_give_is_refused_too() {
 
 /// If replay recreated the set from the log alone, the other owners would treat its other members as removed.
 #[test]
-fn a_start_takes_nothing_for_missing_that_the_disk_does_not_give() {
+fn a_read_error_during_replay_fails_the_start() {
     let directory = tempfile::tempdir().expect("a directory");
     let add = |store: &Store, member: &[u8]| {
         store.on("bad", |l| {
@@ -258,7 +258,7 @@ fn a_start_takes_nothing_for_missing_that_the_disk_does_not_give() {
 
 /// A broken connection drops its job. A leftover placeholder would block the key until a restart.
 #[test]
-fn a_load_that_nobody_wants_any_more_is_left_to_others() {
+fn an_abandoned_load_wakes_the_other_waiters() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(&config(directory.path()));
     store.set("k", "v");

@@ -143,7 +143,7 @@ mod tests {
     use crate::node::keyspace::fixture::Fixture;
 
     #[test]
-    fn a_moment_is_logged_once_all_that_was_staged_by_then_is() {
+    fn a_moment_is_logged_once_its_open_groups_are() {
         let mut fixture = Fixture::new(4, true);
         let before = fixture.keyspace.moment();
         assert!(before.is_logged());
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_staged_and_lost_never_comes_into_the_log() {
+    fn a_dropped_open_group_never_counts_as_logged() {
         let fixture = Fixture::new(4, true);
         let mut lost = fixture.keyspace.stage(true);
         lost.own(crate::store::log::EntryKind::HINT, b"h");

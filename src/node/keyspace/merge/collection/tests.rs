@@ -121,7 +121,7 @@ fn a_delta_of_another_node_is_merged_and_counted() {
 }
 
 #[test]
-fn a_delete_of_a_large_set_takes_what_it_saw() {
+fn a_delete_of_a_large_set_keeps_only_unseen_members() {
     for unseen in [false, true] {
         let (mut a, mut b) = (Fixture::new(4, true), Fixture::new(4, true));
         a.run(|l| {
@@ -147,7 +147,7 @@ fn a_delete_of_a_large_set_takes_what_it_saw() {
 
 /// Removing members one by one would hold the partition's lock for half a second per million.
 #[test]
-fn a_delete_that_has_missed_a_few_keeps_these_and_lets_go_of_the_rest_at_once() {
+fn a_delete_moves_a_few_unseen_members_to_a_new_generation() {
     let [mut a, mut b] = pair();
     for number in 0..3_000 {
         add(&mut a, &format!("member-{number:060}"));
@@ -250,7 +250,7 @@ fn f2_elements_of_one_write_may_come_one_by_one() {
 
 /// B misses a PERSIST. If it expired the set on its own, it would delete the members on all nodes.
 #[test]
-fn a_deadline_that_was_moved_meanwhile_takes_nothing_from_others() {
+fn a_replica_that_missed_persist_does_not_delete_the_set() {
     for by_itself in [false, true] {
         let [mut a, mut b] = pair();
         let soon = WallMs(a.now.0 + 1_000);
@@ -330,7 +330,7 @@ fn a_deadline_ends_what_it_had_seen_and_what_was_added_under_it() {
 /// A write carries the deadline that it was made under. If the receiver's history omitted that dot, the deadline would
 /// survive the receiver's DEL.
 #[test]
-fn a_deadline_that_comes_with_a_write_has_been_heard_of() {
+fn a_deadline_carried_by_a_write_enters_the_history() {
     let [mut a, mut b] = pair();
     add(&mut a, "x");
     let soon = WallMs(a.now.0 + 1_000);
@@ -363,7 +363,7 @@ fn a_delete_takes_what_would_outlive_a_deadline() {
 
 /// Its caller may never retry, and other deletes of the key would wait forever.
 #[test]
-fn a_sieve_that_nobody_comes_for_goes() {
+fn an_abandoned_delete_scan_is_dropped_or_replaced() {
     let [mut a, _] = pair();
     for number in 0..2_000 {
         add(&mut a, &number.to_string());
