@@ -111,7 +111,7 @@ impl Node {
                 let durable_config = DurableConfig::of(&config, identity, alone);
                 let storage = storage(directory)?;
                 let (keyspace, durable) = if part.has_copies {
-                    open_or_mend(durable_config, &clock, storage)?
+                    open_or_salvage(durable_config, &clock, storage)?
                 } else {
                     storage::open(durable_config, clock.clone(), storage)?
                 };
@@ -211,7 +211,7 @@ impl DurableConfig {
 }
 
 /// Opens replicated data. Damaged parts are set aside, and later rebuilt from the other owners.
-fn open_or_mend(
+fn open_or_salvage(
     config: DurableConfig,
     clock: &Clock,
     storage: Storage,

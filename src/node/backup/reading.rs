@@ -13,7 +13,7 @@ use super::{Page, portable};
 use crate::node::Node;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Known;
-use crate::node::storage::{Gathered, Makings};
+use crate::node::storage::{DecodeContext, Gathered};
 use crate::record::collection::stored::Head;
 use crate::record::{self, Collection};
 use crate::store::key::{append_record_key, parse_record_key, parse_record_value, partition_range};
@@ -181,18 +181,18 @@ impl Reading {
             let (database, key) = (parsed.database, Bytes::copy_from_slice(key));
             let bytes = if Head::is(bytes) {
                 let head = Head::decode(bytes).map_err(|error| format!("ERR {error}"))?;
-                let makings = Makings {
+                let decoding = DecodeContext {
                     element_key: keyspace.element_key(),
                     actors: &self.actors,
                 };
-                let mut gathered = Gathered::new(head, makings);
+                let mut gathered = Gathered::new(head, decoding);
                 let is_cell = |pair: &Result<Pair, _>| {
                     let pair = pair.as_ref();
                     pair.is_ok_and(|(cell, _)| cell.starts_with(&name))
                 };
                 while let Some(Ok((cell, value))) = tree.next_if(is_cell) {
                     let rest = cell.get(name.len()..).unwrap_or_default();
-                    let taken = gathered.take(rest, &value, makings);
+                    let taken = gathered.take(rest, &value, decoding);
                     taken.map_err(|error| format!("ERR {error}"))?;
                 }
                 let whole = gathered.finish();

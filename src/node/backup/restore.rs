@@ -13,7 +13,7 @@ use crate::record::{Kind, Version};
 use crate::types::{ActorIndex, Database, Hlc};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
-const TO_COME: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
+const FUTURE_TIMESTAMP: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
 
 /// The outcome of restoring a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Node {
         for copy in &copies {
             self.check_capabilities(copy)?;
             // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
-            let _ = self.come_to(copy.latest());
+            let _ = self.advance_clock_to(copy.latest());
         }
         let text = |refusal: Refusal| refusal.to_string();
         if keys.exists(key).map_err(text)? {
@@ -102,8 +102,8 @@ impl Node {
     fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
         let portable = parsed(saved)?;
         // Future writes of the key must have later timestamps.
-        let reached = self.come_to(portable.latest());
-        reached.map_err(|_| TO_COME.to_owned())?;
+        let reached = self.advance_clock_to(portable.latest());
+        reached.map_err(|_| FUTURE_TIMESTAMP.to_owned())?;
         Ok(portable)
     }
 }

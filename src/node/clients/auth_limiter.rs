@@ -23,7 +23,7 @@ const WINDOW_MS: u64 = 1_000;
 const ADDRESSES: usize = 10_000;
 
 /// The minimum interval between log warnings about one address.
-const NAMED_MS: u64 = 3_600_000;
+const LOG_INTERVAL_MS: u64 = 3_600_000;
 
 /// A ring buffer of an address's last failures. `next` is the oldest slot, and a time of 0 marks an empty one.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ struct Tries {
     what: [u64; TRIES],
     next: usize,
     /// When the address was last logged, or 0.
-    named_ms: u64,
+    logged_ms: u64,
 }
 
 impl Tries {
@@ -58,9 +58,9 @@ impl Tries {
 
     /// Whether a log warning is due. If so, restarts the interval.
     fn is_named(&mut self, now: WallMs) -> bool {
-        let is_due = self.named_ms == 0 || now.0.saturating_sub(self.named_ms) >= NAMED_MS;
+        let is_due = self.logged_ms == 0 || now.0.saturating_sub(self.logged_ms) >= LOG_INTERVAL_MS;
         if is_due {
-            self.named_ms = now.0;
+            self.logged_ms = now.0;
         }
         is_due
     }

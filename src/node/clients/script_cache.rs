@@ -12,7 +12,7 @@ use super::script_traits::TraitCache;
 pub type Name = [u8; 40];
 
 /// The most scripts cached by EVAL. Beyond that the oldest is evicted, as in Redis since 7.4.
-const PASSING_MAX: usize = 500;
+const EVAL_SCRIPTS_MAX: usize = 500;
 
 /// The cached scripts of a node.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Scripts {
         if known.texts.insert(name, text.into()).is_none() {
             known.passing.push_back(name);
         }
-        if known.passing.len() > PASSING_MAX
+        if known.passing.len() > EVAL_SCRIPTS_MAX
             && let Some(oldest) = known.passing.pop_front()
         {
             known.texts.remove(&oldest);
@@ -108,10 +108,10 @@ mod tests {
         let scripts = Scripts::default();
         scripts.pass(name(0), b"zero");
         scripts.load(name(0), b"zero");
-        for number in 1..=PASSING_MAX + 1 {
+        for number in 1..=EVAL_SCRIPTS_MAX + 1 {
             scripts.pass(name(number), b"passing");
         }
-        assert_eq!(scripts.size().0, PASSING_MAX + 1);
+        assert_eq!(scripts.size().0, EVAL_SCRIPTS_MAX + 1);
         assert!(scripts.get(&name(0)).is_some(), "loaded");
         assert!(scripts.get(&name(1)).is_none(), "the oldest");
         scripts.flush();

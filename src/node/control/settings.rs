@@ -243,7 +243,7 @@ impl Node {
         };
         *self.facts.policies.lock() = ever;
         if !self.facts.compared.swap(true, Ordering::AcqRel) {
-            tell_differences(&before, &config, &policies);
+            warn_of_differences(&before, &config, &policies);
         }
         if config != *before {
             self.apply(config);
@@ -279,7 +279,7 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
 }
 
 /// Logs both values wherever the local configuration differs from the cluster's.
-fn tell_differences(file: &Config, cluster: &Config, policies: &Policies) {
+fn warn_of_differences(file: &Config, cluster: &Config, policies: &Policies) {
     let shipped = Config::default();
     for setting in shared() {
         let (asked, held) = (setting.get(file), setting.get(cluster));

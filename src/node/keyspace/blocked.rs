@@ -19,7 +19,7 @@ use crate::record::{Collection, Kind};
 use crate::types::{NodeId, WallMs};
 
 /// A wake-up expires after this long without a reaction, since the client's node or link has probably failed.
-const VOID_MS: u64 = 1_000;
+const WAKE_TIMEOUT_MS: u64 = 1_000;
 
 /// Clients of other nodes renew their position every few seconds. They are removed after this long without a renewal.
 const SILENT_MS: u64 = 30_000;
@@ -28,7 +28,7 @@ const SILENT_MS: u64 = 30_000;
 const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
 fn is_void(invited: WallMs, now: WallMs) -> bool {
-    now.0.saturating_sub(invited.0) > VOID_MS
+    now.0.saturating_sub(invited.0) > WAKE_TIMEOUT_MS
 }
 
 /// A blocked client.
@@ -412,7 +412,7 @@ mod tests {
             [1, 2, 3].map(|who| is_behind(&mut fixture, who)),
             [false, false, true]
         );
-        fixture.now.0 += VOID_MS + 1;
+        fixture.now.0 += WAKE_TIMEOUT_MS + 1;
         assert!(!is_behind(&mut fixture, 3));
     }
 
@@ -459,7 +459,7 @@ mod tests {
         enter(&mut fixture, 2);
         push(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [1]);
-        fixture.now.0 += VOID_MS + 1;
+        fixture.now.0 += WAKE_TIMEOUT_MS + 1;
         push(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [2]);
         let later = WallMs(fixture.now.0 + SILENT_MS);

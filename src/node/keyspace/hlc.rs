@@ -137,7 +137,7 @@ impl Node {
 
     #[cold]
     fn observe_beyond_lease(&self, remote: Hlc) -> bool {
-        let reached = self.come_to(remote);
+        let reached = self.advance_clock_to(remote);
         if let Err(error) = reached {
             tracing::error!(%error, "refusing a peer: its clock or this node's clock is or was wrong");
         }
@@ -146,7 +146,7 @@ impl Node {
 
     /// Advances the clock to `time`. Later dots and promises must exceed it even after a restart, so this first extends
     /// the lease if necessary, and blocks on the disk.
-    pub(in crate::node) fn come_to(&self, time: Hlc) -> Result<(), SkewTooLarge> {
+    pub(in crate::node) fn advance_clock_to(&self, time: Hlc) -> Result<(), SkewTooLarge> {
         let clock = &self.keyspace.clock;
         if clock.observe(time) {
             return Ok(());

@@ -258,7 +258,7 @@ impl Locked<'_> {
             self.note_received_sibling(key);
         }
         self.trim(place, &mut ours, &before);
-        let hidden = !adds && self.stands_behind(&arrived, &ours);
+        let hidden = !adds && self.is_shadowed(&arrived, &ours);
         self.put(place, key, &ours, ours.last(), mine);
         Ok(Absorbed::Changed { hidden })
     }

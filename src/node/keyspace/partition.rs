@@ -72,7 +72,7 @@ impl Space {
     }
 
     /// Disposes of a collection's previous generation.
-    pub(super) fn end_life(&mut self, key: &[u8], gone: Collection) {
+    pub(super) fn drop_generation(&mut self, key: &[u8], gone: Collection) {
         self.stale |= gone.is_kept();
         self.wanted.remove(key);
         free(gone);

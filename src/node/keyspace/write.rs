@@ -149,7 +149,7 @@ impl Locked<'_> {
             draft.replaced(self.database, key);
         }
         let stamp = stamp.or(self.backdated);
-        if !self.is_short_way(place, key)? {
+        if !self.fits_simple_record(place, key)? {
             if self.overwrite_plain(place, key, value, expiry, stamp)? {
                 return Ok(());
             }
@@ -226,7 +226,7 @@ impl Locked<'_> {
     /// or a gapless history of this actor alone. Another actor's writes must be superseded explicitly, because the log
     /// and other owners may hold them without knowing our floor.
     #[inline]
-    pub(super) fn is_short_way(&self, place: Place, key: &[u8]) -> Result<bool, Refusal> {
+    pub(super) fn fits_simple_record(&self, place: Place, key: &[u8]) -> Result<bool, Refusal> {
         let keyspace = self.keyspace;
         let space = self.partition(place.partition).space(self.database);
         let found = space.and_then(|space| space.table.get(place.token, key));
@@ -241,7 +241,7 @@ impl Locked<'_> {
     }
 
     /// A collection's clock and string cell, without its elements. A write that supersedes them all needs no more.
-    pub(super) fn collection_apart(&self, place: Place, key: &[u8]) -> Option<Record> {
+    pub(super) fn collection_header(&self, place: Place, key: &[u8]) -> Option<Record> {
         let collection = self.collection_at(place, key)?;
         let strings = collection.single().iter();
         let strings = strings.filter(|cell| cell.kind == Kind::String).cloned();
@@ -257,7 +257,7 @@ impl Locked<'_> {
         expiry: Option<WallMs>,
         stamp: Option<Hlc>,
     ) -> Result<(), Refusal> {
-        let collection = self.collection_apart(place, key);
+        let collection = self.collection_header(place, key);
         let had_parts = collection.is_some();
         let mut record = match collection {
             Some(apart) => apart,

@@ -185,7 +185,7 @@ impl Partition {
 
     /// The trees, if they are complete and match what recovery would find. They do not match while tombstone GC is
     /// unflushed, since it is not logged, or while a collection may have unloaded cells that a FLUSHDB covers.
-    pub(in crate::node) fn whole_hashes(
+    pub(in crate::node) fn complete_hashes(
         &self,
         databases: u8,
     ) -> Option<Vec<(Database, &HashTree)>> {

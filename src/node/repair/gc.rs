@@ -28,7 +28,7 @@ pub struct Floors {
     /// All local writes up to this time are logged, so the node may include them in the floors that it reports.
     settled: AtomicU64,
     /// The start of the current period. It becomes `settled` when the next period begins.
-    ripens: AtomicU64,
+    period_start: AtomicU64,
     /// No other node has copies, so the counter increments of all incarnations can be combined.
     alone: AtomicBool,
     /// Incremented when a partition loses its floor, which invalidates floors that were learned earlier.
@@ -143,7 +143,7 @@ impl Keyspace {
         moment: &Moment,
         ids: impl Iterator<Item = PartitionId>,
     ) -> gc::Floors {
-        let settled = self.floors.ripens.swap(moment.at.0, Ordering::AcqRel);
+        let settled = self.floors.period_start.swap(moment.at.0, Ordering::AcqRel);
         self.floors.settled.fetch_max(settled, Ordering::AcqRel);
         self.own_floors(moment.at, ids)
     }

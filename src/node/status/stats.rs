@@ -97,7 +97,7 @@ pub struct WorkerStats {
 }
 
 /// A commit that takes this long means that the disk has stalled, and is not merely slow.
-const STANDS_STILL_US: u64 = 5_000_000;
+const STALL_US: u64 = 5_000_000;
 
 /// A commit or fsync of this length is slow. It is several times the fsync of a busy spinning disk.
 pub(crate) const SLOW_DISK_US: u64 = 100_000;
@@ -132,7 +132,7 @@ impl WorkerStats {
     /// Records the start of a group commit.
     pub fn commits(&self, now_us: u64) {
         self.commit_due_us
-            .store(now_us + STANDS_STILL_US, Ordering::Relaxed);
+            .store(now_us + STALL_US, Ordering::Relaxed);
     }
 
     /// Records the end of a group commit, successful or not.
@@ -352,7 +352,7 @@ mod tests {
         let (stats, worker) = (Stats::default(), Arc::new(WorkerStats::new(0)));
         stats.add_worker(Arc::clone(&worker));
         worker.commits(7);
-        let due_us = 7 + STANDS_STILL_US;
+        let due_us = 7 + STALL_US;
         assert!(!stats.waits_for_disk(due_us - 1) && stats.waits_for_disk(due_us));
         worker.committed();
         assert!(!stats.waits_for_disk(due_us));

@@ -84,7 +84,7 @@ impl Durable {
     }
 
     /// The cache thread: warms the memtable, then keeps it within its limit until the node stops.
-    pub(super) fn cache_for_ever(self: &Arc<Self>) {
+    pub(super) fn run_cache_thread(self: &Arc<Self>) {
         let (mut sampler, mut scan) = (Sampler::from_system(), None);
         self.warm();
         self.warmed.store(true, Ordering::Release);
@@ -99,7 +99,7 @@ impl Durable {
     /// One step of the cache's thread. False: there was nothing to do.
     pub(super) fn tend_cache(&self, sampler: &mut Sampler, scan: &mut Option<FilterScan>) -> bool {
         self.loader.ask_again(&self.keyspace);
-        self.refuse_flawed();
+        self.refuse_unreadable();
         self.evict_some(sampler) || self.scan_filter(scan)
     }
 

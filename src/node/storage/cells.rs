@@ -71,7 +71,7 @@ pub(super) enum Found {
 
 /// The context needed to decode a collection from the tree.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Makings<'m> {
+pub(in crate::node) struct DecodeContext<'m> {
     pub(in crate::node) element_key: &'m [u8; 16],
     pub(in crate::node) actors: &'m ActorTable,
 }
@@ -82,20 +82,20 @@ pub(super) fn read_some(
     (name, key): (&[u8], &[u8]),
     (wanted, name_key): (&Cells, &[u8; 16]),
     (marker, serial): (&Floor, u64),
-    makings: Makings<'_>,
+    decoding: DecodeContext<'_>,
 ) -> Result<Option<Found>, TreeError> {
     let (head, element_key) = match look(tree, name, key)? {
         Looked::Head(head) if head.is_flushed(marker) => return Ok(None),
-        Looked::Head(head) => (*head, *makings.element_key),
+        Looked::Head(head) => (*head, *decoding.element_key),
         Looked::Record(bytes) => return Ok(Some(Found::Record(bytes))),
         Looked::Nothing => return Ok(None),
     };
     let alone = Collection::from_head_alone(head.clone(), marker, serial, element_key);
     let Some(mut collection) = alone else {
-        return gather(tree, name, head, makings).map(Some);
+        return gather(tree, name, head, decoding).map(Some);
     };
     for (of, bytes) in read_cells(tree, (name, &collection), wanted, name_key)? {
-        learn(&mut collection, &of, bytes.as_deref(), makings.actors)?;
+        learn(&mut collection, &of, bytes.as_deref(), decoding.actors)?;
     }
     Ok(Some(Found::Collection(Box::new(collection))))
 }
@@ -191,10 +191,10 @@ pub(super) fn read(
     tree: &dyn Tree,
     name: &[u8],
     key: &[u8],
-    makings: Makings<'_>,
+    decoding: DecodeContext<'_>,
 ) -> Result<Option<Found>, TreeError> {
     match look(tree, name, key)? {
-        Looked::Head(head) => gather(tree, name, *head, makings).map(Some),
+        Looked::Head(head) => gather(tree, name, *head, decoding).map(Some),
         Looked::Record(bytes) => Ok(Some(Found::Record(bytes))),
         Looked::Nothing => Ok(None),
     }
@@ -205,10 +205,10 @@ fn gather(
     tree: &dyn Tree,
     name: &[u8],
     head: Head,
-    makings: Makings<'_>,
+    decoding: DecodeContext<'_>,
 ) -> Result<Found, TreeError> {
     let has_cells = head.has_cells();
-    let mut gathered = Gathered::new(head, makings);
+    let mut gathered = Gathered::new(head, decoding);
     if !has_cells {
         return Ok(Found::Collection(gathered.finish()));
     }
@@ -216,7 +216,7 @@ fn gather(
     let mut taken = Ok(());
     tree.visit(&from, Some(&to), &mut |cell, value| {
         match cell.strip_prefix(name) {
-            Some(rest) if taken.is_ok() => taken = gathered.take(rest, value, makings),
+            Some(rest) if taken.is_ok() => taken = gathered.take(rest, value, decoding),
             _ => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
@@ -232,9 +232,9 @@ pub(in crate::node) struct Gathered {
 }
 
 impl Gathered {
-    pub(in crate::node) fn new(head: Head, makings: Makings<'_>) -> Self {
+    pub(in crate::node) fn new(head: Head, decoding: DecodeContext<'_>) -> Self {
         let counts = head.counts.to_vec();
-        let collection = Box::new(Collection::from_head(head, *makings.element_key));
+        let collection = Box::new(Collection::from_head(head, *decoding.element_key));
         Self { collection, counts }
     }
 
@@ -244,7 +244,7 @@ impl Gathered {
         &mut self,
         rest: &[u8],
         value: &[u8],
-        makings: Makings<'_>,
+        decoding: DecodeContext<'_>,
     ) -> Result<(), TreeError> {
         let generation = self.collection.generation();
         let Some(cell) = parse_cell_name(rest).filter(|cell| cell.generation == generation) else {
@@ -254,7 +254,7 @@ impl Gathered {
         let (element, bytes) = element_of(cell.name, value)?;
         let restored = self
             .collection
-            .restore(kind, element, bytes, makings.actors);
+            .restore(kind, element, bytes, decoding.actors);
         restored.map_err(unknown)
     }
 

@@ -39,7 +39,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Semaphore, watch};
 
 pub use cache::CacheHold;
-pub(super) use cells::{Gathered, Makings, unflushed};
+pub(super) use cells::{DecodeContext, Gathered, unflushed};
 pub use data_dir::Storage;
 pub(crate) use load::load_batch::{LoadBatch, Searches};
 pub use recovery::rebuild_tree::{adopt, read_through, salvage};
@@ -68,7 +68,7 @@ const LARGE_GROUP_BYTES: usize = 4 << 20;
 
 /// Writes from peers are refused at this multiple of the dirty limit, at which local clients wait. It allows for one
 /// running ingestion and as much new data again.
-const MERGED_BEYOND: u64 = 2;
+const PEER_DIRTY_FACTOR: u64 = 2;
 
 const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_bytes): writes are \
                          refused until there is room. Nothing was written";
@@ -243,7 +243,7 @@ impl Durable {
     /// other requests too. So it is refused if the flusher is far behind, and the peer delivers it later.
     pub fn may_merge(&self, length: usize) -> Result<(), &'static str> {
         self.may_take(length)?;
-        if self.dirty_bytes() > self.limits.dirty_bytes().saturating_mul(MERGED_BEYOND) {
+        if self.dirty_bytes() > self.limits.dirty_bytes().saturating_mul(PEER_DIRTY_FACTOR) {
             return Err(
                 "MISCONF the disk cannot keep up (see storage.dirty_bytes): nothing was written",
             );

@@ -125,7 +125,7 @@ impl Settled<'_> {
         }
         space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
-            let change = self.settle_again(space, stage, (number, collection), shape);
+            let change = self.settle_in_place(space, stage, (number, collection), shape);
             space.keys = space.keys.saturating_add_signed(i64::from(change));
             return stage.shaped(
                 (id, self.database, token),
@@ -152,7 +152,7 @@ impl Settled<'_> {
             collection.add_dirty(bytes.len());
             stage.dirty_bytes += bytes.len() as isize;
         }
-        let mark = self.leave_mark(space, stage, (collection, before));
+        let mark = self.entry_bytes(space, stage, (collection, before));
         let kind = if mark.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
@@ -247,7 +247,7 @@ impl Settled<'_> {
 
     /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.
     /// `before` is the collection's previously accounted size.
-    fn leave_mark(
+    fn entry_bytes(
         &self,
         space: &mut Space,
         stage: &mut Stage,
@@ -268,7 +268,7 @@ impl Settled<'_> {
         } else {
             stage.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);
-            // A collection that already has a slab index goes through `settle_again` instead.
+            // A collection that already has a slab index goes through `settle_in_place` instead.
             let number = space.collections.add(collection);
             SmallVec::from_slice(&record::collection_mark(number))
         }
@@ -276,7 +276,7 @@ impl Settled<'_> {
 
     /// The fast path of [`Self::settle`], for a collection that keeps its slab index. Returns the change of the key
     /// count.
-    fn settle_again(
+    fn settle_in_place(
         &self,
         space: &mut Space,
         stage: &mut Stage,

@@ -26,10 +26,10 @@ const TURN: Duration = Duration::from_micros(500);
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A scan that has been idle this long may be replaced by another.
-const YIELDS_MS: u64 = 250;
+const REPLACEABLE_MS: u64 = 250;
 
 /// A scan that has been idle this long is dropped. Its command may query other owners before it retries.
-const GOES_MS: u64 = 10_000;
+const ABANDONED_MS: u64 = 10_000;
 
 /// The keys that may have a scan. This lock is taken after the partition's.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Sieves {
     ) -> bool {
         if !ours.has_sieve() {
             self.0.lock().insert((database, key.into()));
-        } else if ours.sieve_idle_ms(now, Some(arrival)) > Some(YIELDS_MS) {
+        } else if ours.sieve_idle_ms(now, Some(arrival)) > Some(REPLACEABLE_MS) {
             free(ours.take_sieve());
         }
         ours.is_sifted_for(arrival, now)
@@ -60,7 +60,7 @@ impl Keyspace {
             let place = self.place(key);
             let mut partition = self.lock(place.partition);
             match collection(&mut partition, (*database, place, key)) {
-                Some(ours) if ours.sieve_idle_ms(now, None) > Some(GOES_MS) => {
+                Some(ours) if ours.sieve_idle_ms(now, None) > Some(ABANDONED_MS) => {
                     free(ours.take_sieve());
                 }
                 Some(ours) if ours.has_sieve() => continue,

@@ -403,7 +403,7 @@ impl Locked<'_> {
             return false;
         }
         let Some(seen) = self
-            .collection_apart(place, key)
+            .collection_header(place, key)
             .or_else(|| self.record(key).ok())
         else {
             return false;

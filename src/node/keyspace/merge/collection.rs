@@ -199,7 +199,7 @@ impl Locked<'_> {
         let me = keyspace.actor();
         let tops = (collection.clock().top(me), arrival.history.top(me));
         let mut unchanged = Absorbed::Known;
-        let (sieves, mut end) = (&keyspace.sieves, |gone| space.end_life(key, gone));
+        let (sieves, mut end) = (&keyspace.sieves, |gone| space.drop_generation(key, gone));
         let needs_sieve = collection.needs_sieve(&arrival);
         let is_much = needs_sieve || is_large(&collection) || collection.is_partial();
         let changed = if is_much && arrival.replaces(&collection, &floor) {

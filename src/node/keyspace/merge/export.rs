@@ -94,11 +94,11 @@ impl Locked<'_> {
             return false;
         };
         let arrived: Vec<Dot> = theirs.dots().collect();
-        !adds(&theirs) && self.stands_behind(&arrived, &ours)
+        !adds(&theirs) && self.is_shadowed(&arrived, &ours)
     }
 
     /// Whether a received version is live in the record, but is not its winner.
-    pub(super) fn stands_behind(&self, arrived: &[Dot], ours: &Record) -> bool {
+    pub(super) fn is_shadowed(&self, arrived: &[Dot], ours: &Record) -> bool {
         let actors = self.keyspace.actors.lock();
         let winner = ours.winner(&actors);
         winner.is_some_and(|winner| !arrived.contains(&winner.dot))

@@ -177,7 +177,7 @@ const FLUSH: u8 = 17;
 const HEAR: u8 = 18;
 
 /// The final state of two writers and two other nodes, after each has received all messages in a different order.
-fn hold_at_last(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
+fn final_states(steps: &[Step], order: &[u16]) -> Vec<Vec<String>> {
     let nodes = (1..=4).map(|name| Fixture::of(Actor(name), 2, true));
     let mut nodes: Vec<Fixture> = nodes.collect();
     let mut said: Vec<Heard> = Vec::new();
@@ -249,7 +249,7 @@ proptest! {
         steps in prop::collection::vec((0..2usize, 0..2usize, 0..2usize, 0..22u8, any::<u16>()), 1..40),
         order in prop::collection::vec(any::<u16>(), 64),
     ) {
-        let all = hold_at_last(&steps, &order);
+        let all = final_states(&steps, &order);
         for one in &all[1..] {
             prop_assert_eq!(one, &all[0]);
         }
@@ -267,7 +267,7 @@ fn increments_between_the_rounds_of_a_flush_count_alike() {
         (1, 0, 0, INCR, 0),
         (0, 0, 0, SET, 0),
     ];
-    let all = hold_at_last(&steps, &[0]);
+    let all = final_states(&steps, &[0]);
     assert!(all[0].iter().any(|cell| cell.contains("amount: 1")));
     assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
 }
@@ -284,7 +284,7 @@ fn what_is_removed_after_a_flush_stays_removed_in_any_order() {
         ];
         for order in 0..256 {
             let order = [0, 2, 4, 6].map(|shift| order >> shift & 3);
-            let all = hold_at_last(&steps, &order);
+            let all = final_states(&steps, &order);
             assert!(all.iter().all(Vec::is_empty), "{first} {order:?}: {all:?}");
         }
     }
@@ -331,7 +331,7 @@ fn meet(nodes: &mut [Fixture; 2]) {
 
 /// The values on two owners after a network partition heals. Both have seen `before`. Each then runs its writes in
 /// `apart`, with tombstone GC after each.
-fn shown_after_a_cut(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
+fn values_after_partition(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
     let mut nodes = [1, 2].map(owner);
     let written = |node: &mut Fixture, what: u8| {
         node.now.0 += 1;
@@ -361,7 +361,7 @@ fn shown_after_a_cut(before: &[u8], apart: [&[u8]; 2]) -> [String; 2] {
 #[test]
 fn an_increment_concurrent_with_a_collected_delete_starts_from_zero() {
     for before in [&[INCR; 5][..], &[SET], &[SET, INCR]] {
-        let shown = shown_after_a_cut(before, [&[INCR], &[DELETE]]);
+        let shown = values_after_partition(before, [&[INCR], &[DELETE]]);
         assert_eq!(shown, ["1", "1"], "{before:?}");
     }
 }
@@ -369,14 +369,14 @@ fn an_increment_concurrent_with_a_collected_delete_starts_from_zero() {
 /// The set that replaces the deleted counter must remember which increments the delete has seen.
 #[test]
 fn deleted_increments_stay_deleted_after_a_type_change() {
-    let shown = shown_after_a_cut(&[INCR; 2], [&[INCR], &[DELETE, ADD]]);
+    let shown = values_after_partition(&[INCR; 2], [&[INCR], &[DELETE, ADD]]);
     assert_eq!(shown, ["1", "1"]);
 }
 
 /// A node collects its deleted counter and starts a new one. The new increments must not be mistaken for the old.
 #[test]
 fn a_concurrent_set_does_not_cancel_a_recreated_counter() {
-    let shown = shown_after_a_cut(&[INCR; 5], [&[DELETE, INCR], &[SET]]);
+    let shown = values_after_partition(&[INCR; 5], [&[DELETE, INCR], &[SET]]);
     assert_eq!(shown, ["8", "8"]);
 }
 

@@ -163,7 +163,7 @@ impl Locked<'_> {
             .map(|shown| (shown.value.to_vec(), shown.expiry));
         let before = shown.as_ref().map_or(&b"0"[..], |(value, _)| value);
         let total = sum(before)?;
-        let mut record = match self.collection_apart(place, key) {
+        let mut record = match self.collection_header(place, key) {
             Some(apart) => apart,
             None => self.record(key)?,
         };
@@ -219,14 +219,14 @@ impl Locked<'_> {
     /// Whether to omit the dots that the floor covers from this history. In a cluster, a short history is kept in full.
     /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
     /// it waits for anti-entropy.
-    pub(super) fn drops_past(&self, past: &History) -> bool {
+    pub(super) fn trims_history(&self, past: &History) -> bool {
         const KEPT: usize = 8;
         self.is_alone() || past.len() > KEPT
     }
 
     /// Removes redundant history from a changed record. `seen` holds its dots before the change.
     pub(in crate::node) fn trim(&self, place: Place, record: &mut Record, seen: &[Dot]) {
-        if self.drops_past(record.history()) {
+        if self.trims_history(record.history()) {
             record.trim_after(&self.partition(place.partition).floor, seen);
         }
         if record.is_counted()

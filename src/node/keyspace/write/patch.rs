@@ -158,7 +158,7 @@ impl Locked<'_> {
         let Some(changed) = self.only_version(key) else {
             return Ok(false);
         };
-        if !self.is_short_way(place, key)? {
+        if !self.fits_simple_record(place, key)? {
             return Ok(false);
         }
         let Some(Peek::Simple(old)) = self

@@ -110,7 +110,7 @@ impl Locked<'_> {
         /// Enough for a history of three actors and a version's header.
         const HEAD_BYTES: usize = 64;
         let last = history.last().max(version.dot.hlc);
-        let history = if self.drops_past(&history) {
+        let history = if self.trims_history(&history) {
             history.without_floor(&self.floor_at(place.partition))
         } else {
             history

@@ -29,7 +29,7 @@ const SMALL_BYTES: u64 = 16 << 20;
 
 /// A requested flush waits for the compaction of a tree up to this size, which takes seconds. A larger tree would delay
 /// shutdown too long, and its levels already limit garbage to a tenth.
-const WAITED_FOR_BYTES: u64 = 1 << 30;
+const SYNC_COMPACTION_BYTES: u64 = 1 << 30;
 
 /// The state of full compaction.
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl Durable {
 
     /// Compacts a small tree synchronously. A large one is skipped, because nothing is flushed while this thread waits.
     pub(in crate::node::storage) fn settle(&self) {
-        let is_small = |sizes: TreeSizes| sizes.data_bytes <= WAITED_FOR_BYTES;
+        let is_small = |sizes: TreeSizes| sizes.data_bytes <= SYNC_COMPACTION_BYTES;
         if !self.tree.sizes().is_ok_and(is_small) {
             return;
         }

@@ -46,10 +46,10 @@ impl Durable {
     ) -> Vec<Change> {
         let taken = self.take_dirty(id, epoch, absent, sweep, collected);
         let given_up = taken.given_up;
-        let mut changes = taken.written_down(&self.name_key);
+        let mut changes = taken.into_changes(&self.name_key);
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        self.take_given_up(id, given_up, &mut changes);
+        self.delete_released(id, given_up, &mut changes);
         changes
     }
 
@@ -103,7 +103,7 @@ impl Durable {
                         indexed,
                     });
                 } else {
-                    *sweep |= !lives_for_ever(found.record());
+                    *sweep |= !is_permanent(found.record());
                     if let Some(record) = found.shared() {
                         shared.push((changes.len(), key.into(), record.clone()));
                         return changes.push((name, None));
@@ -121,7 +121,7 @@ impl Durable {
 
 impl Taken {
     /// Encodes everything as tree entries, unsorted.
-    pub(in crate::node::storage) fn written_down(self, name_key: &[u8; 16]) -> Vec<Change> {
+    pub(in crate::node::storage) fn into_changes(self, name_key: &[u8; 16]) -> Vec<Change> {
         let Self {
             mut changes,
             shared,
@@ -146,7 +146,7 @@ impl Taken {
 }
 
 /// Whether the record has a value and no TTL, so that the sweep can ignore it.
-pub(super) fn lives_for_ever(record: &[u8]) -> bool {
+pub(super) fn is_permanent(record: &[u8]) -> bool {
     match record::peek(record) {
         Ok(Peek::Simple(Simple { expiry, value, .. })) => expiry.is_none() && value.is_some(),
         Ok(Peek::Packed) => packed_deadline(record).is_none(),

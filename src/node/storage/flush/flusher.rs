@@ -161,7 +161,7 @@ impl Applier {
     }
 
     /// Requests another sweep if `any` flushed record needs one. Returns whether a sweep is pending.
-    pub(super) fn note_mortals(&self, any: bool) -> bool {
+    pub(super) fn request_sweep_if(&self, any: bool) -> bool {
         let mut walk = self.walk.lock();
         if any {
             walk.want_again();
@@ -185,7 +185,7 @@ impl Applier {
 
 impl Durable {
     /// The flusher thread. Runs until the node stops.
-    pub(in crate::node::storage) fn apply_for_ever(self: &Arc<Self>) {
+    pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
         let mut last = self.clock.now();
         let mut rests_from = last + REST_AFTER;
         while !self.stopping.load(Ordering::Acquire) {

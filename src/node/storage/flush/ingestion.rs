@@ -101,7 +101,7 @@ impl Durable {
         &self,
         changes: impl Iterator<Item = Change>,
     ) -> Result<u64, String> {
-        let log_first = std::iter::from_fn(|| Some(self.given_up_for(&self.log_first().err()?)));
+        let log_first = std::iter::from_fn(|| Some(self.abort_ingestion(&self.log_first().err()?)));
         let ingested = self.ingest(changes.chain(log_first))?;
         self.compactor.note(ingested);
         Ok(ingested)
@@ -111,9 +111,9 @@ impl Durable {
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
         let (applier, (sealed, _)) = (&self.applier, flush.sealed);
         // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
-        let sweep = applier.note_mortals(flush.sweep);
+        let sweep = applier.request_sweep_if(flush.sweep);
         self.put_meta(flush.sealed, flush.metadata, sweep)?;
-        self.keyspace.floors.set_flushed(self.kept_floors());
+        self.keyspace.floors.set_flushed(self.stored_floors());
         applier.epoch.store(0, Ordering::Release);
         // The syncer records the fsynced position itself, every second.
         loop {
@@ -130,7 +130,7 @@ impl Durable {
             .dirty_bytes
             .fetch_sub(flush.collected, Ordering::Relaxed);
         self.forget_absent(flush.absent);
-        self.given_up_is_gone();
+        self.finish_releases();
         applier.ingesting.store(0, Ordering::Release);
         applier.drains.fetch_add(1, Ordering::Relaxed);
         applier.last_drain.store(self.now().0, Ordering::Relaxed);
@@ -164,7 +164,7 @@ impl Durable {
     }
 
     /// Fails the node and returns an invalid change, which makes the tree abort the whole ingestion.
-    pub(super) fn given_up_for(&self, reason: &str) -> Change {
+    pub(super) fn abort_ingestion(&self, reason: &str) -> Change {
         self.fail_unless_stopping(reason);
         (Vec::new(), None)
     }

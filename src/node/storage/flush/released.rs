@@ -24,7 +24,7 @@ impl Durable {
     }
 
     /// Adds to `changes` a delete for each tree entry from before the partition's release.
-    pub(super) fn take_given_up(
+    pub(super) fn delete_released(
         &self,
         id: PartitionId,
         given_up: Option<u64>,
@@ -46,7 +46,7 @@ impl Durable {
             // A later attempt would also delete records written since the release. Fail, and let recovery redo the
             // release from the log.
             let reason = format!("failed to read a released partition: {error}");
-            changes.push(self.given_up_for(&reason));
+            changes.push(self.abort_ingestion(&reason));
             return;
         }
         changes.append(&mut gone);
@@ -55,7 +55,7 @@ impl Durable {
     }
 
     /// Allows tree reads for the released partitions again, now that the ingestion is durable.
-    pub(super) fn given_up_is_gone(&self) {
+    pub(super) fn finish_releases(&self) {
         for (id, time) in std::mem::take(&mut *self.applier.emptied.lock()) {
             let mut partition = self.keyspace.lock(id);
             // If it was released again meanwhile, the next ingestion must delete what this one wrote.

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::dirty::lives_for_ever;
+use super::dirty::is_permanent;
 use crate::node::storage::Durable;
 use crate::node::storage::cells::{head_of, unflushed};
 use crate::node::storage::metadata::meta;
@@ -104,7 +104,7 @@ impl Durable {
             (walk.from.clone(), walk.number)
         };
         let mut met = Met {
-            kept: self.kept_floors(),
+            kept: self.stored_floors(),
             ..Met::default()
         };
         let mut heads = Heads::new(&*self.tree);
@@ -166,7 +166,7 @@ impl Durable {
     }
 
     /// The floors stored in the tree's metadata. Recovery replays no write at or below them.
-    pub(in crate::node::storage) fn kept_floors(&self) -> Floors {
+    pub(in crate::node::storage) fn stored_floors(&self) -> Floors {
         let kept = self.tree.get_meta(meta::FLOORS).ok().flatten();
         let floors = kept.and_then(|bytes| meta::decode_floors(&bytes));
         floors.map(|(_, floors)| floors).unwrap_or_default()
@@ -267,7 +267,7 @@ impl Durable {
         }
         let left = unflushed(&self.keyspace, place.database, bytes);
         let (flushed, bytes) = (left.is_none(), left.as_deref().unwrap_or(bytes));
-        if !flushed && lives_for_ever(bytes) {
+        if !flushed && is_permanent(bytes) {
             return Verdict::Keep;
         }
         let Ok(decoded) = record::decode(bytes) else {

@@ -60,7 +60,7 @@ pub(in crate::node::storage) struct Waiting {
 type Unreadable = (u32, Place, Database, Vec<u8>);
 
 /// The pause between retries on a collection with unreadable cells, until it is evicted.
-pub(super) const FLAWED_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const READ_ERROR_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state that all loads share.
 #[derive(Default)]
@@ -289,12 +289,12 @@ impl Loader {
         read.put(keyspace, partition.space_mut(database), of)
     }
 
-    pub(super) fn take_flawed(&self) -> Vec<Flawed> {
+    pub(super) fn take_unreadable(&self) -> Vec<Flawed> {
         std::mem::take(&mut self.loads.flawed.lock())
     }
 
     /// Requeues collections that cannot be evicted yet.
-    pub(super) fn keep_flawed(&self, mut flawed: Vec<Flawed>) {
+    pub(super) fn requeue_unreadable(&self, mut flawed: Vec<Flawed>) {
         self.loads.flawed.lock().append(&mut flawed);
     }
 

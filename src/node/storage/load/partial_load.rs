@@ -12,7 +12,7 @@ use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Known, Partition, Space};
 use crate::node::storage::Durable;
 use crate::node::storage::cache::is_evictable;
-use crate::node::storage::cells::{self, Found, Makings};
+use crate::node::storage::cells::{self, DecodeContext, Found};
 use crate::record::collection::Lack;
 use crate::record::{CodecError, Collection};
 use crate::store::table::entry;
@@ -52,13 +52,13 @@ impl More {
         (name, key): (&[u8], &[u8]),
         coming: Coming,
         lack: Lack,
-        makings: Makings<'_>,
+        decoding: DecodeContext<'_>,
     ) -> Result<Self, TreeError> {
-        let named = Collection::new(History::default(), coming.generation, *makings.element_key);
+        let named = Collection::new(History::default(), coming.generation, *decoding.element_key);
         if let Some(part) = Part::read(tree, (name, &named), lack, name_key)? {
             return Ok(Self::Part(part));
         }
-        Ok(match cells::read(tree, name, key, makings)? {
+        Ok(match cells::read(tree, name, key, decoding)? {
             Some(Found::Collection(whole)) => Self::Whole(whole),
             Some(Found::Record(_)) | None => Self::Nothing,
         })
@@ -176,9 +176,9 @@ impl Durable {
 
     /// Replaces collections that have unreadable cells with an "unreadable" marker, once their changes are flushed.
     /// Commands on them then fail instead of waiting.
-    pub(in crate::node::storage) fn refuse_flawed(&self) {
+    pub(in crate::node::storage) fn refuse_unreadable(&self) {
         let mut dirty = Vec::new();
-        for flawed in self.loader.take_flawed() {
+        for flawed in self.loader.take_unreadable() {
             let (place, database, key) = &flawed;
             let mut partition = self.keyspace.lock(place.partition);
             let epoch = self.applier.epoch.load(Ordering::Acquire);
@@ -199,7 +199,7 @@ impl Durable {
         }
         if !dirty.is_empty() {
             self.applier.drain_soon();
-            self.loader.keep_flawed(dirty);
+            self.loader.requeue_unreadable(dirty);
         }
     }
 }

@@ -4,13 +4,13 @@ use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::loader::{Extent, FLAWED_PAUSE, Loads, Named};
+use super::loader::{Extent, Loads, Named, READ_ERROR_PAUSE};
 use super::partial_load::{Coming, More};
 use crate::node::keyspace::collection::slab::pack;
 use crate::node::keyspace::partition::{Known, Space};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
-use crate::node::storage::cells::{self, Found, Makings, unflushed};
+use crate::node::storage::cells::{self, DecodeContext, Found, unflushed};
 use crate::record::{self, CodecError, Collection, Record};
 use crate::store::key::append_record_key;
 use crate::store::table::{Entry, entry};
@@ -44,7 +44,7 @@ impl Reading {
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
         let read = self.loads.read(&keyspace, (tree, name_key), of, extent);
         if matches!(read, Read::Flawed) {
-            std::thread::sleep(FLAWED_PAUSE);
+            std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
         #[cfg(feature = "simulation")]
@@ -115,13 +115,13 @@ impl Loads {
         let named = (place.partition, database, place.token);
         append_record_key(&mut name, named, key, name_key);
         let actors = keyspace.actors.lock().clone();
-        let makings = Makings {
+        let decoding = DecodeContext {
             element_key: keyspace.element_key(),
             actors: &actors,
         };
         let read = match extent {
             Extent::More(coming, lack) => {
-                let read = More::read((tree, name_key), (&name, key), coming, lack, makings);
+                let read = More::read((tree, name_key), (&name, key), coming, lack, decoding);
                 return read.map_or_else(
                     |error| {
                         tracing::error!(%error, "failed to read collection elements from the LSM tree");
@@ -134,9 +134,9 @@ impl Loads {
             Extent::Cells(wanted, serial) => {
                 let marker = keyspace.flushed_by(database, Floor::clone);
                 let of = (name.as_slice(), key);
-                cells::read_some(tree, of, (&wanted, name_key), (&marker, serial), makings)
+                cells::read_some(tree, of, (&wanted, name_key), (&marker, serial), decoding)
             }
-            Extent::Whole => cells::read(tree, &name, key, makings),
+            Extent::Whole => cells::read(tree, &name, key, decoding),
         };
         keyspace.sums.cold_reads.fetch_add(1, Relaxed);
         read.map_or_else(

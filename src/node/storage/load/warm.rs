@@ -10,7 +10,7 @@ use super::partial_load::complete;
 use super::point_read::install_found;
 use crate::node::keyspace::partition::Partition;
 use crate::node::storage::Durable;
-use crate::node::storage::cells::{Found, Gathered, Makings, head_of};
+use crate::node::storage::cells::{DecodeContext, Found, Gathered, head_of};
 use crate::record::Collection;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range};
 use crate::store::table::entry;
@@ -21,7 +21,7 @@ use crate::types::{Database, PartitionId, Token};
 const WARM_TRIES: usize = 5;
 
 /// Milliseconds to wait for running loads before a partition is marked complete.
-const LOADS_WAITED: usize = 1_000;
+const LOAD_WAIT_MS: usize = 1_000;
 
 /// Records installed under one hold of a partition's lock while warming.
 const WARM_BATCH: usize = 512;
@@ -76,14 +76,14 @@ impl Durable {
         };
         let (from, to) = partition_range(id);
         let actors = self.keyspace.actors.lock().clone();
-        let makings = Makings {
+        let decoding = DecodeContext {
             element_key: self.keyspace.element_key(),
             actors: &actors,
         };
         let mut batch = Batch::default();
         let (mut went_well, mut read) = (true, Ok(()));
         let visited = self.tree.visit(&from, Some(&to), &mut |name, value| {
-            read = batch.take(name, value, makings);
+            read = batch.take(name, value, decoding);
             if batch.keys.len() >= WARM_BATCH {
                 went_well = self.install_warm(id, evictions, &mut batch);
             }
@@ -106,7 +106,7 @@ impl Durable {
             return false;
         }
         // Wait for keys that are still being loaded. Such reads are short.
-        for _ in 0..LOADS_WAITED {
+        for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
             let whole = partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
             if !whole || !is_loading(&partition) {
@@ -155,11 +155,16 @@ struct Open {
 }
 
 impl Batch {
-    fn take(&mut self, name: &[u8], value: &[u8], makings: Makings<'_>) -> Result<(), TreeError> {
+    fn take(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        decoding: DecodeContext<'_>,
+    ) -> Result<(), TreeError> {
         if let Some(open) = &mut self.open
             && let Some(rest) = name.strip_prefix(open.name.as_slice())
         {
-            return open.gathered.take(rest, value, makings);
+            return open.gathered.take(rest, value, decoding);
         }
         self.end();
         let Some(parsed) = parse_record_key(name).filter(|parsed| parsed.rest.is_empty()) else {
@@ -173,7 +178,7 @@ impl Batch {
             self.open = Some(Open {
                 name: name.to_vec(),
                 place: (database, token, key),
-                gathered: Gathered::new(head, makings),
+                gathered: Gathered::new(head, decoding),
             });
         } else {
             let found = Found::Record(bytes.to_vec());

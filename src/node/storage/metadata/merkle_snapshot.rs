@@ -75,7 +75,7 @@ impl Durable {
             // Checked under the lock, so that an ingestion that holds records of this partition is seen as running.
             let rests =
                 self.applier.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
-            let Some(trees) = partition.whole_hashes(databases).filter(|_| rests) else {
+            let Some(trees) = partition.complete_hashes(databases).filter(|_| rests) else {
                 continue;
             };
             self.append_own(&[(EntryKind::HASHES, encode(id, &trees))], |_| {})?;

@@ -77,7 +77,7 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     let place = directory.join(NEW_TREE);
     let made = open_tree(&place, &shown)?;
     let copied = readable.copy(&*storage.tree, &*made);
-    let copied = copied.and_then(|()| disown_indexes(&*made));
+    let copied = copied.and_then(|()| invalidate_indexes(&*made));
     drop(made);
     if copied.is_err() {
         // Free the space, in case a full disk caused the failure.
@@ -88,7 +88,7 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
 
 /// Marks all score indexes as missing. They may have lost entries, which would hide members from range queries. A
 /// sorted set without an index is loaded in full and gets a new one.
-pub(in crate::node::storage) fn disown_indexes(tree: &dyn Tree) -> Result<(), TreeError> {
+pub(in crate::node::storage) fn invalidate_indexes(tree: &dyn Tree) -> Result<(), TreeError> {
     let mut heads = Vec::new();
     tree.visit(&[], None, &mut |name, value| {
         let at = parse_record_key(name).filter(|at| at.rest.is_empty());

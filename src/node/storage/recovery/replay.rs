@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::install::{flush, put, put_back};
-use self::lost_actors::Nameless;
+use self::lost_actors::LostActors;
 use self::states::{counted, is_after, joined};
 use crate::env::rng::Sampler;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::policy::Policies;
 use crate::node::repair::hints::Restored;
-use crate::node::storage::cells::Makings;
+use crate::node::storage::cells::DecodeContext;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::merkle_snapshot::Hashed;
 use crate::node::storage::metadata::meta;
@@ -43,7 +43,7 @@ type Named = (PartitionId, Database, Token);
 /// The state that replay builds.
 pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) actors: ActorTable,
-    nameless: Nameless,
+    nameless: LostActors,
     pub(in crate::node::storage) counts: Counts,
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
@@ -92,7 +92,7 @@ impl Replay {
     ) -> Self {
         Self {
             actors,
-            nameless: Nameless::default(),
+            nameless: LostActors::default(),
             counts,
             flushed,
             policies,
@@ -220,13 +220,13 @@ impl Replay {
             flushed.join(marker);
         }
         self.counts.clear(&[database]);
-        let makings = Makings {
+        let decoding = DecodeContext {
             element_key: &self.element_key,
             actors: &self.actors,
         };
         for spaces in self.spaces.values_mut() {
             if let Some(space) = spaces.get_mut(&database) {
-                flush(space, (database, marker), makings);
+                flush(space, (database, marker), decoding);
             }
         }
     }
@@ -295,7 +295,7 @@ impl Replay {
             self.is_later = true;
             return;
         };
-        if self.is_nameless(&delta.history) {
+        if self.has_lost_actor(&delta.history) {
             return;
         }
         if let Some(marker) = self.flushed.get(usize::from(database.0))

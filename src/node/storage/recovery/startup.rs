@@ -261,7 +261,7 @@ pub fn open(
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),
     });
-    keyspace.floors.set_flushed(durable.kept_floors());
+    keyspace.floors.set_flushed(durable.stored_floors());
     // The actor ID and the lease must be durable before the first dot is assigned.
     let failed = |reason: String| OpenError::Io(std::io::Error::other(reason));
     durable
@@ -383,16 +383,16 @@ impl Begun {
 
 fn start_threads(durable: &Arc<Durable>) -> std::io::Result<()> {
     let syncer = Arc::clone(durable);
-    task::thread("log-sync", move || syncer.sync_for_ever())?;
+    task::thread("log-sync", move || syncer.run_sync_thread())?;
     let applier = Arc::clone(durable);
     task::thread("applier", move || {
         // Workers have priority, because clients wait for them. The data is already in the log, and backpressure limits
         // how far the flusher lags.
         task::stand_back(task::Share::Tenth);
-        applier.apply_for_ever();
+        applier.run_flusher_thread();
     })?;
     let cache = Arc::clone(durable);
-    task::thread("cache", move || cache.cache_for_ever())?;
+    task::thread("cache", move || cache.run_cache_thread())?;
     if durable.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0 {
         durable.applier.note(1);
     }

@@ -388,7 +388,7 @@ fn cells_are_encoded_without_the_partition_lock() {
     let taken = durable.take_dirty(id, 1, &mut Vec::new(), &mut false, &mut 0);
     assert_eq!(taken.changes.len(), 1, "the head alone");
     let locked = store.keyspace.lock(id);
-    let changes = taken.written_down(&durable.name_key);
+    let changes = taken.into_changes(&durable.name_key);
     drop(locked);
     assert_eq!(changes.len(), 1 + MEMBERS as usize);
     store.stop();

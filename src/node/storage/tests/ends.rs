@@ -14,7 +14,7 @@ impl Store {
     fn on_ends<T>(&self, cells: usize, act: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let reach = |_: &_| Reach::Ends(Kind::List, cells + 1, cells + 1);
         let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(KEY.as_bytes(), reach);
-        self.on_what_is_here(KEY, lacks, act)
+        self.when_loaded(KEY, lacks, act)
     }
 
     fn push_one(&self, at_front: bool, element: u32) -> usize {
@@ -200,7 +200,7 @@ fn sscan_loads_a_cold_set_incrementally() {
     loop {
         let reach = |_: &_| scan_reach(Kind::Set, cursor, 10);
         let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(b"s", reach);
-        cursor = store.on_what_is_here("s", lacks, |l| {
+        cursor = store.when_loaded("s", lacks, |l| {
             let set = l.members(b"s").expect("a set").expect("it is there");
             let scan = set.scan(cursor, 10);
             seen.extend(set.range(scan.ranks).map(<[u8]>::to_vec));

@@ -85,7 +85,7 @@ fn floors_from_before_a_loss_at_startup_are_not_recovered() {
 }
 
 /// Opens a store as a member of a cluster.
-fn one_of_several(directory: &Path) -> Store {
+fn open_cluster_member(directory: &Path) -> Store {
     let mut several = config(directory);
     several.alone = false;
     Store::open(&several)
@@ -93,7 +93,7 @@ fn one_of_several(directory: &Path) -> Store {
 
 impl Store {
     /// Logs the floor of the node's own writes, as housekeeping does every second.
-    fn tell_own(&self) -> bool {
+    fn log_own_floor(&self) -> bool {
         let told = self.durable.log_own(&self.keyspace.moment());
         told.expect("there is room")
     }
@@ -118,13 +118,13 @@ impl Store {
 #[test]
 fn floors_from_before_a_loss_at_runtime_are_not_recovered() {
     let directory = tempfile::tempdir().expect("a directory");
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     let by = store.keyspace.actor();
     store.set("k", "v");
-    assert!(store.tell_own());
+    assert!(store.log_own_floor());
     store.durable.drop_floors().expect("there is room");
     store.stop();
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     assert!(floor_of(&store, by).iter().all(Option::is_none));
     store.stop();
 }
@@ -169,9 +169,9 @@ fn a_loss_is_logged_under_the_new_actor() {
 #[test]
 fn a_logged_floor_does_not_cover_an_unlogged_write() {
     let directory = tempfile::tempdir().expect("a directory");
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     store.set("k", "old");
-    assert!(store.tell_own());
+    assert!(store.log_own_floor());
     let mut slow = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"new", Deadline::Unset);
     store.stage(&mut slow, "k", set).expect("sets");
@@ -181,10 +181,10 @@ fn a_logged_floor_does_not_cover_an_unlogged_write() {
         let later = store.keyspace.clock.last().0 + (5_000 << 16);
         assert!(store.keyspace.clock.observe(Hlc(later)));
         store.set("other", "v");
-        assert!(!store.tell_own());
+        assert!(!store.log_own_floor());
     }
     store.stop();
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     assert_eq!(store.get("k").as_deref(), Some("old"));
     assert_eq!(store.merged_with("k", &sent), sent);
     store.stop();
@@ -194,7 +194,7 @@ fn a_logged_floor_does_not_cover_an_unlogged_write() {
 #[test]
 fn a_learned_floor_waits_for_open_write_batches() {
     let directory = tempfile::tempdir().expect("a directory");
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     let mut slow = Worker::of(&store);
     let set = |l: &mut Locked<'_>| l.set(b"k", b"v", Deadline::Unset);
     store.stage(&mut slow, "k", set).expect("sets");
@@ -214,7 +214,7 @@ fn a_learned_floor_waits_for_open_write_batches() {
     store.commit(&mut slow);
     assert_eq!(keep(60_000), Ok(true));
     store.stop();
-    let store = one_of_several(directory.path());
+    let store = open_cluster_member(directory.path());
     let known = store.keyspace.lock(partition).floor.get(by);
     assert_eq!((known, store.get("k").as_deref()), (Some(at), Some("v")));
     store.stop();

@@ -115,11 +115,11 @@ fn hears_late(
     }
     roots(&store);
     check(&store, &after);
-    is_hashed_right(store, &several);
+    assert_trees_match_rebuild(store, &several);
 }
 
 /// Checks that, after one more write, the Merkle trees equal freshly built ones.
-fn is_hashed_right(store: Store, config: &DurableConfig) {
+fn assert_trees_match_rebuild(store: Store, config: &DurableConfig) {
     roots(&store);
     store.set("k", "last");
     let kept = roots(&store);
@@ -201,6 +201,6 @@ fn flushdb_of_a_partly_loaded_set_keeps_counts_and_hashes_correct() {
         assert_eq!(store.members("k"), left);
         assert_eq!(store.keyspace.count(Database(0)), left.len() as u64);
         drop(hold);
-        is_hashed_right(store, &several);
+        assert_trees_match_rebuild(store, &several);
     }
 }

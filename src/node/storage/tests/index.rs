@@ -73,7 +73,7 @@ fn salvage_invalidates_score_indexes() {
     let store = Store::open(&config(directory.path()));
     store.score(0..LARGE, 1.0);
     assert_eq!(store.indexed(), (LARGE, 1));
-    crate::node::storage::recovery::rebuild_tree::disown_indexes(&*store.durable.tree)
+    crate::node::storage::recovery::rebuild_tree::invalidate_indexes(&*store.durable.tree)
         .expect("the tree takes it");
     assert_eq!(store.indexed(), (LARGE, 0));
     store.stop();

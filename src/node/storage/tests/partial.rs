@@ -34,11 +34,11 @@ impl Store {
             let cells = members.iter().map(|member| (Kind::Set, member.as_slice()));
             locked.lacks_cells(key.as_bytes(), cells)
         };
-        self.on_what_is_here(key, lacks, act)
+        self.when_loaded(key, lacks, act)
     }
 
     /// Loads the key until `lacks` returns false, then runs `act` and commits.
-    pub(super) fn on_what_is_here<T>(
+    pub(super) fn when_loaded<T>(
         &self,
         key: &str,
         lacks: impl Fn(&mut Locked<'_>) -> bool,
@@ -162,12 +162,12 @@ fn a_batch_of_header_reads_loads_no_members() {
     let lack =
         |locked: &mut Locked<'_>, key: &str| locked.lacks_cells(key.as_bytes(), [].into_iter());
     for key in keys {
-        assert!(store.on_what_is_here(key, |_| false, |locked| lack(locked, key)));
+        assert!(store.when_loaded(key, |_| false, |locked| lack(locked, key)));
     }
     let asked = keys.map(|key| (Database(0), key.as_bytes().into())).into();
     store.runtime.block_on(store.durable.load_each(&asked));
     for key in keys {
-        assert!(!store.on_what_is_here(key, |_| false, |locked| lack(locked, key)));
+        assert!(!store.when_loaded(key, |_| false, |locked| lack(locked, key)));
     }
     assert!(store.table_bytes() * 20 < whole);
     drop(hold);

@@ -14,7 +14,7 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId};
 
 /// How long a large group waits for a segment rotation. After that, it is written in one piece.
-const ROTATES_WITHIN: Duration = Duration::from_millis(100);
+const ROTATION_WAIT: Duration = Duration::from_millis(100);
 
 impl Durable {
     /// Commits one worker's group, as durably as the settings say.
@@ -52,7 +52,7 @@ impl Durable {
     fn append(&self, stage: &Stage) -> Result<u64, LogError> {
         let mut sequence = None;
         if stage.log.len() > LARGE_GROUP_BYTES
-            && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATES_WITHIN)
+            && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
         {
             let mut pieces = pieces(&stage.log).peekable();
             while let Some(piece) = pieces.next() {

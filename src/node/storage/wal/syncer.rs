@@ -39,7 +39,7 @@ impl Delegation {
 
 impl Durable {
     /// Runs until the node stops.
-    pub(in crate::node::storage) fn sync_for_ever(self: &Arc<Self>) {
+    pub(in crate::node::storage) fn run_sync_thread(self: &Arc<Self>) {
         let mut last_housekeeping = self.clock.now();
         self.delegation.has_thread.store(true, Ordering::Release);
         while !self.stopping.load(Ordering::Acquire) && !self.failed.load(Ordering::Acquire) {

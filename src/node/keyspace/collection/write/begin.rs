@@ -27,7 +27,7 @@ impl<'a> Locked<'a> {
     /// Opens a key's collection for writing, or creates it. Fails with WRONGTYPE.
     #[inline]
     pub fn change<'c>(&'c mut self, key: &'c [u8], kind: Kind) -> Result<Change<'c, 'a>, Refusal> {
-        let taken = self.take_in_hand(key, kind)?;
+        let taken = self.open_for_write(key, kind)?;
         if taken.live.is_some() {
             return Ok(Change::of(self, (key, kind), taken));
         }
@@ -43,7 +43,7 @@ impl<'a> Locked<'a> {
         clippy::inline_always,
         reason = "what it gives would go through memory, and be waited for"
     )]
-    fn take_in_hand(&mut self, key: &[u8], kind: Kind) -> Result<Taken, Refusal> {
+    fn open_for_write(&mut self, key: &[u8], kind: Kind) -> Result<Taken, Refusal> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);
         self.changing(place, key);
@@ -84,7 +84,7 @@ impl<'a> Locked<'a> {
         key: &'c [u8],
         kind: Kind,
     ) -> Result<Option<Change<'c, 'a>>, Refusal> {
-        let taken = self.take_in_hand(key, kind)?;
+        let taken = self.open_for_write(key, kind)?;
         if taken.live.is_none() {
             // Fails if the key has another type.
             self.collection(key, kind)?;
@@ -128,7 +128,7 @@ impl<'c, 'a> Change<'c, 'a> {
         if expired {
             self.locked.end_at(self.place, self.key);
             self.extend = true;
-            if self.take_left()? {
+            if self.open_survivors()? {
                 return Ok(());
             }
         }

@@ -67,7 +67,7 @@ impl Change<'_, '_> {
     }
 
     /// Opens the elements that have survived the collection's expiry. Returns false if there are none.
-    pub(super) fn take_left(&mut self) -> Result<bool, Refusal> {
+    pub(super) fn open_survivors(&mut self) -> Result<bool, Refusal> {
         let (token, key, keyspace) = (self.place.token, self.key, self.locked.keyspace);
         let left = self.locked.collection_at(self.place, key);
         let actors = || keyspace.actors.lock().clone();

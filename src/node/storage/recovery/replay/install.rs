@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::states::counted;
 use crate::node::keyspace::collection::slab::{Lent, pack};
 use crate::node::keyspace::partition::Space;
-use crate::node::storage::cells::Makings;
+use crate::node::storage::cells::DecodeContext;
 use crate::record;
 use crate::store::table::{Entry, entry};
 use crate::types::{Database, Token};
@@ -73,12 +73,12 @@ pub(super) fn put_back(
 pub(super) fn flush(
     space: &mut Space,
     (database, marker): (Database, &Floor),
-    makings: Makings<'_>,
+    decoding: DecodeContext<'_>,
 ) {
-    let Makings {
+    let DecodeContext {
         element_key,
         actors,
-    } = makings;
+    } = decoding;
     let (mut records, mut collections) = (Vec::new(), Vec::new());
     space.table.retain(|token, entry| {
         let of = || (token, entry.key().to_vec());

@@ -9,7 +9,7 @@ use super::install::{put, put_back};
 use super::{Named, Replay, space_of};
 use crate::node::keyspace::collection::slab::serial;
 use crate::node::keyspace::partition::Cells;
-use crate::node::storage::cells::{self, Found, Makings, learn, read_cells};
+use crate::node::storage::cells::{self, DecodeContext, Found, learn, read_cells};
 use crate::record::collection::Arrival;
 use crate::record::{self, Collection};
 use crate::store::key::append_record_key;
@@ -53,10 +53,10 @@ impl Replay {
     /// Reads a key from the tree. For a large collection, reads only the header.
     pub(super) fn in_tree(&self, place: Named, key: &[u8]) -> Option<Found> {
         let (name, none) = (self.name_of(place, key), Cells::new());
-        let read = insist(|| {
+        let read = retry_read(|| {
             let since = (self.marker(place.1), serial());
             let wanted = (&none, &self.name_key);
-            cells::read_some(&*self.tree, (&name, key), wanted, since, self.makings())
+            cells::read_some(&*self.tree, (&name, key), wanted, since, self.decoding())
         });
         read.unwrap_or_else(|error| {
             self.give_up(error);
@@ -77,7 +77,7 @@ impl Replay {
         }
         let name = self.name_of(place, key);
         let read = if arrival.whole || collection.is_doubtful() {
-            let read = insist(|| cells::read(&*self.tree, &name, key, self.makings()));
+            let read = retry_read(|| cells::read(&*self.tree, &name, key, self.decoding()));
             read.map(|found| {
                 if let Some(Found::Collection(whole)) = found {
                     collection.complete(*whole, &self.actors);
@@ -90,7 +90,7 @@ impl Replay {
                 .map(|cell| (cell.kind, cell.element.as_ref().into()))
                 .collect();
             let of = (name.as_slice(), &*collection);
-            let read = insist(|| read_cells(&*self.tree, of, &lacking, &self.name_key));
+            let read = retry_read(|| read_cells(&*self.tree, of, &lacking, &self.name_key));
             read.and_then(|cells| {
                 let mut cells = cells.iter();
                 cells.try_for_each(|(cell, bytes)| {
@@ -114,8 +114,8 @@ impl Replay {
         name
     }
 
-    fn makings(&self) -> Makings<'_> {
-        Makings {
+    fn decoding(&self) -> DecodeContext<'_> {
+        DecodeContext {
             element_key: &self.element_key,
             actors: &self.actors,
         }
@@ -123,7 +123,7 @@ impl Replay {
 }
 
 /// Retries a read, because replay cannot continue without its result.
-fn insist<T>(read: impl Fn() -> Result<T, TreeError>) -> Result<T, TreeError> {
+fn retry_read<T>(read: impl Fn() -> Result<T, TreeError>) -> Result<T, TreeError> {
     for _ in 0..READ_TRIES {
         if let Ok(found) = read() {
             return Ok(found);

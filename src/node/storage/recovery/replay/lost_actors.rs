@@ -16,7 +16,7 @@ use crate::version::History;
 
 /// The indexes in the actor table whose actor ID is lost.
 #[derive(Debug, Default)]
-pub(super) struct Nameless {
+pub(super) struct LostActors {
     places: BTreeSet<ActorIndex>,
     /// Part of the log before the current entry is lost.
     is_possible: bool,
@@ -30,13 +30,13 @@ impl Replay {
 
     /// Replays one row of the actor table.
     pub(super) fn meet(&mut self, index: ActorIndex, actor: Actor) {
-        self.name_all_before(index);
+        self.fill_lost_actors(index);
         self.actors.intern(actor);
     }
 
     /// Fills the missing rows before `index` with substitute IDs, which are the same at each start. A single node keeps
     /// their writes, because no peer knows the original IDs.
-    fn name_all_before(&mut self, index: ActorIndex) {
+    fn fill_lost_actors(&mut self, index: ActorIndex) {
         while self.actors.len() < index.0 as usize {
             let place = (self.actors.len() as u32).to_le_bytes();
             let name = SipHasher13::new_with_key(&self.name_key).hash(&place);
@@ -51,7 +51,7 @@ impl Replay {
     #[inline]
     pub(super) fn is_lost(&mut self, record: &[u8]) -> bool {
         self.nameless.is_possible
-            && record::decode(record).is_ok_and(|record| self.is_nameless(record.history()))
+            && record::decode(record).is_ok_and(|record| self.has_lost_actor(record.history()))
     }
 
     /// Whether a hint entry refers to a lost actor.
@@ -61,7 +61,7 @@ impl Replay {
         }
         match hints::decode_entry(entry) {
             Ok(Entry::Kept { hint, .. } | Entry::Added { hint, .. }) if hint.is_delta => {
-                Delta::decode(&hint.record).is_ok_and(|delta| self.is_nameless(&delta.history))
+                Delta::decode(&hint.record).is_ok_and(|delta| self.has_lost_actor(&delta.history))
             }
             Ok(Entry::Kept { hint, .. } | Entry::Added { hint, .. }) => self.is_lost(&hint.record),
             _ => false,
@@ -69,13 +69,13 @@ impl Replay {
     }
 
     /// Whether a history refers to a lost actor.
-    pub(super) fn is_nameless(&mut self, history: &History) -> bool {
+    pub(super) fn has_lost_actor(&mut self, history: &History) -> bool {
         if !self.nameless.is_possible {
             return false;
         }
         let last = history.iter().map(|(actor, _)| actor).max();
         if let Some(ActorIndex(last)) = last {
-            self.name_all_before(ActorIndex(last + 1));
+            self.fill_lost_actors(ActorIndex(last + 1));
         }
         let places = &self.nameless.places;
         history.iter().any(|(actor, _)| places.contains(&actor))
