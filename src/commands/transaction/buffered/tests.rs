@@ -87,7 +87,7 @@ fn apply(bench: &mut Bench, effects: &[Effect], applier: impl Fn(usize) -> Appli
     );
 }
 
-/// The prompt apply of an intent that this node prepares now.
+/// The apply of an intent that this node prepares now. One with a permanent receipt is not prompt.
 fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
     let keyspace = &bench.node.keyspace;
     let prepared = keyspace.tick(bench.node.clock.wall());
@@ -99,7 +99,7 @@ fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
         },
         prepared,
         began: keyspace.tick(bench.node.clock.wall()),
-        is_prompt: true,
+        is_prompt: !is_permanent,
     }
 }
 
@@ -377,6 +377,30 @@ fn prepare(
             Applier::late(&node, &histories[at], late)
         });
     })
+}
+
+#[test]
+fn a_late_expire_leaves_a_later_ttl_alone() {
+    for (expire, later, read, expected) in [
+        ("EXPIRE n 50", "SET n 1", "TTL n", "-1"),
+        ("EXPIRE n 50", "EXPIRE n 90", "TTL n", "90"),
+        ("EXPIRE n 50", "INCR n", "TTL n", "50"),
+        ("EXPIRE h 50", "EXPIRE h 90", "TTL h", "90"),
+        ("EXPIRE h 50", "HSET h g 1", "TTL h", "50"),
+        (
+            "HEXPIRE h 50 FIELDS 1 f",
+            "HEXPIRE h 90 FIELDS 1 f",
+            "HTTL h FIELDS 1 f",
+            "90",
+        ),
+    ] {
+        let [mut bench, _] = pair();
+        let (_, apply_late) = prepare(&mut bench, &[expire]);
+        bench.run(later);
+        apply_late(&mut bench);
+        let ttl = bench.run(read);
+        assert_eq!(ttl.trim_matches([':', '[', ']']), expected, "{later}");
+    }
 }
 
 #[test]
