@@ -30,7 +30,7 @@ use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, PartitionId, Token};
 use crate::version::wire::{Reader, WireError, put_varint};
 
-/// A peer's bytes do not parse: the link is closed.
+/// A peer's frame does not parse. The receiver closes the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame's body is malformed")]
 pub struct Malformed;
@@ -41,14 +41,14 @@ impl From<WireError> for Malformed {
     }
 }
 
-/// A command is to be run by whoever gets it, seat or not: a part of a command over all nodes.
+/// Flag: the receiver runs the command even if it is not the seat. Used for commands that run on every node.
 pub(super) const LOCAL: u8 = 1;
-/// The words of several commands follow one another, as MULTI queued them.
+/// Flag: the arguments hold all the commands of an EXEC, in queue order.
 pub(super) const UNIT: u8 = 2;
-/// A question of one node to another, no client's command: see [`super::rpc`].
+/// Flag: an internal request, not a client command. See [`super::rpc`].
 pub(super) const INNER: u8 = 4;
 
-/// Whoever got it first was not the seat and has passed it on: the next one runs it or refuses.
+/// Flag: a node that is not the seat has forwarded the command a second time. The receiver must run or refuse it.
 pub(super) const PASSED_ON: u8 = 8;
 /// The write has half the usual time to begin. Needs the capability `link-health`.
 pub(super) const BRIEF: u8 = 16;
@@ -64,25 +64,25 @@ pub(crate) struct CommandItem<'a> {
     /// 2 or 3.
     pub(crate) protocol: u8,
     pub(super) database: Database,
-    /// Quorums that the connection asked for; 0: none.
+    /// `r` and `w` are the quorums that the connection requested. 0 means the default.
     pub(crate) r: u8,
     pub(crate) w: u8,
-    /// One more than what was asked for: 0 fsyncs may be.
+    /// The requested DW plus one, because DW = 0 is a valid request. 0 means the default.
     pub(crate) dw: u8,
-    /// Milliseconds to wait for quorums; 0: as the cluster does.
+    /// How long to wait for quorums. 0 means the cluster's default.
     pub(super) timeout_ms: u64,
     pub(super) words: Words<'a>,
 }
 
-/// Words one after the other, each with its length before it.
+/// A sequence of length-prefixed arguments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Words<'a> {
     pub(super) count: u64,
     bytes: &'a [u8],
 }
 
-/// This word and a user's rules may stand before the words of a command or an EXEC. They are words and not a flag,
-/// so that a node that does not know them runs nothing.
+/// This keyword and a user's rules may precede the arguments of a command or an EXEC. Unlike a flag, an unknown keyword
+/// makes an older node run nothing.
 const AS_USER: &[u8] = b"AS";
 
 /// Puts a user before the words, if there is one.
@@ -93,7 +93,7 @@ pub(super) fn as_user(user: Option<Vec<u8>>, mut words: Vec<Box<[u8]>>) -> Vec<B
     words
 }
 
-/// This word and a client may stand before all other words of a write. Needs the capability `tracking`.
+/// This word and a client may come before all other words of a write. Needs the capability `tracking`.
 const BY_CLIENT: &[u8] = b"BY";
 
 /// Puts a client with NOLOOP before the words, if there is one.
@@ -105,7 +105,7 @@ pub(super) fn by_client(writer: Option<Writer>, mut words: Vec<Box<[u8]>>) -> Ve
 }
 
 impl Words<'_> {
-    /// Of an item that is being written: the words come beside it.
+    /// Placeholder for encoding an item, whose arguments are passed separately.
     pub(super) const NONE: Words<'static> = Words {
         count: 0,
         bytes: &[],
@@ -131,8 +131,7 @@ impl Words<'_> {
         Some(value.into())
     }
 
-    /// The words in memory of their own, copied as they stand here; all are there, [`take_command`] has
-    /// walked over them.
+    /// Copies the arguments into one owned buffer. [`take_command`] has already checked their lengths.
     pub(super) fn to_owned(self) -> OwnedArgv {
         let mut reader = Reader::new(self.bytes);
         let ranges = (0..self.count).map_while(|_| {
@@ -155,16 +154,16 @@ pub(crate) enum Outcome {
     Busy = 2,
 }
 
-/// What a replica says of a digest.
+/// A replica's answer to a digest read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Said {
     /// The same versions.
     Equal = 0,
-    /// Others; its record follows.
+    /// Different versions. The replica's record follows.
     Differs = 1,
     /// It holds no record.
     Nothing = 2,
-    /// A large collection that differs; of what it has heard follows, and no cells.
+    /// A large collection that differs. Its causal history follows, without elements.
     Heard = 3,
 }
 
@@ -200,7 +199,7 @@ pub(super) fn put_actors(out: &mut Vec<u8>, first: usize, actors: &[Actor]) {
     }
 }
 
-/// First index and the actors from there on.
+/// Decodes the index of the first actor, and the actors.
 pub(super) fn take_actors(body: &[u8]) -> Result<(usize, Vec<Actor>), Malformed> {
     let mut reader = Reader::new(body);
     let (first, count) = (reader.varint()?, reader.varint()?);
@@ -262,7 +261,7 @@ pub(super) fn put_command<'k>(
     }
 }
 
-/// A command and the words of it that are there without an allocation.
+/// Decodes one command without allocating. Its arguments borrow from `body`.
 pub(super) fn take_command<'a>(body: &mut &'a [u8]) -> Result<CommandItem<'a>, Malformed> {
     let (&[flags, protocol, database, r, w, dw], rest) =
         body.split_first_chunk::<6>().ok_or(Malformed)?;

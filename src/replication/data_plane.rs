@@ -1,5 +1,6 @@
-//! `Plane`: one worker's peer links and pending requests. The cluster as one worker drives it: its links to all peers,
-//! and what its commands wait for. Never leaves the worker's thread; whoever waits is woken when something has come.
+//! `Plane`: one worker's peer links and pending requests.
+//!
+//! It never leaves the worker's thread. It wakes the tasks that wait for requests when answers arrive.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,39 +19,39 @@ use crate::node::{Node, Stage};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::types::Actor;
 
-/// See the module's head.
+/// One worker's peer links and pending requests.
 pub struct Plane {
     pub(crate) node: Arc<Node>,
-    /// What this pass routes by.
+    /// The routing table for the current pipeline batch.
     pub view: Arc<View>,
     links: Vec<Link>,
-    /// Those that somebody has had in hand since the last group. Only these may have something to say, or to give up.
+    /// The links used since the last commit group. Only these can have frames to send or operations to abandon.
     pub(super) in_hand: Vec<NodeIndex>,
-    /// Beyond so many bytes what would add to them is refused.
+    /// The limit on in-flight bytes per peer. Requests that would add more are refused.
     pub(super) on_their_way_max: usize,
     /// Copy of the table of actors, by index.
     pub(super) actors: Vec<Actor>,
     pub(crate) waiting: Vec<Waiting>,
-    /// Somebody waits for the disks of those to whom the next group goes.
+    /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
-    /// What peers have refused, for the missed lists.
+    /// Keys of operations that peers refused, for the missed lists.
     pub(super) refused: Vec<Missed>,
-    /// Planted bugs: it writes unseated without reading, and lets count what was hidden.
+    /// Injected bugs: write while unseated without reading first, and count acknowledgements of shadowed writes.
     #[cfg(test)]
     pub(super) is_blind: bool,
-    /// When the pass at hand began.
+    /// When the current pipeline batch began.
     pub(super) pass_us: u64,
-    /// Something more is to go with the next group, and somebody may wait for it.
+    /// New requests are queued, so the worker must flush another group.
     pub(super) is_asking: bool,
     /// Acknowledgements that must not count yet, in the order in which they came.
     pub(super) held: Vec<Held>,
-    /// Writes that are minted once more.
+    /// Shadowed writes that are being restamped.
     pub(super) again: Again,
     pub(super) refusals: Refusals,
 }
 
 impl Plane {
-    /// No link yet, and room for so many bytes on their way to each peer.
+    /// Creates a data plane without links. `on_their_way_max` limits the in-flight bytes per peer.
     pub fn new(node: Arc<Node>, on_their_way_max: usize) -> Self {
         let view = node.view.load_full();
         Self {
@@ -73,20 +74,20 @@ impl Plane {
         }
     }
 
-    /// Takes on the newest view; gives the stage what it needs to fan writes out.
+    /// Adopts the latest routing table, and prepares the write batch to replicate its writes.
     pub fn refresh(&mut self, stage: &mut Stage) {
         let newest = self.node.view.load();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
             for (place, node) in newest.nodes.iter().enumerate().skip(1) {
                 let to = NodeIndex(place as u16);
-                // All are in hand now: by this view what is kept for one may have to be given up.
+                // This marks every link as used, because the new table may require abandoning its operations.
                 let link = self.link(to);
                 if !node.reachable {
                     link.abandoned();
                     continue;
                 }
-                // A cut that broke no connection ends without a new one: who is back is told all the same.
+                // A network partition can end without a reconnect. The peer still needs the flush markers.
                 if !before.is_reachable(to) && self.is_up(to) {
                     self.tell_markers(to);
                 }
@@ -97,7 +98,7 @@ impl Plane {
         }
         if !self.view.alone {
             self.node.renew_actor();
-            // Also for a worker whose very first view is a cluster's: its writes would stay here.
+            // The worker's first routing table may already be a cluster's, and its writes must be replicated too.
             stage
                 .fanout
                 .get_or_insert_with(|| Box::new(Fanout::new(Arc::clone(&self.view))));
@@ -115,7 +116,7 @@ impl Plane {
         }
     }
 
-    /// What every frame of ours begins with.
+    /// The header for outgoing frames.
     pub(super) fn header(&self) -> Header {
         Header {
             kind: FrameKind::ACK,
@@ -125,7 +126,7 @@ impl Plane {
         }
     }
 
-    /// The link to a peer, which is in hand from now on.
+    /// Returns the link to a peer, and marks it for the next flush.
     pub fn link(&mut self, to: NodeIndex) -> &mut Link {
         let place = usize::from(to.0);
         if place >= self.links.len() {
@@ -139,7 +140,7 @@ impl Plane {
         link
     }
 
-    /// All of them, by node index.
+    /// All links, by node index.
     pub(super) fn links(&self) -> &[Link] {
         &self.links
     }
@@ -148,7 +149,7 @@ impl Plane {
         self.links.get(usize::from(to.0))
     }
 
-    /// Has a peer this operation?
+    /// Whether the peer has committed this operation, and fsynced it if `synced` is set.
     #[inline]
     pub fn has(&self, to: NodeIndex, number: u64, synced: bool) -> bool {
         self.link_of(to)
@@ -165,7 +166,7 @@ impl Plane {
         self.link_of(to).map_or(0, Link::unacknowledged_bytes)
     }
 
-    /// The same of whoever has most to acknowledge, and answers.
+    /// The most unacknowledged bytes of any peer that is up.
     pub fn most_unacknowledged_bytes(&self) -> usize {
         let peers = (1..self.links.len()).map(|place| NodeIndex(place as u16));
         let up = peers.filter(|to| self.is_up(*to));
@@ -174,25 +175,25 @@ impl Plane {
             .unwrap_or(0)
     }
 
-    /// What has become of the operations from `first` to `last`, which is not before it.
+    /// The outcome of the operations `first..=last`. The range must not be empty.
     pub fn fate(&self, to: NodeIndex, (first, last): (u64, u64)) -> Fate {
         self.link_of(to)
             .map_or(Fate::Lost, |link| link.fate(first, last))
     }
 
-    /// Was none of these operations refused, hidden or given up?
+    /// Whether none of these operations was refused, shadowed or abandoned.
     pub(super) fn is_sound(&self, to: NodeIndex, (first, last): (u64, u64)) -> bool {
         self.link_of(to)
             .is_some_and(|link| link.is_sound(first, last))
     }
 
-    /// Does a connection to this peer stand?
+    /// Whether a connection to this peer is established.
     pub fn is_linked(&self, to: NodeIndex) -> bool {
         self.link_of(to).is_some_and(|link| link.up)
     }
 
-    /// Is a connection to this peer of no use any more? To one that has left all layouts it stands until
-    /// what it was asked is answered: it may have run the command.
+    /// Whether the connection to this peer can be closed. A peer that has left all layouts stays connected until it has
+    /// answered every request, because it may have run them.
     pub fn is_needless(&self, view: &View, to: NodeIndex) -> bool {
         let Some(known) = view.node(to) else {
             return true;
@@ -201,13 +202,12 @@ impl Plane {
         !known.linked && (is_idle || !known.reachable)
     }
 
-    /// Can this peer be asked: a connection stands, and it is believed to answer? One that is stopped
-    /// keeps its connections.
+    /// Whether the peer is connected and considered reachable. A paused process keeps its connections, so both matter.
     pub fn is_up(&self, to: NodeIndex) -> bool {
         self.view.is_reachable(to) && self.is_linked(to)
     }
 
-    /// Has it kept a read waiting for too long, or had an answer that did not count?
+    /// Whether the peer was recently slow to answer a read, or gave an answer that did not count.
     pub(super) fn lags(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
         link.is_some_and(|link| link.lags || link.lacks_until_us > self.pass_us)
@@ -227,7 +227,7 @@ impl Plane {
         self.link(to).reads.take(number, last)
     }
 
-    /// A connection to a peer stands.
+    /// Handles a new connection to a peer.
     pub fn connected(&mut self, to: NodeIndex) {
         self.refresh_actors();
         let header = self.header();
@@ -243,7 +243,7 @@ impl Plane {
         self.wake();
     }
 
-    /// It broke.
+    /// Handles the loss of the connection to a peer.
     pub fn disconnected(&mut self, to: NodeIndex) {
         self.link(to).disconnected();
         self.node.stats.peers.links.fetch_sub(1, Relaxed);
@@ -257,7 +257,7 @@ impl Plane {
         self.node.stats.peers.links.fetch_sub(1, Relaxed);
     }
 
-    /// Puts the operations, commands and digests of the group into frames; tells whether there is something to
+    /// Encodes the group's operations, commands and digests as frames. Returns whether there is anything to
     /// [write](Self::write).
     pub fn flush(&mut self, stage: &mut Stage) -> bool {
         if self.view.alone {
@@ -304,14 +304,14 @@ impl Plane {
                 link.silent_since_us.get_or_insert(now_us);
                 any = true;
             }
-            // What is kept for a peer without a connection may have to be given up with the next group.
+            // The next group may have to abandon the operations retained for a disconnected peer.
             link.in_hand = speaks || !link.up && !link.is_idle();
             link.in_hand
         });
         any
     }
 
-    /// Hands out what there is to be written, peer by peer.
+    /// Passes each peer's output buffer to `send`.
     pub fn write(&mut self, mut send: impl FnMut(NodeIndex, &mut Vec<u8>)) {
         for to in &self.in_hand {
             if let Some(link) = self.links.get_mut(usize::from(to.0)) {
@@ -320,8 +320,8 @@ impl Plane {
         }
     }
 
-    /// Owners that nobody stands in for, and operations for peers that are believed down, go to the
-    /// missed lists: durable with this group.
+    /// Adds to the missed lists the writes for owners without a fallback, and the operations for unreachable peers. The
+    /// entries become durable with this group.
     fn note_missed(&mut self, stage: &mut Stage) {
         let view = Arc::clone(&self.view);
         let mut noted = match &mut stage.fanout {
@@ -333,7 +333,7 @@ impl Plane {
         }
         noted.append(&mut self.refused);
         for owner in &self.in_hand {
-            // Whom nobody dials, or who does not answer.
+            // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
             let known = view.node(*owner);
             let is_dialled = known.is_some_and(|known| known.linked && known.reachable);
             let link = self.links.get_mut(usize::from(owner.0));
@@ -346,7 +346,7 @@ impl Plane {
         }
     }
 
-    /// Takes in one frame that a peer answered with.
+    /// Handles one response frame from a peer.
     pub fn received(
         &mut self,
         from: NodeIndex,

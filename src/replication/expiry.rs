@@ -1,7 +1,7 @@
 //! Deletes expired collections on the node that holds the seat.
 //!
-//! Collections past their deadline are deleted by the seat of their partition, whose copy has all that was
-//! acknowledged: who merely holds one waits for that (`node::keyspace::expiry`).
+//! Only the seat's copy has every acknowledged write. The other replicas wait for its delete
+//! (`node::keyspace::expiry`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,9 +21,11 @@ const FIELDS_AT_ONCE: usize = 1_000;
 const FIELDS_PER_HASH: usize = 8;
 
 impl Plane {
-    /// Deletes those that this node coordinates and whose deadline was `grace_ms` ago. What goes to other nodes goes
-    /// with the group that is being filled. How many were there? Where keys are evicted, those of others go as evicted
-    /// ones do, if nobody has ended them. It also removes expired hash fields, and counts each as one.
+    /// Deletes the collections that this node coordinates and that expired at least `grace_ms` ago, and removes expired
+    /// hash fields. Returns the number of collections and fields removed. The deletes are replicated with the current
+    /// group.
+    ///
+    /// With eviction on, it also evicts expired collections that their seat has failed to delete.
     pub fn end(&mut self, stage: &mut Stage, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(stage);
         let node = Arc::clone(&self.node);
@@ -33,7 +35,8 @@ impl Plane {
         for one in overdue {
             let mut locked = Locked::new(&node.keyspace, one.database, now, stage);
             locked.lock_at(one.partition);
-            // As for a command: under the lock the view must be the newest, or a claimant may not hear of it.
+            // As for a command, the routing table must be current under the lock. Otherwise a node that claims the seat
+            // could miss the delete.
             let is_newest = Arc::ptr_eq(&node.view.load(), &self.view);
             if !is_newest {
                 continue;
@@ -89,7 +92,7 @@ impl Plane {
     }
 }
 
-/// Has this node's copy of a partition all that was acknowledged?
+/// Whether this node's copy of the partition has every acknowledged write.
 fn coordinates(view: &View, partition: PartitionId) -> bool {
     let is_seat = view.route(partition).seat == Some(NodeIndex::ME);
     let is_seated = matches!(view.seats.standing(partition), Standing::Seated { .. });

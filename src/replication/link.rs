@@ -1,6 +1,7 @@
-//! The state of one worker's connection to one peer. One peer as a worker talks to it: operations that are kept until
-//! they are acknowledged, digests and commands that wait for answers, and the bytes that are to be written. No socket
-//! here: a driver drains [`Link::out`] and hands in what arrives.
+//! The state of one worker's connection to one peer.
+//!
+//! A link retains operations until they are acknowledged, and tracks the digest reads and commands that await answers.
+//! It does no I/O: a driver writes [`Link::out`] and passes in the frames that arrive.
 
 pub(crate) mod in_flight;
 mod outgoing;
@@ -26,7 +27,7 @@ use crate::types::{Actor, ActorIndex};
 use in_flight::{Answered, Requests};
 use request_age::PeerClock;
 
-/// Who has lost data is asked last for so many microseconds.
+/// A peer that reports lost data is asked last for this long.
 const LACKS_US: u64 = 1_000_000;
 
 /// Operations of one group, kept until the peer has them.
@@ -39,22 +40,23 @@ struct Retained {
     restamp_until_us: u64,
 }
 
-/// What is known of the operations sent to a peer.
+/// The state of the operations sent to a peer.
 #[derive(Debug, Default)]
 struct Writes {
-    /// The last one ever sent.
+    /// The number of the last operation sent.
     last: u64,
     committed: u64,
     synced: u64,
-    /// Up to here nothing counts any more: refusals so old are forgotten, and whoever waited with them.
+    /// No operation up to this number counts any more, because its refusal may have been forgotten. Its request has
+    /// long since ended.
     void: u64,
-    /// At or below `committed`, and refused or hidden all the same.
+    /// Operations at or below `committed` that were refused or shadowed.
     refused: BTreeSet<u64>,
-    /// First and last of what was given up: the peer acknowledges numbers beyond, and never had these.
+    /// Inclusive ranges of abandoned operations. The peer acknowledges later numbers without having received these.
     given_up: VecDeque<(u64, u64)>,
     retained: VecDeque<Retained>,
     retained_bytes: usize,
-    /// Memory of a group that the peer has, for the next one.
+    /// The buffer of an acknowledged group, kept for reuse.
     spare: Vec<u8>,
 }
 
@@ -73,12 +75,12 @@ impl Writes {
     }
 }
 
-/// What a replica said of a digest, once what it sent has been merged.
+/// The result of a digest read, after the replica's record has been merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compared {
-    /// It holds what we showed.
+    /// The replica's copy matches the digest.
     Equal,
-    /// It holds what we did not show: the read must be made again.
+    /// The replica has a different copy, so the read must run again.
     Grown,
     /// It holds nothing.
     Behind,
@@ -88,15 +90,15 @@ pub(crate) enum Compared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(super) compared: Compared,
-    /// It has heard of this of a large collection, which is waited for.
+    /// The replica's causal history of a large collection. The read waits until the local copy covers it.
     pub(super) ahead: Option<Box<Ahead>>,
-    /// What the replica has promised, if it was asked.
+    /// The replica's promised epoch, if requested.
     pub(super) promised: Option<Epoch>,
     /// It counts towards R. A replica that finds nothing and has lost data does not.
     pub(super) heard: bool,
 }
 
-/// What has become of operations that no client waits for.
+/// The outcome of operations that no client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// They may still be acknowledged.
@@ -107,46 +109,45 @@ pub enum Fate {
     Lost,
 }
 
-/// An operation that a peer holds behind a greater sibling: its number, the log entry, and the time until which it may
-/// be restamped.
+/// An operation that is shadowed at a peer: its number, its log entry and its deadline for restamping.
 pub(crate) type Hidden = (u64, Vec<u8>, u64);
 
-/// See the module's head.
+/// The state of one worker's connection to one peer.
 #[derive(Debug, Default)]
 pub struct Link {
-    /// A connection stands.
+    /// The connection is established.
     pub(crate) up: bool,
-    /// The next group looks at it: see `Plane::link`.
+    /// The next flush visits this link. See `Plane::link`.
     pub(super) in_hand: bool,
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
-    /// Those that it was handed and has not written yet, whether or not anybody still waits for them.
+    /// Bytes that the driver has taken but not yet written, including those of abandoned requests.
     pub unwritten: Rc<Cell<usize>>,
     writes: Writes,
     pub(super) reads: Requests<Told>,
-    /// Answers to them that wait for this node's disk.
+    /// Read answers that wait for a key to load from this node's disk.
     pub(super) late: Vec<Late>,
-    /// How long it takes to answer them.
+    /// The peer's read latency.
     pub(super) latency: Latency,
     pub(super) timer: timer::Timer,
-    /// It has kept a read waiting for longer than it should: others are asked first until it answers.
+    /// The peer was late with a read. Other replicas are asked first until it answers.
     pub(super) lags: bool,
     /// When the first request left since the last frame arrived, in microseconds.
     pub(super) silent_since_us: Option<u64>,
     /// Commands are held back (see [`super::stalls`]).
     pub(super) is_stalled: bool,
-    /// When a long frame last grew that has not come whole, in microseconds.
+    /// When more bytes of an incomplete large frame last arrived.
     pub(super) grew_us: Option<u64>,
-    /// It has lost data: until then, in microseconds, others are asked first.
+    /// The peer has lost data. Other replicas are asked first until this time.
     pub(super) lacks_until_us: u64,
     /// It has refused a command: until then, in microseconds, writes get their full time to begin.
     pub(super) refused_until_us: u64,
-    /// Whoever pends wants to know what is promised.
+    /// A pending read needs the peer's promised epoch.
     consulting: bool,
     pub(super) commands: Requests<Answered>,
     pub(super) clock: PeerClock,
     dates: outgoing::Dates,
-    /// Scripts that it was told since the connection stands, each with how often all had been forgotten here by then.
+    /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
     /// Our index of each of the peer's actors.
     pub(super) actors: Vec<ActorIndex>,
@@ -154,8 +155,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A connection stands: what the peer has not acknowledged is sent again, for operations are
-    /// states and merging one twice changes nothing.
+    /// Handles a new connection by resending all unacknowledged operations. This is safe because merges are idempotent.
     pub(super) fn connected(
         &mut self,
         header: &Header,
@@ -171,7 +171,7 @@ impl Link {
         for group in &self.writes.retained {
             let (first, last) = (group.first, group.last);
             let stamps = stamps(&group.ops);
-            // Somebody may wait for the disk of any of these.
+            // Any of these writes may be waiting for an fsync.
             encode_apply(
                 header,
                 (&stamps, true),
@@ -182,11 +182,11 @@ impl Link {
         }
     }
 
-    /// Operations nobody has acknowledged, given up: the caller finds them another home.
+    /// Abandons the unacknowledged operations and returns them, for the caller to record as missed.
     pub(super) fn give_up(&mut self) -> Vec<Vec<u8>> {
         let writes = &mut self.writes;
         if let (Some(first), Some(last)) = (writes.retained.front(), writes.retained.back()) {
-            // Of the first group some may have been acknowledged.
+            // Part of the first group may have been acknowledged.
             let first = first.first.max(writes.committed + 1);
             writes.give_up(first, last.last);
         }
@@ -208,31 +208,30 @@ impl Link {
         self.announced = actors.len();
     }
 
-    /// Are more than so many bytes on their way: operations that are not acknowledged, requests that
-    /// are not answered, or anything that is not written yet?
+    /// Whether unacknowledged operations, unanswered requests or unwritten output exceed `most` bytes.
     pub(super) fn is_full(&self, most: usize) -> bool {
         self.writes.retained_bytes > most || self.is_behind(most)
     }
 
-    /// The same but for operations: one long pass may put in as many at once, which says nothing of the peer.
+    /// Like `is_full`, but ignores operations: one large batch can exceed the limit even if the peer is fast.
     pub(super) fn is_behind(&self, most: usize) -> bool {
         let asked = self.commands.waiting_bytes() + self.reads.waiting_bytes();
         asked > most || self.unwritten.get() > most
     }
 
-    /// Is nothing on its way to the peer, or from it?
+    /// Whether no operation or request is in flight.
     pub(super) fn is_idle(&self) -> bool {
         let asked = self.commands.waiting_bytes() + self.reads.waiting_bytes();
         self.writes.retained.is_empty() && asked == 0
     }
 
-    /// Can the peer acknowledge this? Not what it was never sent.
+    /// Whether the acknowledgement is valid. It must not cover operations that were never sent.
     pub(super) fn may_acknowledge(&self, ack: &Acknowledged) -> bool {
         ack.committed <= self.writes.last && ack.synced <= ack.committed
     }
 
-    /// One group of operations, with the epochs that the peer has not promised yet, and whether somebody waits for
-    /// its disk.
+    /// Sends and retains a group of operations. `marks` holds the epochs that the peer has not promised yet, and
+    /// whether a write waits for the peer's fsync.
     pub(super) fn push_ops(
         &mut self,
         header: &Header,
@@ -292,8 +291,7 @@ impl Link {
             || self.is_given_up(number) && pending.is_none_or(|group| group.first > number)
     }
 
-    /// What has become of the operations from `first` to `last`. What was refused, or given up before a
-    /// connection stood, stays lost when the link is whole.
+    /// The outcome of the operations `first..=last`. Refused and abandoned operations stay lost after a reconnect.
     pub(super) fn fate(&self, first: u64, last: u64) -> Fate {
         if !self.is_sound(first, last) {
             Fate::Lost
@@ -306,7 +304,7 @@ impl Link {
         }
     }
 
-    /// Was none of these operations refused, hidden or given up?
+    /// Whether none of these operations was refused, shadowed or abandoned.
     pub(super) fn is_sound(&self, first: u64, last: u64) -> bool {
         let writes = &self.writes;
         let mut given_up = writes.given_up.iter();
@@ -320,8 +318,7 @@ impl Link {
         ranges.any(|(first, last)| (first..=last).contains(&&number))
     }
 
-    /// The peer acknowledges. Returns the operations that it refused, for another home, and those that
-    /// it holds behind a greater sibling, with their numbers: neither counts.
+    /// Applies an acknowledgement. Returns the refused operations and the shadowed ones. Neither kind counts towards W.
     pub(super) fn acknowledged(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Hidden>) {
         let writes = &mut self.writes;
         writes.committed = writes.committed.max(ack.committed);
@@ -362,7 +359,7 @@ impl Link {
         spare
     }
 
-    /// What was hidden counts after all.
+    /// Lets a shadowed operation count towards W.
     pub(super) fn let_count(&mut self, number: u64) {
         self.writes.refused.remove(&number);
     }
@@ -373,7 +370,7 @@ impl Link {
     }
 }
 
-/// Outages that are remembered per peer: a request that waits through more has been given up long before.
+/// The number of abandoned ranges kept per peer. A request times out long before this many outages have passed.
 const GIVEN_UP_KEPT: usize = 64;
 
 /// The largest group whose memory is used again.

@@ -21,8 +21,7 @@ use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::session::{Queue, Quorum, Watched};
 use crate::types::Database;
 
-/// Where a reply stands in the output, and the request that it answers in the input. They are ordered as the
-/// requests are.
+/// The position of a reply in the output, and of its request in the input. Spans sort in request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span {
     /// First byte in the output.
@@ -35,47 +34,47 @@ pub struct Span {
     pub asked_to: usize,
 }
 
-/// What an EXEC runs, and what must be as it was.
+/// The queued commands and watched keys of an EXEC.
 pub(crate) type Unit = (Option<Queue>, Vec<Watched>);
 
-/// What a session was when it made a request: later ones of the pass may have changed it.
+/// The session's state at the time of a request. Later requests in the pipeline may have changed the session.
 #[derive(Debug, Default)]
 pub struct Asked {
     /// Chosen by SELECT.
     pub database: Database,
-    /// What it asked for, by QUORUM ONCE or for all.
+    /// The quorum options, from QUORUM ONCE or from the connection.
     pub once: Option<Quorum>,
-    /// What an EXEC ran, and what its session had under WATCH.
+    /// For an EXEC, its commands and watched keys.
     pub unit: Option<Box<Unit>>,
 }
 
-/// How a request is made anew.
+/// The state needed to retry a request.
 #[derive(Debug)]
 pub struct Anew {
-    /// It has run here, and other owners have shown since what they hold of what it read.
+    /// The request has run here, and its reads have since been compared with other owners.
     pub compared: bool,
     /// It had been sent to another node, which did not run it.
     pub refused: bool,
-    /// What has been read for it.
+    /// The reads made before the write.
     pub consulted: Consulted,
-    /// CLIENT REPLY OFF or SKIP: nothing is written.
+    /// The client wants no reply (CLIENT REPLY OFF or SKIP).
     pub silent: bool,
-    /// By whom it was made.
+    /// The session's state at the first attempt.
     pub asked: Asked,
 }
 
-/// How a reply came out.
+/// The outcome of a pending reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Settled {
-    /// What was written stands.
+    /// The reply already in the output is final.
     Stands,
-    /// This takes its place.
+    /// This reply replaces it.
     Reply(ReplyBytes),
-    /// This error does.
+    /// This error replaces it.
     Error(String),
-    /// A read has become stale: it runs again, on what has been learned.
+    /// The read was stale, and runs again on the repaired copy.
     Again,
-    /// Nothing was done: the request is routed anew.
+    /// The request did not run, and is routed again.
     Retry,
 }
 
@@ -86,25 +85,25 @@ pub(crate) struct Item {
     pub(super) waits: Waits,
 }
 
-/// Beyond so many replies a client sends whole pipelines: room is made for as many at once.
+/// More than `FEW` pending replies suggest a long pipeline, so the list grows straight to `MANY`.
 const FEW: usize = 4;
 const MANY: usize = 32;
 
-/// See the module's head.
+/// The pending replies of one pipeline batch.
 #[derive(Debug, Default)]
 pub struct Pass {
     pub(super) items: Vec<Item>,
     pub(super) order: Order,
     pub(super) settled: Vec<Settled>,
-    /// Of the replies that have come from other nodes.
+    /// The total size of the replies from other nodes.
     bytes: usize,
     overtime: Overtime,
-    /// Nodes that have yet to say that they were told what its commands published, by number.
+    /// Published messages that peers have not confirmed yet, as node and request number.
     pub(super) told: Vec<(NodeIndex, u64)>,
 }
 
 impl Pass {
-    /// Nothing waits.
+    /// Whether nothing is pending.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty() && self.told.is_empty()
     }
@@ -120,7 +119,7 @@ impl Pass {
         self.items.push(Item { span, asked, waits });
     }
 
-    /// The item added last was asked for so; an EXEC keeps what it ran.
+    /// Sets the session state of the last item. An EXEC keeps its commands.
     pub(super) fn ask_last(&mut self, asked: Asked) {
         if let Some(item) = self.items.last_mut() {
             let unit = item.asked.unit.take().or(asked.unit);
@@ -128,14 +127,14 @@ impl Pass {
         }
     }
 
-    /// The item added last is an EXEC of these.
+    /// Saves the commands and watched keys of the last item, an EXEC.
     pub(super) fn keep_last(&mut self, queue: Queue, watched: Vec<Watched>) {
         if let Some(item) = self.items.last_mut() {
             item.asked.unit = Some(Box::new((Some(queue), watched)));
         }
     }
 
-    /// A request that could not be run is made anew.
+    /// Schedules a retry of a request that could not run.
     pub fn again(&mut self, consulted: Consulted, span: Span) {
         self.order.postpone(&[]);
         let silent = false;
@@ -154,7 +153,7 @@ impl Pass {
         }
     }
 
-    /// For commands that came with those of this pass, which is settled, in the order that these have left.
+    /// Creates the pass for the remaining commands of the same batch. It inherits this settled pass's write refusals.
     #[must_use]
     pub fn successor(&mut self) -> Self {
         Self {
@@ -163,7 +162,7 @@ impl Pass {
         }
     }
 
-    /// Nobody waits for it any more.
+    /// Abandons all pending replies.
     pub fn give_up(&mut self, plane: &mut Plane) {
         let mut given_up = std::mem::take(self);
         for item in &mut given_up.items {
@@ -172,8 +171,8 @@ impl Pass {
         given_up.forget_told(plane);
     }
 
-    /// The log has failed: an error takes the place of these replies, which are in order. Others are waited for
-    /// as before.
+    /// Replaces `replies`, which must be sorted, with errors because the commit log has failed. Other replies stay
+    /// pending.
     pub fn unlogged(&mut self, plane: &mut Plane, replies: &[Span]) {
         self.items.retain_mut(|item| {
             let stays = replies.binary_search(&item.span).is_err();
@@ -190,7 +189,7 @@ impl Pass {
         self.items.sort_by_key(|item| item.span);
     }
 
-    /// What was asked beside a connection's output has come, or not: `None`.
+    /// Takes the answers to internal requests, in order. `None` marks a request that got no answer.
     pub fn take_answers(&mut self) -> Vec<Option<Box<[u8]>>> {
         self.items.clear();
         self.order = Order::default();
@@ -201,7 +200,7 @@ impl Pass {
         self.settled.drain(..).map(answer).collect()
     }
 
-    /// How each item came out, with the index that its span was given.
+    /// Takes the outcome of each item, with the index stored in its span.
     pub(super) fn take_settled(&mut self) -> impl Iterator<Item = (usize, Settled)> {
         let indexes = self.items.drain(..).map(|item| item.span.asked_from);
         indexes.zip(self.settled.drain(..))
@@ -219,13 +218,13 @@ impl Pass {
         self.items.len()
     }
 
-    /// How what is settled came out.
+    /// The outcomes so far.
     #[cfg(test)]
     pub(super) fn settled(&self) -> &[Settled] {
         &self.settled
     }
 
-    /// Does a write wait for disks?
+    /// Whether a write waits for this node's fsync.
     pub fn wants_disk(&self) -> bool {
         let mut items = self.items.iter();
         items.any(|item| matches!(&item.waits, Waits::Written { wanted, .. } if wanted.dw > 0 && !wanted.synced))
@@ -257,8 +256,8 @@ impl Pass {
         }
     }
 
-    /// Looks what has come. True: everything is settled. `last`: time is up, what is open now ends as
-    /// it stands.
+    /// Processes the answers so far, and returns whether all replies are settled. `last` means that the time is up, so
+    /// open requests end.
     pub(super) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
@@ -317,13 +316,12 @@ impl Pass {
         })
     }
 
-    /// Is a request to be routed anew? Then something has changed, or is about to.
+    /// Whether a request must be rerouted, which means that the routing table has changed or soon will.
     pub fn retries(&self) -> bool {
         self.settled.contains(&Settled::Retry)
     }
 
-    /// The output with every reply as it came out, and an empty pass. `again` runs a request anew and
-    /// appends its reply.
+    /// Rewrites `output` with the final replies and empties the pass. `again` retries a request and appends its reply.
     pub fn assemble(
         &mut self,
         output: &mut Vec<u8>,
@@ -367,7 +365,7 @@ impl Pass {
                         output.extend_from_slice(old.get(start..to).unwrap_or_default());
                     }
                     Settled::Retry => again(item.span, how(false), output),
-                    // Also where nobody is told: it may have something to write now.
+                    // Rerun a silent command too, because it may now have something to write.
                     Settled::Again => again(item.span, how(true), output),
                     _ if silent => {}
                     Settled::Reply(reply) if output.len() + reply.len() > MAX_REPLY_BYTES => {

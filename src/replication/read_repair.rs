@@ -1,7 +1,7 @@
 //! Read repair: handles replicas whose digests differ from the coordinator's.
 //!
-//! What replicas say of digests: both sides take in what the other has. Of a key that is not all in the table nothing
-//! can be taken in, nor is it known whether what was shown is so: such an answer is late until the rest has been read.
+//! Each side merges the other's versions. A key that is not fully in memory can be neither merged nor compared, so its
+//! answer is deferred until it is loaded.
 
 pub(crate) mod collections;
 
@@ -19,7 +19,7 @@ use crate::version::Floor;
 use crate::version::wire::Reader;
 use collections::Ahead;
 
-/// What a replica has said of a key that is to be read from the disk first.
+/// A replica's answer, deferred until its key is loaded from disk.
 #[derive(Debug)]
 pub struct Late {
     number: u64,
@@ -27,7 +27,7 @@ pub struct Late {
     database: Database,
     key: Box<[u8]>,
     entry: Box<[u8]>,
-    /// Our index of each of the actors that it may name.
+    /// Maps the replica's actor indexes to this node's.
     actors: Box<[ActorIndex]>,
     floor: Floor,
 }
@@ -50,26 +50,27 @@ impl Late {
         })
     }
 
-    /// What is to be read.
+    /// The key to load.
     pub fn key(&self) -> (Database, &[u8]) {
         (self.database, &self.key)
     }
 }
 
 impl Plane {
-    /// Answers of a peer that are late since the last time.
+    /// Takes the peer's answers that were deferred since the last call.
     pub fn take_late(&mut self, from: NodeIndex) -> Vec<Late> {
         std::mem::take(&mut self.link(from).late)
     }
 
-    /// The key of one has been read. False: not all of it is there, or no more, and it is to be read again.
+    /// Processes a deferred answer after a load. Returns false if the key is still not fully in memory and must be
+    /// loaded again.
     pub fn answer_late(&mut self, from: NodeIndex, late: &Late, stage: &mut Stage) -> bool {
         if !self.link(from).reads.is_waiting(late.number) {
-            // Whoever asked has gone.
+            // The read was abandoned.
             return true;
         }
         let compared = self.differs(from, (&late.entry, &late.actors), &late.floor, stage);
-        // It was understood when it came.
+        // The entry was validated on arrival.
         let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
             return false;
         };
@@ -157,7 +158,7 @@ impl Plane {
         Ok(())
     }
 
-    /// A replica holds another copy of a large collection, and has heard of this.
+    /// Decodes a replica's causal history of a large collection that differs.
     fn ahead(&mut self, from: NodeIndex, entry: &[u8], floor: &Floor) -> Result<Ahead, Malformed> {
         let (named, place, record) = record_entry(entry).ok_or(Malformed)?;
         let heard = translated_clock(record, &self.link(from).actors);
@@ -171,8 +172,8 @@ impl Plane {
         })
     }
 
-    /// A replica holds other versions than we showed: both take in what the other has. `None`: the key is to be read
-    /// first.
+    /// Merges a replica's differing record, and repairs the replica if it is behind. Returns `None` if the key must be
+    /// loaded first.
     fn differs(
         &self,
         from: NodeIndex,
@@ -196,14 +197,14 @@ impl Plane {
             actors,
         };
         let absorbed = locked.absorb_under(&incoming, floor);
-        // Another value may come to stand where this one does.
+        // Another value could later occupy the same address.
         locked.stage.ahead.clear();
-        // It holds nothing, and knows that what we showed is dead.
+        // The replica has no record, and its floor proves that the local version was deleted.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));
         let behind = match absorbed {
             Ok(Absorbed::Known) => true,
             Ok(Absorbed::Changed { .. }) => ours_before != Some(0) && !is_refuted,
-            // It holds nothing, and knows of nothing that could be dead here.
+            // The replica has no record, and its floor cannot prove any local version deleted.
             Ok(Absorbed::Cold)
                 if record.is_empty() && !locked.may_judge(place, named.key, floor) =>
             {
@@ -223,8 +224,8 @@ impl Plane {
                 .read_repairs
                 .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         }
-        // What it holds is not what we showed. Even where we have it by now, the reply may be older:
-        // another way brought it while the answer was on its way.
+        // The replica's copy differs from the one that produced the reply. Rerun the read even if the merge changed
+        // nothing: the newer version may have arrived by another path after the read.
         Ok(Some(if record.is_empty() && !is_refuted {
             Compared::Behind
         } else {

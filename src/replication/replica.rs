@@ -1,8 +1,7 @@
 //! `Served`: the replica's side of a peer link.
 //!
-//! One peer's requests as a worker serves them: its operations are merged, its digests compared, its
-//! commands run. The answers gather in [`Served::out`] for a driver to write; acknowledgements only
-//! once the group of the operations is committed.
+//! It merges the peer's operations, compares its digests and decodes its commands. A driver writes the answers from
+//! [`Served::out`]. Operations are acknowledged only after their group is committed.
 
 mod atomic_batch;
 mod hints;
@@ -33,41 +32,41 @@ use atomic_batch::pass_united;
 use prefetch::glance;
 use seat_check::Observed;
 
-/// See the module's head.
+/// The replica's side of one peer link.
 #[derive(Debug, Default)]
 pub struct Served {
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
     actors: Vec<ActorIndex>,
     announced: usize,
-    /// Operations taken in, committed or not.
+    /// The number of the last operation received, committed or not.
     taken: u64,
     acknowledged: u64,
     /// Refused since the last acknowledgement.
     refused: Vec<u64>,
-    /// Taken since then, and a greater sibling hides them (counterexample F6).
+    /// Merged since the last acknowledgement, but shadowed by a sibling (counterexample F6).
     hidden: Vec<u64>,
-    /// Who the peer is; unknown, it is the seat of nothing.
+    /// An unidentified peer holds no seat.
     peer: Option<NodeId>,
-    /// Its writes that were taken and are not looked at yet.
+    /// Merged writes whose seat epochs are not checked yet.
     observed: Observed,
-    /// Epochs of the frame at hand.
+    /// The epochs of the current frame.
     stamps: Epochs,
-    /// Somebody there waits for this node's disk.
+    /// The peer waits for this node's fsync.
     wants_disk: bool,
-    /// It was coordinated by a layout that nobody counts on any more.
+    /// The current frame was routed by a retired layout.
     is_late: bool,
-    /// Waiting for their keys: operations behind them are not acknowledged before.
+    /// Operations that wait for keys to load. Later operations are not acknowledged before them.
     cold: VecDeque<Cold>,
     occupied: Occupied,
     /// How far the waiting operations have been searched for cold keys.
     searches: Searches,
-    /// Reads that wait for theirs.
+    /// Reads that wait for keys to load.
     unread: Vec<Unread>,
 }
 
 impl Served {
-    /// For what this peer sends.
+    /// Creates the state for a connection from `peer`.
     pub fn of(peer: NodeId) -> Self {
         Self {
             peer: Some(peer),
@@ -75,7 +74,7 @@ impl Served {
         }
     }
 
-    /// Takes in one frame. Commands go to `asks`: the driver runs them, in order.
+    /// Handles one frame. Commands go to `asks`: the driver runs them, in order.
     pub fn received(
         &mut self,
         plane: &mut Plane,
@@ -96,8 +95,8 @@ impl Served {
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.apply(&node, frame.body, stage, now)?;
             }
-            // Who reads by such a layout would take a "not found" of ours for one of an owner's: it asks
-            // others, and learns better meanwhile.
+            // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
+            // answer it asks other nodes, and learns the new layout meanwhile.
             FrameKind::READ if self.is_late => {}
             FrameKind::READ => self.read(plane, frame, stage, now)?,
             FrameKind::COMMAND => commands(frame, node.mono_us(), asks)?,
@@ -120,7 +119,7 @@ impl Served {
         }
         let end = first.checked_add(count).ok_or(Malformed)?;
         if self.taken == 0 {
-            // Numbers go on from one connection to the next: this one answers for what it has brought.
+            // Numbering continues across connections. This one acknowledges only the operations that it received.
             self.acknowledged = first - 1;
         }
         let entries = reader.rest();
@@ -147,7 +146,7 @@ impl Served {
         Ok(())
     }
 
-    /// One operation, with those that are united with it: merged, kept for another node, or waiting for a key.
+    /// Handles one operation or atomic batch: merges it, stores it as a hint, or queues it until its key is loaded.
     fn operation(
         &mut self,
         node: &Node,
@@ -158,7 +157,7 @@ impl Served {
         now: WallMs,
     ) -> Result<(), Malformed> {
         if self.is_late && entry.flags & PASSED_ON == 0 {
-            // Others own it, and would miss it (counterexample F11). Gossip tells the sender.
+            // The current owners would miss this write (counterexample F11). The sender learns the layout by gossip.
             self.refused.extend(numbers);
             return Ok(());
         }
@@ -189,7 +188,7 @@ impl Served {
         }
     }
 
-    /// Up to which operation everything taken in is merged.
+    /// The number up to which all received operations are merged.
     pub fn merged(&self) -> u64 {
         let waiting = self.cold.front();
         waiting.map_or(self.taken, |cold| cold.number - 1)
@@ -205,20 +204,20 @@ impl Served {
         merged > self.acknowledged
     }
 
-    /// Is somebody to be told once they are fsynced? Once.
+    /// Returns and clears the peer's request for an fsync acknowledgement.
     pub fn take_wants_disk(&mut self) -> bool {
         std::mem::take(&mut self.wants_disk)
     }
 
-    /// What was merged up to this operation and not acknowledged is in no log, and will not be.
+    /// Refuses all unacknowledged operations up to `merged`, because they will never reach the commit log.
     pub fn refuse_through(&mut self, merged: u64) {
         self.refused.retain(|number| *number > merged);
         self.refused.extend(self.acknowledged + 1..=merged);
         self.hidden.retain(|number| *number > merged);
     }
 
-    /// The group that holds the operations up to `number` is committed: says so, once, and whether
-    /// they were the seat's.
+    /// Acknowledges the committed operations up to `number`, once. Adds notices for partitions whose seat the peer does
+    /// not hold.
     pub fn committed(&mut self, plane: &Plane, number: u64, synced: u64) {
         if number <= self.acknowledged {
             return;
@@ -237,7 +236,7 @@ impl Served {
     }
 }
 
-/// Says, later than [`Served::committed`], that operations up to this number are fsynced.
+/// Acknowledges, after [`Served::committed`], that the operations up to `number` are fsynced.
 pub fn put_synced(plane: &Plane, number: u64, out: &mut Vec<u8>) {
     let acknowledged = Acknowledged {
         committed: number,

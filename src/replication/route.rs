@@ -1,6 +1,6 @@
 //! Routing: `Hook` decides on which node a command runs.
 //!
-//! Between dispatch and the cluster: where a command runs, and what its reply waits for.
+//! It sits between dispatch and the cluster, and also records what each reply waits for.
 
 mod atomicity;
 mod locate;
@@ -39,33 +39,33 @@ use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
 use crate::types::{Database, PartitionId};
 use locate::{Places, asks_here_only};
 
-/// One pass of one connection, as dispatch sees the cluster.
+/// The router for one pipeline batch of one connection.
 pub struct Hook<'a> {
     plane: &'a mut Plane,
     pass: &'a mut Pass,
-    /// The command came from another node: from whoever has its client, or passed on once more.
+    /// Another node forwarded the command.
     forwarded: bool,
-    /// It runs here or nowhere.
+    /// The command has been forwarded twice, so it must not be forwarded again.
     passed_on: bool,
-    /// It runs here whoever the seat is.
+    /// The command runs here even if this node is not the seat.
     anyway: bool,
-    /// Its reply shows what this node holds: nobody is asked.
+    /// The command reads only the local copy.
     local_only: bool,
-    /// This node is not the seat, and says so.
+    /// This node refused the command because it is not the seat.
     refuses: bool,
-    /// So many items of the pass have no place in the output yet.
+    /// The number of items in the pass that have no span yet.
     unplaced: usize,
-    /// Where the keys of the present command are.
+    /// The partitions of the current command's keys.
     partitions: SmallVec<[PartitionId; 4]>,
-    /// What has been read for the command that runs next.
+    /// The reads made before the next command's write.
     consulted: Consulted,
-    /// Its keys of which no owner could be read.
+    /// The command's keys for which no owner could be read.
     unread: Vec<(Database, Box<[u8]>)>,
-    /// Other owners have shown what they hold of what it reads.
+    /// The command's reads have already been compared with other owners.
     compared: bool,
-    /// How the session of the present command asks.
+    /// The database and quorum options of the current command.
     asks: (Database, Option<Quorum>),
-    /// Whoever has its client waits for no more milliseconds.
+    /// How much longer the client's node will wait.
     left_ms: u64,
     /// The command has been sent to another node before, which did not run it.
     was_refused: bool,
@@ -80,7 +80,7 @@ pub struct Hook<'a> {
 }
 
 impl<'a> Hook<'a> {
-    /// For a client's connection.
+    /// Creates the router for a client connection.
     pub fn new(plane: &'a mut Plane, pass: &'a mut Pass) -> Self {
         Self {
             plane,
@@ -106,7 +106,7 @@ impl<'a> Hook<'a> {
         }
     }
 
-    /// For what another node has forwarded.
+    /// Creates the router for a forwarded command.
     pub fn forwarded(plane: &'a mut Plane, pass: &'a mut Pass, ask: &Ask) -> Self {
         let left_ms = ask.left_ms(plane.pass_us, plane.view.request_timeout_ms);
         Self {
@@ -120,7 +120,7 @@ impl<'a> Hook<'a> {
         }
     }
 
-    /// Was the command not run since this node is not its seat? Whoever has the client routes it anew.
+    /// Whether the command was refused because this node is not its seat. The client's node then reroutes it.
     pub fn refuses(&self) -> bool {
         self.refuses
     }
@@ -133,7 +133,7 @@ impl<'a> Hook<'a> {
         Routed::Refused(CommandError::text(NOT_SEAT))
     }
 
-    /// The command that has just run stands here: what it waits for takes that place.
+    /// Assigns the span of the command that has just run to its pending items.
     pub fn place(&mut self, span: Span) {
         let unplaced = std::mem::take(&mut self.unplaced);
         if unplaced > 0 {
@@ -211,10 +211,10 @@ impl<'a> Hook<'a> {
             return Routed::Here;
         };
         let order = &self.pass.order;
-        // One that runs here waits, too, but is read for first: see `may_run`.
+        // A local write waits too, but starts its quorum reads first. See `may_run`.
         let is_behind = send.write && to != NodeIndex::ME && order.has_postponed(&self.partitions);
         let follows = |at: &PartitionId| order.followed(*at).is_some();
-        // Once those before it are done it need not follow them.
+        // Once the earlier commands have finished, this one need not go to their node.
         let cannot_follow = places.several && places.partitions.iter().any(follows);
         if places.overtakes || is_behind || cannot_follow {
             return Routed::Again;
@@ -222,7 +222,7 @@ impl<'a> Hook<'a> {
         let write = send.write;
         let is_behind_refused = write && order.has_refused(&places.partitions);
         if self.forwarded && (places.several || is_behind_refused) {
-            // Whoever has the client believed otherwise: it routes anew, or takes the command apart.
+            // The client's node has a different routing table. It reroutes or splits the command.
             return self.refuse(places, write);
         }
         if places.several {
@@ -263,7 +263,7 @@ impl<'a> Hook<'a> {
                 Routed::Split
             };
         }
-        // At most two hops: who is asked second runs it or refuses.
+        // At most two hops: the second recipient must run or refuse the command.
         let hop = if self.forwarded { PASSED_ON } else { 0 };
         self.tell_scripts(session, to, &send.what);
         let (flags, words) = match send.what {
@@ -332,7 +332,7 @@ impl Elsewhere for Hook<'_> {
             self.local_only = true;
             return Routed::Here;
         }
-        // One that waits: the connection tries, stands in line, and tries again.
+        // For a blocking command, the connection tries it, joins the wait queue and retries.
         if names_others(command, argv) || may_block(command, argv) && session.may_wait() {
             return Routed::Split;
         }
@@ -361,7 +361,7 @@ impl Elsewhere for Hook<'_> {
         let (mut write, mut of_session) = (false, false);
         let mut all = Places::default();
         for (command, argv) in queued(session) {
-            // What is published where the unit runs the others are told: that parts no atom.
+            // The node that runs the EXEC relays its messages, so publishing alone does not split it.
             let is_wide = !command.publishes
                 && matches!(
                     command.spec.semantics,
@@ -379,7 +379,7 @@ impl Elsewhere for Hook<'_> {
                 continue;
             }
             write |= command.write || command.publishes;
-            // Of RING EXPLAIN the key may be anywhere.
+            // The key of RING EXPLAIN does not affect routing.
             let keys = command.keys(argv).filter(|_| !command.own_copy);
             if let Err(error) = self.place_unit(&mut all, command.write, keys) {
                 return Routed::Refused(error);

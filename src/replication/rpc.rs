@@ -48,41 +48,41 @@ use crate::resp::Reply;
 use crate::types::{Actor, Database, Hlc, PartitionId};
 use crate::version::wire::Reader;
 
-/// Keys of some partitions.
+/// Counts the keys of some partitions.
 pub const COUNT: &[u8] = b"count";
-/// What WATCH remembers.
+/// Returns a key's fingerprint for WATCH.
 pub const PRINT: &[u8] = b"print";
-/// A flush begins.
+/// The first round of FLUSHDB or FLUSHALL.
 pub const FIX: &[u8] = b"fix";
-/// A flush is made known.
+/// The second round, which distributes the flush markers.
 pub const MARK: &[u8] = b"mark";
 
-/// Hashes of trees.
+/// Returns Merkle tree hashes.
 pub const HASHES: &[u8] = b"hashes";
-/// How far partitions are known.
+/// Returns the floors of some partitions.
 pub const FLOORS: &[u8] = b"floors";
-/// Does this node know what was said for the whole cluster?
+/// Returns a hash of the node's cluster settings.
 pub const AGREED: &[u8] = b"agreed";
-/// How far what was written by now has come: answered by the driver, since it waits.
+/// The replication barrier. The driver answers, because it waits.
 pub const REACHED: &[u8] = b"reached";
-/// Whom it was sent to, owners or those who stand in for them: each has it, or never will.
+/// Barrier level: each recipient, owner or fallback, has the writes or never will.
 pub const PEERS: &[u8] = b"peers";
-/// Its owners: nothing is kept here for any of them.
+/// Barrier level: the node holds no hints or missed keys for any owner.
 pub const OWNERS: &[u8] = b"owners";
-/// The disk of the node that is asked.
+/// Barrier level: the node has fsynced its writes.
 pub const DISK: &[u8] = b"disk";
-/// Not how far it has come, but whether the node that is asked has all that it owns, and nothing of what only others own.
+/// Not a barrier level: asks whether the node has all the data that it owns, and none that it does not.
 pub const WHOLE: &[u8] = b"whole";
-/// A connection waits for keys.
+/// Adds a client to the wait queues of some keys.
 pub const ENTER: &[u8] = b"enter";
-/// It does not any more.
+/// Removes a client from those queues.
 pub const LEAVE: &[u8] = b"leave";
-/// Something has come for it.
+/// Wakes a blocked client.
 pub const INVITE: &[u8] = b"invite";
 
-/// A page of an exchange: answered by the driver, since it takes a while.
+/// One page of a partition sync. The driver answers, because it is slow.
 pub const EXCHANGE: &[u8] = b"exchange";
-/// What one copy of a large collection lacks of another.
+/// One step of the sync of a large collection.
 pub const CELLS: &[u8] = b"cells";
 /// Steps of a transaction. The driver answers, because steps wait.
 pub(crate) const TRANSACTION: &[u8] = b"txn";
@@ -95,14 +95,13 @@ pub(crate) const CHANGES: &[u8] = b"changes";
 /// The sender's change feed has grown.
 const CHANGED: &[u8] = b"changed";
 
-/// Behind the page: a claim waits for it, so it does not wait for its turn. Versions that do not know the
-/// word do not read so far.
+/// Option after a sync page: a seat claim waits for it, so it skips the throttle. Older versions ignore it.
 pub const URGENT: &[u8] = b"urgent";
-/// In its place: the sender gives the partition away, and is to be sent nothing of it. Versions that do not know the
-/// word send what it lacks.
+/// Alternative to `URGENT`: the sender is releasing the partition and wants no records back. Older versions send them
+/// anyway.
 pub const GIVES: &[u8] = b"gives";
 
-/// The bytes of a bulk string; `None`: some other reply.
+/// The bytes of a bulk string, or `None` for any other reply.
 pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
     let reply = reply.strip_prefix(b"$")?;
     let end = memchr::memmem::find(reply, b"\r\n")?;
@@ -110,7 +109,7 @@ pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
     reply.get(end + 2..)?.get(..length)
 }
 
-/// Answers a question in `reply`; `Some`: this key must be loaded first, nothing was done.
+/// Answers an internal request in `reply`. If a key must be loaded first, returns it without replying.
 pub fn answer(
     node: &Node,
     stage: &mut Stage,
@@ -219,7 +218,7 @@ fn put_fixed(fixed: &Fixed) -> Vec<u8> {
     out
 }
 
-/// What a member says in the first round: two vectors, each a count and pairs of actor (8 bytes) and
+/// Decodes a member's answer to the first round of a flush: two vectors, each a count and pairs of actor (8 bytes) and
 /// hybrid time.
 pub fn take_fixed(bytes: &[u8]) -> Result<Fixed, Malformed> {
     let mut reader = Reader::new(bytes);
@@ -229,7 +228,7 @@ pub fn take_fixed(bytes: &[u8]) -> Result<Fixed, Malformed> {
     })
 }
 
-/// The markers of databases, each with its database before it.
+/// Encodes flush markers, each preceded by its database.
 pub fn put_markers(markers: &[(Database, Marker)]) -> Box<[u8]> {
     let mut out = Vec::new();
     for (database, marker) in markers {

@@ -55,7 +55,7 @@ fn take_epoch(reader: &mut Reader<'_>) -> Result<Epoch, Malformed> {
     })
 }
 
-/// Stamps or notices, by partition.
+/// Encodes stamps or notices, which must be sorted by partition.
 pub(super) fn put_epochs(epochs: &[(PartitionId, Epoch)]) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + epochs.len() * 28);
     put_varint(&mut out, epochs.len() as u64);
@@ -66,7 +66,7 @@ pub(super) fn put_epochs(epochs: &[(PartitionId, Epoch)]) -> Vec<u8> {
     out
 }
 
-/// The same back: partitions ascend, none is beyond the largest ring.
+/// Decodes stamps or notices. Partitions must ascend and be below `MAX_PARTITIONS`.
 pub(in crate::replication) fn take_epochs(field: &[u8]) -> Result<Epochs, Malformed> {
     let mut reader = Reader::new(field);
     let mut epochs = Epochs::new();
@@ -85,7 +85,7 @@ pub(in crate::replication) fn take_epochs(field: &[u8]) -> Result<Epochs, Malfor
     }
 }
 
-/// Numbers of operations that are hidden, or of reads that found nothing where data was lost.
+/// Encodes a list of request numbers, for the `HIDDEN`, `UNHEARD` and `LOCKED` extensions.
 pub(in crate::replication) fn put_hidden(numbers: &[u64]) -> Vec<u8> {
     let mut out = Vec::new();
     put_numbers(&mut out, &[numbers.len() as u64]);
@@ -93,7 +93,7 @@ pub(in crate::replication) fn put_hidden(numbers: &[u64]) -> Vec<u8> {
     out
 }
 
-/// The same back.
+/// Decodes a list of request numbers.
 pub(in crate::replication) fn take_hidden(field: &[u8]) -> Result<Vec<u64>, Malformed> {
     let mut reader = Reader::new(field);
     let mut numbers = Vec::new();
@@ -107,7 +107,7 @@ pub(in crate::replication) fn take_hidden(field: &[u8]) -> Result<Vec<u64>, Malf
     }
 }
 
-/// What is promised of the partition of each item.
+/// Encodes the promised epoch of each read item's partition.
 pub(in crate::replication) fn put_promises(promises: &[Epoch]) -> Vec<u8> {
     let mut out = Vec::new();
     for epoch in promises {
@@ -116,7 +116,7 @@ pub(in crate::replication) fn put_promises(promises: &[Epoch]) -> Vec<u8> {
     out
 }
 
-/// The same back.
+/// Decodes the promised epochs.
 pub(in crate::replication) fn take_promises(field: &[u8]) -> Result<Vec<Epoch>, Malformed> {
     let mut reader = Reader::new(field);
     let mut promises = Vec::new();

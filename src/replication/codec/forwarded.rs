@@ -12,18 +12,18 @@ use crate::session::{Quorum, Reads};
 use crate::types::Database;
 use crate::version::wire::Reader;
 
-/// A command to run, taken out of its frame.
+/// A decoded forwarded command.
 #[derive(Debug)]
 pub struct Ask {
     /// The number that its answer carries.
     pub number: u64,
-    /// Runs here whoever the seat is.
+    /// The command runs here even if this node is not the seat.
     pub local: bool,
-    /// Commands of an EXEC.
+    /// The arguments hold the commands of an EXEC.
     pub unit: bool,
-    /// A question of the node itself.
+    /// An internal request, not a client command.
     pub inner: bool,
-    /// Passed on once already: it runs here, or is refused.
+    /// The command has been forwarded twice, so this node must run or refuse it.
     pub passed_on: bool,
     /// A write with half the usual time to begin.
     pub(crate) is_brief: bool,
@@ -31,9 +31,9 @@ pub struct Ask {
     pub protocol: u8,
     /// Chosen by SELECT.
     pub database: Database,
-    /// What the connection asked for.
+    /// The quorum options of the client's connection.
     pub quorum: Quorum,
-    /// When it came, or should have if that was sooner, in microseconds since this node began.
+    /// The earlier of the command's arrival time and due time, in microseconds since this node started.
     pub since_us: u64,
     /// The client, if it has chosen NOLOOP.
     pub(crate) writer: Option<Writer>,
@@ -54,7 +54,7 @@ impl Ask {
         ))
     }
 
-    /// For so many milliseconds whoever asked goes on waiting.
+    /// How much longer the sender will wait. `shipped_ms` is the default timeout.
     pub(in crate::replication) fn left_ms(&self, now_us: u64, shipped_ms: u64) -> u64 {
         let waited_ms = now_us.saturating_sub(self.since_us) / 1_000;
         let time_ms = self.quorum.timeout_ms.unwrap_or(shipped_ms);
@@ -62,7 +62,7 @@ impl Ask {
     }
 }
 
-/// Commands have their replies. `None`: it was not run, since this node is not its seat.
+/// Encodes the replies to forwarded commands. `None` means that this node is not the seat and did not run the command.
 pub fn put_answers(plane: &Plane, replies: &[(u64, Option<&[u8]>)], out: &mut Vec<u8>) {
     if replies.is_empty() {
         return;
@@ -80,21 +80,21 @@ pub fn put_answers(plane: &Plane, replies: &[(u64, Option<&[u8]>)], out: &mut Ve
     });
 }
 
-/// Tells a peer that nothing which is not answered by now was run, or will be.
+/// Tells a peer that its unanswered commands have not run and never will.
 pub fn put_farewell(plane: &Plane, out: &mut Vec<u8>) {
     put_frame(&plane.header(), FrameKind::FAREWELL, out, |_| {});
 }
 
-/// What a command is answered that could not begin in its time.
+/// The error for a command that missed its deadline to begin.
 pub const TOO_LATE: &str = "TRYAGAIN the command could not be run in time; nothing was written";
 
-/// What stands among the replies for a command that was not run, since this node is not its seat.
+/// The placeholder reply for a command that did not run because this node is not its seat.
 pub const NOT_SEAT_REPLY: &[u8] = b"-TRYAGAIN not the seat\r\n";
 
-/// Flags, quorums, a time-out, and how many words.
+/// The minimum size of an item: flags, protocol, database, quorums, timeout and argument count.
 const LEAST_ITEM_BYTES: u64 = 8;
 
-/// Takes them out of a frame that has come now.
+/// Decodes the commands of a frame that arrived at `now_us`.
 pub(in crate::replication) fn commands(
     frame: &Parsed<'_>,
     now_us: u64,
@@ -104,7 +104,7 @@ pub(in crate::replication) fn commands(
     let mut reader = Reader::new(frame.body);
     let (first, count) = (reader.varint()?, reader.varint()?);
     let mut rest = reader.rest();
-    // No item is shorter than this.
+    // The frame's size bounds the allocation, whatever count the peer claims.
     let fit = rest.len() as u64 / LEAST_ITEM_BYTES;
     asks.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {

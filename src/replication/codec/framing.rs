@@ -1,7 +1,6 @@
 //! Splits batches of operations into frames.
 //!
-//! Operations and bodies as frames. A group of operations is cut between them; what is too long for a
-//! frame by itself (one operation, one command, one reply) travels in chunks.
+//! A group is split between operations. A single operation, command or reply that exceeds a frame is sent in chunks.
 
 use super::epochs::{DISK, Epochs, STAMPS, put_epochs};
 use crate::node::replication::outbox::UNITED;
@@ -9,7 +8,7 @@ use crate::peer::{FrameKind, Header, encode_long};
 use crate::store::log::Entries;
 use crate::version::wire::put_varint;
 
-/// One operation of a group.
+/// Returns the operation at index `place` of a group.
 pub(in crate::replication) fn operation(ops: &[u8], place: usize) -> Option<&[u8]> {
     let mut entries = Entries::new(ops);
     for _ in 0..place {
@@ -20,13 +19,13 @@ pub(in crate::replication) fn operation(ops: &[u8], place: usize) -> Option<&[u8
     ops.get(from..ops.len() - entries.left())
 }
 
-/// Bytes of operations in one frame: below the limit of a frame with room for its head.
+/// The target size of a frame's operations. It leaves room for the header within the frame limit.
 const FRAME_OPS_BYTES: usize = 512 << 10;
 
-/// Beyond so many a frame is cut also between operations that belong together.
+/// An atomic batch larger than this is split across frames.
 pub(in crate::replication) const UNIT_BYTES: usize = 16 << 20;
 
-/// One group as frames, cut between operations; not between those that belong together.
+/// Encodes a group as frames. An atomic batch stays in one frame, up to `UNIT_BYTES`.
 pub(in crate::replication) fn encode_apply(
     header: &Header,
     (stamps, wants_disk): (&Epochs, bool),
@@ -91,7 +90,7 @@ pub(in crate::replication) fn put_frame(
     put_extended(header, kind, &[], out, body);
 }
 
-/// The same with extensions.
+/// Like `put_frame`, with extensions.
 pub(in crate::replication) fn put_extended(
     header: &Header,
     kind: FrameKind,

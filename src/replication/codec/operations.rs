@@ -15,18 +15,18 @@ use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef};
 use crate::types::{ActorIndex, NodeId};
 use crate::version::wire::Reader;
 
-/// What an operation says of its key.
+/// The data that an operation carries for its key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Payload<'a> {
-    /// All of its record.
+    /// The full record.
     Record(&'a [u8]),
-    /// What has changed of its collection.
+    /// The changes to a collection.
     Delta(&'a [u8]),
-    /// What has changed of its long string.
+    /// The changes to a large string.
     Patch(&'a [u8]),
 }
 
-/// A log entry that says something of one key: which, and what. `None`: it says something else.
+/// Returns the key and payload of a log entry, or `None` if it is not a record, delta or patch.
 pub(in crate::replication) fn key_entry<'a>(
     entry: &EntryRef<'a>,
 ) -> Option<(Named<'a>, Payload<'a>)> {
@@ -58,12 +58,12 @@ pub(in crate::replication) fn key_entry<'a>(
     Some((named, payload))
 }
 
-/// The same of an entry that is still in its bytes.
+/// Like `key_entry`, for an encoded entry.
 pub(in crate::replication) fn key_entry_of(bytes: &[u8]) -> Option<(Named<'_>, Payload<'_>)> {
     key_entry(&Entries::new(bytes).next()?.ok()?)
 }
 
-/// A log entry that names a key and its record; an empty record says that there is none.
+/// Decodes a log entry that holds a full record. An empty record means that the key has none.
 pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(Named<'_>, Place, &[u8])> {
     let EntryRef { body, .. } = Entries::new(entry).next()?.ok()?;
     let Body::Record {
@@ -85,7 +85,7 @@ pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(Named<'_>, P
     Some((named, named.place(), record))
 }
 
-/// A peer names its actors: ours for each of its indexes, kept before anything uses them.
+/// Maps a peer's actor indexes to this node's. New actors are persisted before any record uses them.
 pub(in crate::replication) fn name_actors(
     node: &Node,
     known: &mut Vec<ActorIndex>,
@@ -109,11 +109,11 @@ pub(crate) struct Acknowledged {
     pub(in crate::replication) committed: u64,
     /// Up to here they are fsynced.
     pub(in crate::replication) synced: u64,
-    /// Not taken.
+    /// Operations that the replica did not merge.
     pub(in crate::replication) refused: Vec<u64>,
-    /// Taken, and a sibling that plain reads prefer stands beside them.
+    /// Operations that were merged, but are shadowed by a sibling that plain reads prefer.
     pub(in crate::replication) hidden: Vec<u64>,
-    /// What the sender has promised of partitions that were not the receiver's to write.
+    /// The replica's promised epochs, for partitions that the coordinator wrote without holding the seat.
     pub(in crate::replication) notices: Epochs,
 }
 
@@ -152,7 +152,7 @@ pub(in crate::replication) fn take_ack(frame: &Parsed<'_>) -> Result<Acknowledge
     Ok(ack)
 }
 
-/// The epochs that a peer has not promised yet, of partitions that these operations write.
+/// For the partitions that `ops` write, returns the epochs that the peer has not promised yet.
 pub(in crate::replication) fn stamps(view: &View, to: NodeIndex, ops: &[u8]) -> Epochs {
     let mut stamps = Epochs::new();
     let Some(known) = view.node(to).filter(|known| known.unpromised) else {
@@ -173,7 +173,7 @@ pub(in crate::replication) fn stamps(view: &View, to: NodeIndex, ops: &[u8]) -> 
     stamps
 }
 
-/// Keys of operations that a peer has not acknowledged and will not.
+/// Adds to `noted` the keys of operations that a peer will never acknowledge.
 pub(in crate::replication) fn given_up(
     to: NodeIndex,
     view: &View,
@@ -201,7 +201,7 @@ pub(in crate::replication) fn given_up(
         let Some((owner, bytes)) = bytes.split_first_chunk::<16>() else {
             continue;
         };
-        // A hint that its holder never took: the owner itself has missed the write.
+        // The fallback never stored this hint, so the owner has missed the write.
         let owner = view.index_of(NodeId(u128::from_le_bytes(*owner)));
         if let (Some(owner), Some((named, _))) = (owner, key_entry_of(bytes)) {
             note(owner, named);

@@ -1,15 +1,13 @@
 //! Wire format of a forwarded command's options, and of a forwarded EXEC.
 //!
-//! Commands on their way to another node: what travels beside the words, and EXEC as words, first what
-//! is watched and then what is queued.
+//! An EXEC is sent as one list of arguments: the watched keys, then the queued commands.
 
 use super::{CommandItem, INNER, READS_AVAILABLE, READS_STRICT, Words};
 use crate::resp::Protocol;
 use crate::session::{Quorum, Reads, Session};
 use crate::types::Database;
 
-/// EXEC's commands one after the other, each with its number of words before it; first what is
-/// watched.
+/// Encodes an EXEC: the watched keys, then each command preceded by its argument count.
 pub(in crate::replication) fn unit_words(session: &Session) -> Vec<Box<[u8]>> {
     let mut words: Vec<Box<[u8]>> = Vec::new();
     let number = |value: u64| -> Box<[u8]> { value.to_string().into_bytes().into() };
@@ -28,12 +26,12 @@ pub(in crate::replication) fn unit_words(session: &Session) -> Vec<Box<[u8]>> {
     words
 }
 
-/// What its next command asks for.
+/// The quorum options for the session's next command.
 pub(in crate::replication) fn quorum_of(session: &Session) -> Quorum {
     session.quorum_once.unwrap_or(session.quorum)
 }
 
-/// A command as this session sends it.
+/// Builds the options of a forwarded command from its session.
 pub(in crate::replication) fn item(session: &Session, flags: u8) -> CommandItem<'static> {
     let quorum = quorum_of(session);
     let reads = match quorum.reads {
@@ -56,7 +54,7 @@ pub(in crate::replication) fn item(session: &Session, flags: u8) -> CommandItem<
     }
 }
 
-/// A question that no session asks.
+/// The options of an internal request that belongs to no session.
 pub(in crate::replication) const PLAIN: CommandItem<'static> = CommandItem {
     flags: INNER,
     protocol: 2,

@@ -18,7 +18,7 @@ use crate::version::wire::Reader;
 /// On answers to reads.
 pub(in crate::replication) const FLOORS: u64 = 3;
 
-/// Floors by the number of what was asked.
+/// Encodes floors, each with the number of its read request.
 pub(in crate::replication) fn put_floors(floors: &[(u64, Arc<Floor>)]) -> Vec<u8> {
     let mut out = Vec::new();
     put_numbers(&mut out, &[floors.len() as u64]);
@@ -31,7 +31,7 @@ pub(in crate::replication) fn put_floors(floors: &[(u64, Arc<Floor>)]) -> Vec<u8
     out
 }
 
-/// The same back, with our numbers for the sender's actors.
+/// Decodes floors and translates the sender's actor indexes to this node's.
 pub(in crate::replication) fn take_floors(
     field: &[u8],
     actors: &[ActorIndex],

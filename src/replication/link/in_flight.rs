@@ -1,7 +1,6 @@
 //! Requests to a peer that await a reply.
 //!
-//! Requests to one peer that wait for answers, by number: given up when the link breaks, told apart by
-//! whether they had left.
+//! Requests are identified by number. When the link breaks, each ends as either unsent or lost.
 
 use std::collections::VecDeque;
 
@@ -11,7 +10,7 @@ use crate::peer::{FrameKind, Header};
 use crate::replication::codec;
 use crate::replication::codec::framing::put_extended;
 
-/// Requests by number, in the order in which they were made; answered ones go from the front.
+/// A queue of numbered requests, oldest first. Finished requests are removed from the front.
 #[derive(Debug)]
 pub(crate) struct Requests<T> {
     /// Encoded, not yet in a frame.
@@ -29,7 +28,7 @@ pub(crate) struct Requests<T> {
 #[derive(Debug)]
 enum Slot<T> {
     Waiting {
-        /// Of the request.
+        /// The encoded size of the request.
         bytes: usize,
         /// For a write, how long its outcome must not be reported as unknown: a duration until the write is in a frame,
         /// and a point in time from then on. Zero for other requests.
@@ -47,7 +46,7 @@ enum Slot<T> {
     Taken,
 }
 
-/// A reply as another node has sent it: most are as short as `+OK`.
+/// A reply from another node. Most are as short as `+OK`, so they are stored inline.
 pub(crate) type ReplyBytes = SmallVec<[u8; 16]>;
 
 /// A reply, or why there is none.
@@ -58,12 +57,12 @@ pub(crate) enum Answered {
     Busy,
 }
 
-/// How a request stands.
+/// The status of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Standing<T> {
     Waiting,
     Answered(T),
-    /// It was not sent: whoever asked may ask elsewhere.
+    /// The request was never sent, so the caller may reroute it.
     Unsent,
     /// It may have arrived; there will be no answer.
     Lost,
@@ -84,7 +83,7 @@ impl<T> Default for Requests<T> {
 }
 
 impl<T> Requests<T> {
-    /// Adds a request that `write` encodes; its number.
+    /// Adds the request that `write` encodes, and returns its number.
     pub(in crate::replication) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> u64 {
         if self.pending_count == 0 {
             self.pending_first = self.last + 1;
@@ -162,17 +161,17 @@ impl<T> Requests<T> {
         self.slots.get(self.place(number)?)
     }
 
-    /// Bytes of those that go with the next frame.
+    /// The size of the requests for the next frame.
     pub(super) fn pending_bytes(&self) -> usize {
         self.pending.len()
     }
 
-    /// Bytes of all that nobody has answered yet.
+    /// The size of all unanswered requests.
     pub(in crate::replication) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
 
-    /// Puts this into the slot of a request; what was there.
+    /// Replaces a request's slot and returns the old one.
     fn replace(&mut self, number: u64, by: Slot<T>) -> Option<Slot<T>> {
         let place = self.place(number)?;
         let was = std::mem::replace(self.slots.get_mut(place)?, by);
@@ -182,7 +181,7 @@ impl<T> Requests<T> {
         Some(was)
     }
 
-    /// May a request still be answered, and has not been?
+    /// Whether the request still awaits its answer.
     pub(in crate::replication) fn is_waiting(&self, number: u64) -> bool {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
     }
@@ -193,7 +192,7 @@ impl<T> Requests<T> {
         sent.any(|slot| matches!(slot, Slot::Waiting { .. }))
     }
 
-    /// Lets go of what has been taken at the front.
+    /// Drops finished slots from the front.
     fn trim(&mut self) {
         while matches!(self.slots.front(), Some(Slot::Taken)) {
             self.slots.pop_front();
@@ -220,13 +219,13 @@ impl<T> Requests<T> {
         }
     }
 
-    /// Nobody wants the answer of a request.
+    /// Discards a request and any answer to it.
     pub(in crate::replication) fn forget(&mut self, number: u64) {
         self.replace(number, Slot::Taken);
         self.trim();
     }
 
-    /// Takes the answer out, or gives the request up when `last` says so.
+    /// Takes the answer. If `last` is set, an unanswered request is abandoned.
     pub(in crate::replication) fn take(&mut self, number: u64, last: bool) -> Standing<T> {
         if !last && self.is_waiting(number) {
             return Standing::Waiting;
@@ -241,8 +240,7 @@ impl<T> Requests<T> {
         }
     }
 
-    /// A frame of answers came, this one the last: when the frame of its request had left, if nothing
-    /// of that frame had been answered before.
+    /// Stops timing the frames whose requests are all at or below `number`. Returns when the last of them was sent.
     pub(in crate::replication) fn left_at(&mut self, number: u64) -> Option<u64> {
         let mut found = None;
         while let Some((last, at)) = self.left.front().copied()
@@ -254,8 +252,8 @@ impl<T> Requests<T> {
         found
     }
 
-    /// When the frame of a request left that is waited for, in microseconds, and how many are to be answered
-    /// until then; `None`: it has not left. One that was passed over left long ago.
+    /// Returns when the request's frame was sent, in microseconds, and how many requests are outstanding up to the end
+    /// of that frame. Returns `None` if it is unsent, and time 0 if later frames have all been answered.
     pub(in crate::replication) fn left(&self, number: u64) -> Option<(u64, u64)> {
         if self.pending_count > 0 && number >= self.pending_first {
             return None;
@@ -267,18 +265,18 @@ impl<T> Requests<T> {
         }))
     }
 
-    /// Nobody will answer what has left; what has not never will.
+    /// Ends all open requests: sent ones are lost, and pending ones are unsent.
     pub(super) fn lose_all(&mut self) {
         let unsent = usize::try_from(self.pending_count).unwrap_or(usize::MAX);
         self.end_all(self.slots.len().saturating_sub(unsent));
     }
 
-    /// The peer has said that it does nothing of what it has not answered.
+    /// Ends all open requests as unsent, because the peer has promised not to run them.
     pub(super) fn decline_all(&mut self) {
         self.end_all(0);
     }
 
-    /// So many of the first may have been done.
+    /// Ends all open requests. The peer may have run those in the first `left` slots.
     fn end_all(&mut self, left: usize) {
         for (place, slot) in self.slots.iter_mut().enumerate() {
             if let Slot::Waiting { hold_us, .. } = *slot {
@@ -306,7 +304,7 @@ impl<T> Requests<T> {
         Some(body)
     }
 
-    /// Moves what is pending into a frame, and remembers when if it is to be timed.
+    /// Encodes the pending requests as a frame, and records `timed_us` as its send time.
     pub(in crate::replication) fn flush(
         &mut self,
         kind: FrameKind,

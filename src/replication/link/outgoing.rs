@@ -40,18 +40,18 @@ pub(super) struct Dates {
 }
 
 impl Link {
-    /// Asks the peer to compare a digest; the number of the request.
+    /// Asks the peer to compare a digest. Returns the request's number.
     pub(in crate::replication) fn compare(&mut self, item: &ReadItem<'_>) -> u64 {
         self.reads.add(|out| codec::put_read(out, item))
     }
 
-    /// The same, and asks what it has promised: for whoever coordinates unseated.
+    /// Like `compare`, but also requests the peer's promised epoch, which an unseated coordinator needs.
     pub(in crate::replication) fn consult(&mut self, item: &ReadItem<'_>) -> u64 {
         self.consulting = true;
         self.compare(item)
     }
 
-    /// Forwards a command; its number.
+    /// Forwards a command and returns its number.
     pub(in crate::replication) fn command<'k>(
         &mut self,
         item: &CommandItem<'_>,
@@ -82,7 +82,7 @@ impl Link {
         number
     }
 
-    /// Tells the peer something whose answer nobody waits for.
+    /// Sends a command and discards its answer.
     pub(in crate::replication) fn tell<'k>(
         &mut self,
         item: &CommandItem<'_>,
@@ -92,8 +92,8 @@ impl Link {
         self.commands.forget(number);
     }
 
-    /// The answer to a command shows this. One that nobody waits for may have been under way for minutes, and a long
-    /// one for seconds: they say nothing of the time.
+    /// Records the peer's clock from an answer. Ignores answers to abandoned requests, which may be minutes old, and
+    /// large answers, which may take seconds to arrive.
     pub(in crate::replication) fn hear_clock(
         &mut self,
         number: u64,
@@ -110,7 +110,7 @@ impl Link {
         }
     }
 
-    /// Puts what is pending into frames.
+    /// Encodes the pending requests as frames.
     pub(in crate::replication) fn flush(&mut self, header: &Header, now_us: u64) {
         if !self.up {
             self.reads.lose_all();
@@ -199,7 +199,7 @@ impl Link {
         }
     }
 
-    /// The connection broke: what waits for an answer has none.
+    /// Handles a broken connection by ending all open requests.
     pub(in crate::replication) fn disconnected(&mut self) {
         self.commands.lose_all();
         self.replaced();
@@ -254,27 +254,27 @@ impl Link {
         self.reads.lose_all();
     }
 
-    /// The peer is about to stop: whatever it has not answered it has not run.
+    /// Handles the peer's farewell: it is stopping, and has not run the unanswered requests.
     pub(crate) fn parted(&mut self) {
         self.up = false;
         self.reads.decline_all();
         self.commands.decline_all();
     }
 
-    /// The peer is believed down: whoever waits for it asks elsewhere.
+    /// Ends all open requests, because the peer is considered down.
     pub(crate) fn abandoned(&mut self) {
-        // What it was to be told may be lost with the rest, and a SCRIPT FLUSH may have passed by one of the two.
+        // The scripts sent may have been lost, and either node may have missed a SCRIPT FLUSH.
         self.scripts.clear();
         self.reads.lose_all();
         self.commands.lose_all();
     }
 
-    /// The peer has said what its copy of a key is.
+    /// Stores the answer to a digest read.
     pub(crate) fn compared(&mut self, number: u64, told: Told) {
         self.reads.answer(number, told);
     }
 
-    /// Takes in a frame of answers to commands.
+    /// Handles a frame of answers to commands.
     pub(in crate::replication) fn take_answers(
         &mut self,
         frame: &Parsed<'_>,
@@ -302,7 +302,7 @@ impl Link {
     pub(crate) fn answered(&mut self, number: u64, answered: Answered) {
         if matches!(&answered, Answered::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript))
         {
-            // It may have forgotten what it was told.
+            // The peer may have dropped the scripts that it was sent.
             self.scripts.clear();
         }
         self.commands.answer(number, answered);

@@ -15,12 +15,11 @@ use crate::peer::Parsed;
 use crate::replication::codec::Malformed;
 use crate::replication::travel_ms;
 
-/// On commands and their answers: what the clock of the node that runs them shows, in microseconds since that node
-/// began
-/// (8 bytes).
+/// Extension of command and answer frames: the clock of the node that runs the commands, in microseconds since it
+/// started (8 bytes).
 pub(in crate::replication) const CLOCK: u64 = 1;
 
-/// An answer tells the time for so many microseconds; clocks go apart.
+/// How long a clock reading stays valid, given that clocks drift.
 const TELLS_FOR_US: u64 = 60_000_000;
 
 /// Two monotonic clocks drift apart by at most one part in this many. NTP slews by half as much.
@@ -45,19 +44,19 @@ pub(crate) fn hold_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> u64 {
     begin_window_us(timeout_ms, bytes, is_brief).saturating_add(margin_us)
 }
 
-/// What the clock on a frame shows, if there is one.
+/// Returns a frame's clock reading, if it has one.
 pub(in crate::replication) fn clock_of(frame: &Parsed<'_>) -> Result<Option<u64>, Malformed> {
     let field = frame.extensions.get(CLOCK).map(<[u8; 8]>::try_from);
     let field = field.transpose().map_err(|_| Malformed)?;
     Ok(field.map(u64::from_le_bytes))
 }
 
-/// The clock of a peer: what an answer showed, and when that came by our own.
+/// A reading of the peer's clock, and the local time at which it arrived.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerClock(Option<(u64, u64)>);
 
 impl PeerClock {
-    /// What it shows now; `None`: nobody has told lately.
+    /// Estimates the peer's clock. Returns `None` without a recent reading.
     pub(super) fn shows(self, now_us: u64) -> Option<u64> {
         let (shown_us, told_us) = self.0?;
         let is_fresh = now_us.saturating_sub(told_us) < TELLS_FOR_US;
@@ -77,7 +76,7 @@ impl PeerClock {
         age_us.min(TELLS_FOR_US) / DRIFT_PARTS
     }
 
-    /// An answer has come that shows this. A late one makes the clock look behind: the least late one speaks.
+    /// Records a reading. A delay makes the clock seem behind, so the least delayed reading is kept.
     pub(in crate::replication) fn told(&mut self, shown_us: Option<u64>, now_us: u64) {
         if shown_us > self.shows(now_us) {
             self.0 = shown_us.map(|shown_us| (shown_us, now_us));

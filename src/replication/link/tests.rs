@@ -1,7 +1,7 @@
 //! Tests of a peer link.
 //!
-//! A link's promises: an acknowledgement covers what it says and no more, nothing is let go before it is
-//! acknowledged, what was given up never counts, memory is bounded.
+//! An acknowledgement covers only what it names. Operations are retained until acknowledged, abandoned ones never
+//! count, and memory is bounded.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const HEADER: Header = Header {
     hlc: Hlc(1),
 };
 
-/// An operation that can be told from others by its record.
+/// An operation that its record identifies.
 fn op(record: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let place = (PartitionId(1), Database(0), Token(1));
@@ -31,7 +31,7 @@ fn op(record: &[u8]) -> Vec<u8> {
 }
 
 impl Link {
-    /// Sends a group of operations; the number of the last.
+    /// Sends a group of operations and returns the last one's number.
     fn push(&mut self, records: &[&[u8]]) -> u64 {
         let ops: Vec<u8> = records.iter().flat_map(|record| op(record)).collect();
         let last = self.writes.last + records.len() as u64;
@@ -45,7 +45,7 @@ impl Link {
         self.connected(&HEADER, &[], |_| Epochs::new());
     }
 
-    /// What was written since this was last called: numbers and operations.
+    /// The numbers and operations written since the last call.
     fn written(&mut self) -> Vec<(u64, Vec<u8>)> {
         let mut frames = FrameReader::new(HEADER.cluster);
         frames.room().append(&mut self.out);
@@ -91,7 +91,7 @@ fn an_acknowledgement_covers_what_it_says() {
     link.told(&ack(2, 1));
     assert!(link.has(1, true) && link.has(2, false));
     assert!(!link.has(2, true) && !link.has(3, false));
-    // A group goes once all of it is acknowledged.
+    // A group is released only when all of it is acknowledged.
     assert_eq!(
         link.unacknowledged_bytes(),
         op(b"two").len() + op(b"three").len()
@@ -135,7 +135,7 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
     assert_eq!(link.fate(7, 7), Fate::Lost);
     assert_eq!(link.fate(6, 9), Fate::Lost, "one of them");
     assert_eq!(link.fate(8, 9), Fate::Committed);
-    // Negative control: without the exception it would have.
+    // Negative control: the operation counts if it is not listed as refused.
     let mut careless = up();
     careless.push(&[b"op".as_slice(); 8]);
     careless.told(&ack(8, 8));
@@ -192,15 +192,15 @@ fn what_was_given_up_never_counts_whatever_is_acknowledged_later() {
     assert_eq!(link.give_up().concat(), [op(b"a"), op(b"b")].concat());
     assert_eq!(link.unacknowledged_bytes(), 0);
     link.reconnect();
-    // Numbers go on, so that the peer can tell c from what it may have had.
+    // Numbering continues, so the peer can distinguish c from operations that it may have received.
     assert_eq!(link.push(&[b"c"]), 3);
     assert_eq!(link.written(), [(3, op(b"c"))]);
     link.told(&ack(3, 3));
     assert!(link.has(3, false) && !link.has(1, false) && !link.has(2, false));
 }
 
-/// A missed key stayed noted for ever: it was sent to an owner that was just believed up again, given up
-/// before the connection stood, and then waited for on a link that was whole.
+/// Regression: a missed key was sent to a recovered owner and abandoned before the link connected. The sender then
+/// waited for it forever.
 #[test]
 fn what_was_given_up_before_the_link_stood_is_not_waited_for() {
     let mut link = Link::default();
@@ -216,7 +216,7 @@ fn what_was_given_up_before_the_link_stood_is_not_waited_for() {
     assert_eq!(link.fate(1, 1), Fate::Lost);
 }
 
-/// A change of layout waited for ever for writes that had been given up, and forgotten as such.
+/// Regression: a layout change waited forever for abandoned writes whose ranges had been forgotten.
 #[test]
 fn what_was_given_up_has_ended_whatever_follows_it() {
     let mut link = Link::default();
@@ -252,8 +252,7 @@ fn a_slow_peer_is_full_until_it_has_caught_up() {
     assert!(!link.is_full(most), "nobody waits any more");
 }
 
-/// Clients gave their requests up, and there was room for new ones: where a peer took less than they asked the rest
-/// piled up until the process was killed.
+/// Regression: abandoned requests made room for new ones, so output for a slow peer grew until the process was killed.
 #[test]
 fn what_is_not_written_yet_fills_a_link_whoever_has_given_it_up() {
     let mut link = up();
@@ -285,24 +284,24 @@ fn commands_say_what_the_clock_of_whoever_runs_them_shows() {
     let (given_up, waits) = (asked(&mut link), asked(&mut link));
     link.commands.forget(given_up);
     link.hear_clock(given_up, Some(900), 10);
-    // This was long, and has come piece by piece.
+    // A large answer that arrived in pieces.
     link.grew_us = Some(5);
     link.hear_clock(waits, Some(900), 10);
     link.grew_us = None;
     assert_eq!(said(&mut link, 10), Ok(None));
     link.hear_clock(waits, Some(1_000), 10);
-    // This one was on its way for longer.
+    // This answer was delayed more.
     link.hear_clock(waits, Some(1_001), 20);
     assert_eq!(said(&mut link, 30), Ok(Some(1_020)));
     assert_eq!(said(&mut link, 60_000_010), Ok(None), "a minute later");
     link.hear_clock(waits, Some(900), 60_000_020);
     assert_eq!(said(&mut link, 60_000_020), Ok(Some(900)));
-    // What goes ahead of them takes its time.
+    // Data queued before the commands delays their due time.
     let long = vec![0; 25_000];
     link.push(&[&long]);
     link.out.clear();
     assert_eq!(said(&mut link, 60_000_020), Ok(Some(10_900)));
-    // Who is there now may have begun anew.
+    // The peer may have restarted.
     link.reconnect();
     link.out.clear();
     assert_eq!(said(&mut link, 60_000_030), Ok(None));
@@ -354,7 +353,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..60)
 }
 
-/// What a model knows of one operation.
+/// The model's state for one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
     Unknown,
@@ -364,8 +363,8 @@ enum Known {
 }
 
 proptest! {
-    /// Against a map from number to fate: an operation counts iff the peer said so, and what the peer
-    /// has not acknowledged is sent to it again.
+    /// Compares the link with a map from number to outcome. An operation counts if and only if the peer acknowledged
+    /// it, and unacknowledged operations are resent.
     #[test]
     fn the_link_is_its_model(steps in steps()) {
         let mut link = up();

@@ -8,7 +8,7 @@ use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::PartitionId;
 
-/// What a request is to the others of its pipeline.
+/// How a request constrains the order of its pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::replication) struct Role {
     kind: Kind,

@@ -8,7 +8,8 @@ use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
-/// `None`: it may still be answered. `is_unit`: an EXEC, which goes to the seat whatever it does.
+/// Returns a forwarded command's outcome, or `None` while it may still be answered. `is_unit` marks an EXEC, which goes
+/// to the seat even if it only reads.
 pub(super) fn sent(
     plane: &mut Plane,
     order: &Order,
@@ -43,7 +44,7 @@ pub(super) fn sent(
             "NOQUORUM W={} not met (acked 0); the write may still become visible",
             plane.view.w
         ))),
-        // Made anew it would show what was written behind it, which may have been run.
+        // Do not retry a read if a later write may have run, because the read would see that write.
         Standing::Lost if !last && !order.is_overtaken(number, partitions) => Some(Settled::Retry),
         Standing::Lost => Some(Settled::Error(format!(
             "NOQUORUM R={} not met (answered 0)",
@@ -53,8 +54,8 @@ pub(super) fn sent(
 }
 
 impl Pass {
-    /// If the last request, which ends here in the input, is an EXEC that another node was sent and has not run, as far as
-    /// is known: the database that its client is in all the same.
+    /// Returns the database to restore if the last request, which ends at `asked_to`, is a forwarded EXEC that
+    /// apparently did not run. A SELECT inside it must then have no effect.
     pub fn not_chosen(&self, asked_to: usize) -> Option<Database> {
         let (item, settled) = self.items.last().zip(self.settled.last())?;
         let was_sent = matches!(item.waits, Waits::Sent { .. }) && item.asked.unit.is_some();
@@ -68,7 +69,7 @@ impl Pass {
     }
 }
 
-/// The replies of a pass wait here for one another: what is beyond an output's limit does not stay.
+/// Replaces a reply with an error if the buffered replies of the pass would exceed the output limit.
 pub(super) fn bounded(settled: Settled, bytes: &mut usize) -> Settled {
     let Settled::Reply(reply) = &settled else {
         return settled;

@@ -1,7 +1,6 @@
 //! Keeps the commands of a pipeline in order across nodes.
 //!
-//! What later commands of a pass must not overtake: a connection reads what it has written before, and nothing that it
-//! writes afterwards.
+//! A read must see the connection's earlier writes, and none of its later ones.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use super::Settled;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{PartitionId, Token};
 
-/// A write waits for the reads of a pass where there are more than so many: then nobody looks which they are.
+/// With more pending reads than this, a write waits for all of them instead of searching for its key.
 const MOST_READS: usize = 1_024;
 
 /// Where the commands on a partition have gone.
@@ -19,37 +18,37 @@ const MOST_READS: usize = 1_024;
 struct Followed {
     partition: PartitionId,
     to: NodeIndex,
-    /// The last write among them, by its number there; 0: none.
+    /// The request number of the last write among them, or 0.
     written: u64,
 }
 
-/// See the module's head.
+/// The ordering constraints within one pipeline batch.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     /// Keys whose reads other owners have yet to confirm.
     reads: SmallVec<[Token; 16]>,
-    /// By partition: where commands of the pass have gone. Later ones follow them there, or wait.
+    /// The node that each partition's commands went to. Later commands go to the same node, or wait.
     followed: SmallVec<[Followed; 4]>,
-    /// A request is made anew later.
+    /// Some request is postponed for a retry.
     postpones: bool,
-    /// Where the keys of such requests are.
+    /// The partitions of postponed requests.
     postponed: BTreeSet<PartitionId>,
-    /// Those of one of them may be anywhere.
+    /// The partitions of some postponed request are unknown.
     postpones_unseen: bool,
-    /// Writes of these were not run where they had gone, or not here: they are made anew, and no later one runs before them.
+    /// Partitions in which a write was refused, here or by a peer. No later write may run before its retry.
     refused: BTreeSet<PartitionId>,
     /// The same holds for every partition.
     pub(super) refuses_all: bool,
 }
 
 impl Order {
-    /// Other owners are asked about a key that was read.
+    /// Records that a read of this key awaits confirmation from other owners.
     pub(in crate::replication) fn reads(&mut self, key: Token) {
         self.reads.push(key);
     }
 
-    /// Does a read of this key wait? A write that overtook it would be what the others compare with, and the client
-    /// would read what it has written afterwards.
+    /// Whether a read of this key may be pending. If a write overtook it, replicas would report the new value, and the
+    /// read would return the client's later write.
     pub(in crate::replication) fn may_be_reading(&self, key: impl FnOnce() -> Token) -> bool {
         self.reads.len() > MOST_READS || !self.reads.is_empty() && self.reads.contains(&key())
     }
@@ -65,7 +64,7 @@ impl Order {
         self.followed.get(place).map(|followed| followed.to)
     }
 
-    /// One has gone there; `written`: its number, if it writes, or 0.
+    /// Records that a command went to `to`. `written` is its request number if it writes, or 0.
     pub(in crate::replication) fn follow(
         &mut self,
         partition: PartitionId,
@@ -89,7 +88,7 @@ impl Order {
         }
     }
 
-    /// Has a write of these gone to where a read of them went, behind it?
+    /// Whether a write to one of these partitions was forwarded after request number `read`.
     pub(super) fn is_overtaken(&self, read: u64, partitions: &[PartitionId]) -> bool {
         let mut places = partitions.iter().filter_map(|at| self.find(*at).ok());
         places.any(|place| {
@@ -98,38 +97,38 @@ impl Order {
         })
     }
 
-    /// A request is made anew later, with keys in these partitions. None: they may be anywhere.
+    /// Records a postponed request. An empty list means that its partitions are unknown.
     pub(in crate::replication) fn postpone(&mut self, partitions: &[PartitionId]) {
         self.postpones = true;
         self.postpones_unseen |= partitions.is_empty();
         self.postponed.extend(partitions);
     }
 
-    /// Is there one? What reads must not run before it.
+    /// Whether any request is postponed. No read may run before it.
     pub(in crate::replication) fn postpones(&self) -> bool {
         self.postpones
     }
 
-    /// Is there one that may have keys in these partitions? What writes there must not run before it.
+    /// Whether a postponed request may touch these partitions. No write to them may run before it.
     pub(in crate::replication) fn has_postponed(&self, partitions: &[PartitionId]) -> bool {
         let mut partitions = partitions.iter();
         self.postpones_unseen || partitions.any(|partition| self.postponed.contains(partition))
     }
 
-    /// A write of these is not run here.
+    /// Records that a write to these partitions was refused.
     pub(in crate::replication) fn refuse(&mut self, partitions: &[PartitionId]) {
         self.refused.extend(partitions);
     }
 
-    /// Has one been refused?
+    /// Whether a write to one of these partitions was refused.
     pub(in crate::replication) fn has_refused(&self, partitions: &[PartitionId]) -> bool {
         let mut refused = partitions.iter();
         self.refuses_all
             || !self.refused.is_empty() && refused.any(|partition| self.refused.contains(partition))
     }
 
-    /// How a command on these came out that another node was sent. Whatever read them behind a write that was not run is
-    /// made anew, behind that write; nothing else is, or it would show what was written behind it.
+    /// Adjusts a forwarded command's outcome to preserve order. A read that followed a refused write in its partition
+    /// is retried after that write. Other reads keep their replies, because a retry could see later writes.
     pub(super) fn kept(
         &mut self,
         (write, partitions): (bool, &[PartitionId]),
@@ -145,7 +144,7 @@ impl Order {
         }
     }
 
-    /// For commands that came with these, and run once these are done.
+    /// The constraints for the remaining commands of the same batch.
     pub(super) fn successor(&mut self) -> Self {
         Self {
             refused: std::mem::take(&mut self.refused),

@@ -1,14 +1,14 @@
 //! Waits until other nodes have the messages that a script or transaction published.
 //!
-//! Other nodes are told what scripts and transactions of a pass have published here. The replies wait for them, as that
-//! of a PUBLISH does: a client's messages are heard in their order, and none sends more of them than all take in.
+//! As with PUBLISH, the reply waits for delivery. This keeps a client's messages in order, and stops it from publishing
+//! faster than the nodes receive.
 
 use super::{Item, Pass, Span};
 use crate::replication::data_plane::Plane;
 use crate::replication::link::in_flight::Standing;
 
 impl Pass {
-    /// Has everybody who was told answered, or gone? `last`: time is up, and nobody is waited for any more.
+    /// Whether every recipient has answered or gone. `last` means that the time is up.
     pub(super) fn is_told(&mut self, plane: &mut Plane, last: bool) -> bool {
         while let Some((to, number)) = self.told.pop() {
             if plane.take_answer(to, number, last) == Standing::Waiting {
@@ -19,15 +19,15 @@ impl Pass {
         true
     }
 
-    /// Nobody takes their answers.
+    /// Discards the recipients' answers.
     pub(super) fn forget_told(&mut self, plane: &mut Plane) {
         for (to, number) in self.told.drain(..) {
             plane.link(to).commands.forget(number);
         }
     }
 
-    /// A pass of its own for the request that ran last, which was the one at `asked_from`, if others were told what it
-    /// published: its reply stands by itself then.
+    /// If the last request, at `asked_from`, published to other nodes, moves it to its own pass. The other replies then
+    /// need not wait for delivery.
     pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
         if self.told.is_empty() {
             return None;

@@ -15,41 +15,41 @@ use crate::types::PartitionId;
 /// What a reply waits for.
 #[derive(Debug)]
 pub(crate) enum Waits {
-    /// W copies of all that the command wrote; of them DW fsynced.
+    /// W copies of each write, DW of them fsynced.
     Written {
         copies: SmallVec<[Copies; 1]>,
         wanted: Wanted,
     },
-    /// Other owners' word that they hold the same.
+    /// Confirmation that other owners hold the same data.
     Read(Read),
-    /// Owners that are read before a write is decided; no reply stands here.
+    /// The quorum read before a write. This item has no reply.
     Before(read_before_write::Asked),
-    /// Nothing: the request is made anew, after what it has been read for.
+    /// Nothing: the request is retried once the reads before it have finished.
     Anew {
         consulted: Consulted,
-        /// CLIENT REPLY OFF or SKIP: nothing is written.
+        /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,
     },
-    /// A transaction to release a key. The command runs afterwards, and no reply stands here.
+    /// A transaction to release a key. The command runs afterwards, and this item has no reply.
     Lock(Arc<Ticket>),
     /// Nothing: the connection has run the request as a transaction, and this is the reply.
     Replied(Vec<u8>),
-    /// Nothing: the log has failed, and what the reply says is not so.
+    /// Nothing: the commit log has failed, so an error replaces the reply.
     Unlogged,
     /// The reply itself, from the node that runs the command.
     Sent {
         to: NodeIndex,
         number: u64,
         write: bool,
-        /// Of its keys; none: it goes to that node whoever the seat is.
+        /// The partitions of its keys. Empty if the request addresses that node, seat or not.
         partitions: SmallVec<[PartitionId; 4]>,
-        /// CLIENT REPLY OFF or SKIP: nothing is written.
+        /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,
     },
 }
 
 impl Waits {
-    /// Nobody takes the answers.
+    /// Abandons the requests that this reply waits for.
     pub(super) fn forget(&mut self, plane: &mut Plane) {
         match self {
             Self::Read(read) => read.forget(plane),

@@ -1,7 +1,7 @@
 //! Applies the acknowledgements of replicas to pending writes.
 //!
-//! Acknowledgements as they come to count: at once, unless somebody tells with one that this node is not
-//! the seat. Then it is unseated first, and the write is acknowledged after (`docs/internals/seats.md`).
+//! An acknowledgement counts at once, unless it carries a notice that this node is not the seat. Then the node gives up
+//! the seat before it acknowledges the write (`docs/internals/seats.md`).
 
 use std::sync::Arc;
 
@@ -9,8 +9,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::operations::{Acknowledged, given_up};
 use crate::replication::data_plane::Plane;
 
-/// An acknowledgement behind a notice: whoever sent it has promised a later epoch, and before it counts
-/// this node is no seat any more.
+/// An acknowledgement from a replica that has promised a later epoch. It counts only after this node is unseated.
 pub(crate) struct Held {
     pub(crate) from: NodeIndex,
     ticket: u64,
@@ -18,7 +17,8 @@ pub(crate) struct Held {
 }
 
 impl Plane {
-    /// One that carries a notice, and all behind it, count once the seat machine has heard of it.
+    /// Counts an acknowledgement. One with a notice, and all later ones from that peer, wait until the seat state
+    /// machine has handled the notice.
     pub(in crate::replication) fn acknowledged(&mut self, from: NodeIndex, ack: Acknowledged) {
         let behind = self.held.iter().rev().find(|held| held.from == from);
         let ticket = match (ack.notices.is_empty(), self.view.node(from)) {
@@ -42,7 +42,7 @@ impl Plane {
             .partition(|held| news.seats.is_published(held.ticket));
         self.held = held;
         for Held { from, ack, .. } in ready {
-            // What was hidden is minted again with the next group: there may be no other reason for one.
+            // Shadowed writes are restamped with the next group, so make sure that there is one.
             self.is_asking |= !ack.hidden.is_empty();
             self.count(from, &ack);
         }
@@ -59,7 +59,7 @@ impl Plane {
         }
         self.again.hidden(from, hidden, ack.committed);
         if !back.is_empty() {
-            // A disk that is full, a log that failed: it has missed these like one that is down.
+            // The peer's disk is full or its log has failed. It has missed these writes as if it were down.
             let view = Arc::clone(&self.view);
             given_up(from, &view, &back, &mut self.refused);
         }

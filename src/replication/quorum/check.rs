@@ -4,7 +4,7 @@ use crate::replication::data_plane::Plane;
 use crate::replication::pipeline::Settled;
 use crate::replication::quorum::write::{Copies, Wanted};
 
-/// W distinct nodes of each operation, DW of them with disks that have it.
+/// Settles a write once W distinct nodes have each operation and DW have fsynced it, or when the time is up (`last`).
 pub(crate) fn written(
     plane: &mut Plane,
     copies: &[Copies],

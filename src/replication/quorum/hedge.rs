@@ -1,6 +1,6 @@
 //! Hedged reads and deadline extensions.
 //!
-//! How long a peer is waited for before another one is asked, and when a wait that is over goes on.
+//! Decides how long a read waits for one replica before it asks another, and when a large transfer extends a timeout.
 
 use std::time::Duration;
 
@@ -10,28 +10,28 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::in_flight::{Answered, Standing};
 
-/// No read asks another owner sooner: two thousand microseconds are a hiccup of any machine.
+/// The minimum hedge delay. Any machine can pause for 2 ms.
 pub(in crate::replication) const HEDGE_LEAST_US: u64 = 2_000;
 
-/// Nor later than this after the link's round trip, however slow all peers are.
+/// The maximum hedge delay beyond the link's round trip, however slow all peers are.
 const HEDGE_MOST_US: u64 = 100_000;
 
-/// A peer may take so much longer for each of many questions that it has been sent together.
+/// Extra delay for each request that is outstanding at the peer.
 const QUESTION_US: u64 = 20;
 
-/// A long answer that has not grown for so long does not come any more.
+/// A large answer counts as lost after this long without new bytes.
 const GROWS_WITHIN_US: u64 = 1_000_000;
 
-/// What so many bytes may need beyond a request's time, to get to other nodes and into their memory: a slow
-/// network has a hundred megabits a second, and a collection of small elements is taken in at a fifth of that.
+/// The extra time allowed to send and merge this many bytes. It assumes a network of 100 Mbit/s, and that a collection
+/// of small elements merges at a fifth of that rate.
 pub fn travel_ms(bytes: usize) -> u64 {
     const BYTES_PER_MS: u64 = 2_500;
     bytes as u64 / BYTES_PER_MS
 }
 
 impl Plane {
-    /// For so long everybody goes on waiting at present once the time is over: a million members of a set are some
-    /// seconds on their way.
+    /// The current extension of all timeouts, for data in flight. A set of a million members takes seconds to
+    /// replicate.
     pub(in crate::replication) fn respite(&self) -> Duration {
         Duration::from_millis(travel_ms(self.most_unacknowledged_bytes()))
     }
@@ -55,18 +55,18 @@ impl Plane {
         self.round_trip_us(to) + beyond_us.clamp(HEDGE_LEAST_US, HEDGE_MOST_US)
     }
 
-    /// Does a peer keep this read waiting for longer than it may? Its time begins when the question leaves:
-    /// how long the pass itself has run, over large values or many keys, is none of its fault.
+    /// Whether the peer is late with this read. The time counts from sending, so a slow local batch is not blamed on
+    /// the peer.
     pub(super) fn is_kept_waiting(&self, to: NodeIndex, number: u64) -> bool {
         let left = self.link_of(to).and_then(|link| link.reads.left(number));
         left.is_some_and(|(at_us, questions)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
-            // Most are answered before it is looked up how patient to be.
+            // Most reads fail the first test, which avoids computing the hedge delay.
             waited_us > HEDGE_LEAST_US && waited_us > self.patience_us(to) + questions * QUESTION_US
         })
     }
 
-    /// When it is to be looked next whether one of these reads is kept waiting so, in microseconds.
+    /// When to check next whether one of these reads is late.
     pub(in crate::replication) fn hedges_from_us(
         &self,
         asked: impl Iterator<Item = (NodeIndex, u64)>,
@@ -83,8 +83,8 @@ impl Plane {
         each.min()
     }
 
-    /// Nobody waits for these answers any more. One that is neither taken nor forgotten keeps all behind it in memory, and
-    /// is counted among the questions that a peer has yet to answer.
+    /// Discards these reads. A request that is neither taken nor discarded keeps all later ones in memory, and counts
+    /// as outstanding at the peer.
     pub(in crate::replication) fn forget_reads(
         &mut self,
         asked: &mut SmallVec<[(NodeIndex, u64); 2]>,
@@ -94,13 +94,13 @@ impl Plane {
         }
     }
 
-    /// Something has come from a peer. `amid`: of a long frame, with more to follow.
+    /// Records that bytes arrived from a peer. `amid` means that a large frame is still incomplete.
     pub fn grew(&mut self, to: NodeIndex, amid: bool) {
         let grew_us = amid.then(|| self.node.mono_us());
         self.link(to).grew_us = grew_us;
     }
 
-    /// Is a long frame of a peer on its way? Nobody who waits for that peer's answer gives up meanwhile.
+    /// Whether a large frame is arriving from the peer. Commands forwarded to it do not time out meanwhile.
     pub(in crate::replication) fn is_growing(&self, to: NodeIndex) -> bool {
         let grew_us = self.link_of(to).and_then(|link| link.grew_us);
         grew_us.is_some_and(|at_us| self.node.mono_us() < at_us + GROWS_WITHIN_US)

@@ -1,13 +1,12 @@
 //! Estimates the read latency of a peer.
 //!
-//! How long a peer takes to answer a read: its 99th percentile, tracked without a histogram. An answer
-//! that was slower moves the estimate up by 99 steps, one that was faster down by one, so that it rests
-//! where one in a hundred is slower. Time is an argument.
+//! Tracks the 99th percentile without a histogram. A slower sample raises the estimate by 99 steps and a faster one
+//! lowers it by one, so it converges where 1 % of the samples are slower.
 
 /// Steps: a thousandth of the estimate, at least a microsecond.
 const STEP_PART: u64 = 1_000;
 
-/// Where the estimate begins: nobody is asked twice before something is known.
+/// The initial estimate. It is high, so that reads are not hedged before there are samples.
 const FIRST_US: u64 = 20_000;
 
 /// An estimate of the 99th percentile, in microseconds.
@@ -26,7 +25,7 @@ impl Latency {
         self.0
     }
 
-    /// An answer took so long.
+    /// Adds a sample.
     pub(in crate::replication) fn took(&mut self, us: u64) {
         let step = (self.0 / STEP_PART).max(1);
         if us > self.0 {

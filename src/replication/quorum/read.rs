@@ -26,7 +26,7 @@ struct Key {
     place: Place,
     database: Database,
     name: SmallVec<[u8; 32]>,
-    /// Of the copy that the reply shows.
+    /// The digest of the copy that produced the reply.
     digest: u64,
     /// Open requests: the replica, and the number on its link.
     open: SmallVec<[(NodeIndex, u64); 2]>,

@@ -1,8 +1,8 @@
 //! The quorum read before a write, when the coordinator does not hold the seat.
 //!
-//! Coordinating unseated: before a write is decided, N − W + 1 owners are read, this node among them, so
-//! that what others have acknowledged is in view (`docs/internals/seats.md`). Where this node holds a claim only
-//! answers that promise its epoch count; where it holds none it reads whom it can.
+//! An unseated coordinator reads N − W + 1 owners, itself included, so that it sees every acknowledged write
+//! (`docs/internals/seats.md`). If it has claimed the seat, only answers that promise its epoch count. Otherwise any
+//! answer counts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl PartialEq for Heard {
 
 impl Eq for Heard {}
 
-/// Under which epochs the partitions of a command have been read: good for as long as these are promised.
+/// The epochs under which a command's partitions were read. Each read is valid while its epoch is still promised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consulted {
     epochs: SmallVec<[(PartitionId, Epoch); 1]>,
@@ -60,14 +60,14 @@ impl Consulted {
         self.heard.get_or_insert_default().clone()
     }
 
-    /// A partition has been asked about.
+    /// Records that a partition was read under this epoch.
     pub(in crate::replication) fn add(&mut self, partition: PartitionId, promised: Epoch) {
         if !self.covers(partition, promised) {
             self.epochs.push((partition, promised));
         }
     }
 
-    /// Has it been read while this was promised?
+    /// Whether the partition was read under this epoch.
     pub(in crate::replication) fn covers(&self, partition: PartitionId, promised: Epoch) -> bool {
         self.epochs.contains(&(partition, promised))
     }
@@ -83,7 +83,7 @@ pub(in crate::replication) fn wanted_epoch(
     (promised.node == me).then_some(promised)
 }
 
-/// Owners that are asked about a key before it is written.
+/// The quorum read of one key before a write.
 #[derive(Debug)]
 pub(crate) struct Asked {
     pub(in crate::replication) place: Place,
@@ -91,15 +91,16 @@ pub(crate) struct Asked {
     pub(in crate::replication) key: Box<[u8]>,
     pub(in crate::replication) digest: u64,
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 2]>,
-    /// Believed to answer, and asked once a connection to one of them stands: the write would wait for that, too.
+    /// Reachable owners without a connection. They are asked once one connects, which the write would have to wait for
+    /// anyway.
     pub(in crate::replication) unlinked: SmallVec<[NodeIndex; 2]>,
     /// Answers that are still wanted.
     pub(in crate::replication) wanted: u8,
     /// Set if this node's copy says nothing about the key.
     pub(in crate::replication) heard: Option<Heard>,
-    /// What they must promise.
+    /// The epoch that answers must promise.
     pub(in crate::replication) epoch: Option<Epoch>,
-    /// Copies that had heard of more than ours.
+    /// Copies that have seen more than this node's.
     pub(in crate::replication) ahead: Vec<Ahead>,
 }
 
@@ -116,7 +117,7 @@ impl Asked {
         plane.is_asking = true;
     }
 
-    /// Looks what has come. True: enough, or no more will.
+    /// Processes the answers so far. Returns true if there are enough, or no more will arrive.
     pub(in crate::replication) fn advance(&mut self, plane: &mut Plane, last: bool) -> bool {
         if last || self.unlinked.iter().any(|to| plane.is_up(*to)) {
             for to in std::mem::take(&mut self.unlinked) {
@@ -141,9 +142,9 @@ impl Asked {
                     self.wanted = self.wanted.saturating_sub(1);
                     self.ahead.extend(told.ahead.map(|ahead| *ahead));
                 }
-                // It has lost data, and will vouch for nothing before it has it back.
+                // The replica has lost data, and is not authoritative until it is rebuilt.
                 Standing::Answered(told) if told.promised == Some(Epoch::NONE) => {}
-                // Our claim has not got there yet.
+                // This node's claim has not reached the replica yet.
                 Standing::Answered(_) if self.holds(plane) && !last => self.ask(plane, to),
                 Standing::Answered(_) | Standing::Lost | Standing::Unsent => {}
             }

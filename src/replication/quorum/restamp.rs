@@ -1,7 +1,7 @@
 //! Waits for a write that was given a new timestamp.
 //!
-//! Writes that are minted once more, since a replica holds them behind a greater sibling: whoever waits
-//! for such a write waits for its second mint, and that one's W answers the client.
+//! A write is restamped when a replica reports that a sibling with a later timestamp shadows it. The client gets its
+//! reply when the restamped write has W acknowledgements.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,22 +13,24 @@ use crate::replication::codec::operations::record_entry;
 use crate::replication::data_plane::Plane;
 use crate::replication::link::Hidden;
 
-/// Second mints that are remembered; whoever waits has given up long before so many came after it.
+/// The number of restamped writes to track. A request times out long before this many follow it.
 const KEPT: usize = 10_000;
 
 /// A hidden write cannot be restamped: its deadline has passed, or its key has left the table or cannot be read.
 struct NotAtHand;
 
-/// See the module's head.
+/// Shadowed writes and their restamped replacements.
 #[derive(Debug, Default)]
 pub(crate) struct Again {
-    /// Not minted again yet.
+    /// Shadowed writes that are not restamped yet.
     hidden: Vec<(NodeIndex, Hidden)>,
-    /// By who hid it and its number there; with the number of the group that this node's own copy is in.
+    /// Replacements, keyed by the reporting peer and the original operation's number. Each has the number of its local
+    /// commit group.
     minted: BTreeMap<(NodeIndex, u64), (Copies, u64)>,
-    /// The same, oldest first.
+    /// The keys of `minted`, oldest first.
     order: VecDeque<(NodeIndex, u64)>,
-    /// Writes that ended as unknown before a peer had acknowledged them: by its number of the first, that of the last.
+    /// Writes that ended with an unknown outcome before a peer acknowledged them. Maps the peer and first operation
+    /// number to the last number.
     unknown: BTreeMap<(NodeIndex, u64), u64>,
     /// The earliest deadline of the forwarded writes in the group that is being filled.
     deadline_us: Option<u64>,
@@ -39,7 +41,7 @@ pub(crate) struct Again {
 }
 
 impl Again {
-    /// A peer has acknowledged all up to `committed`, and holds these behind greater siblings.
+    /// Queues the writes that a peer reports as shadowed. The peer has acknowledged everything up to `committed`.
     pub(in crate::replication) fn hidden(
         &mut self,
         from: NodeIndex,
@@ -61,8 +63,8 @@ impl Again {
         }
     }
 
-    /// Whoever made these writes is told that nobody knows how they came out, and may write anew before they are heard
-    /// of. Brought forward then, they would stand above what was acknowledged since.
+    /// Prevents these writes from being restamped. Their client gets an unknown outcome and may write again, and a
+    /// later restamp would supersede that acknowledged write.
     pub(in crate::replication) fn give_up(&mut self, copies: &Copies) {
         let later = self.latest(copies);
         for copies in later.iter().chain([copies]) {
@@ -89,12 +91,12 @@ impl Again {
         self.deadline_us.take().unwrap_or(u64::MAX)
     }
 
-    /// Does another operation stand for this one?
+    /// Whether this operation has been restamped.
     pub(in crate::replication) fn is_minted(&self, sent: (NodeIndex, u64)) -> bool {
         self.minted.contains_key(&sent)
     }
 
-    /// These stand for an operation from now on; they are in the group that is being filled.
+    /// Records the replacement of an operation. It is in the group that is being filled.
     fn stand(&mut self, sent: (NodeIndex, u64), copies: Copies) {
         if self.minted.insert(sent, (copies, self.filling)).is_none() {
             self.order.push_back(sent);
@@ -111,12 +113,12 @@ impl Again {
         self.filling += 1;
     }
 
-    /// It is committed.
+    /// Records that the group is committed.
     fn commit(&mut self) {
         self.committed = self.filling;
     }
 
-    /// What stands for these copies now.
+    /// The latest replacement of these copies, if they were restamped.
     pub(super) fn latest(&self, copies: &Copies) -> Option<Copies> {
         if self.minted.is_empty() {
             return None;
@@ -135,14 +137,14 @@ impl Again {
 }
 
 impl Plane {
-    /// Mints again what was hidden; it goes with the group that is being filled.
+    /// Restamps the shadowed writes into the group that is being filled.
     pub(in crate::replication) fn mint_hidden(&mut self, stage: &mut Stage) {
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
             match self.mint_one(stage, &entry, until_us) {
                 Ok(Some(copies)) => self.again.stand((from, number), copies),
-                // Superseded by a later write of ours, which is minted again if it is hidden.
+                // A later local write supersedes it, and is itself restamped if it is shadowed.
                 Ok(None) => self.link(from).let_count(number),
-                // It never counts: readers may be shown the other.
+                // The acknowledgement never counts, because readers may see the sibling.
                 Err(NotAtHand) => {}
             }
         }
@@ -186,7 +188,7 @@ impl Plane {
         self.again.leave();
     }
 
-    /// It is committed.
+    /// Records that the group is committed.
     pub fn own_committed(&mut self) {
         self.again.commit();
     }
@@ -203,7 +205,7 @@ mod tests {
         }
     }
 
-    /// Whoever came first by name went first, the newest among them: a write that stood was answered as unknown.
+    /// Regression: entries were dropped in key order, even new ones, so a successful write was reported as unknown.
     #[test]
     fn the_oldest_second_mints_are_forgotten_first() {
         let (early, late) = (NodeIndex(1), NodeIndex(2));
@@ -218,7 +220,7 @@ mod tests {
         assert_eq!(again.minted.len(), KEPT);
     }
 
-    /// With each acknowledgement all of them were looked at, also those of a node that was away for hours.
+    /// Regression: each acknowledgement scanned all entries, including those of a node that had been down for hours.
     #[test]
     fn what_ended_as_unknown_is_remembered_until_its_peer_has_acknowledged_it() {
         let (one, other) = (NodeIndex(1), NodeIndex(2));

@@ -1,6 +1,6 @@
 //! Write quorum: counts the acknowledgements of a write.
 //!
-//! The copies of a write, and whether they are enough: W of them, and while layouts change W in each.
+//! A write needs W copies. During a layout change, it needs W in each live layout.
 
 use std::sync::Arc;
 
@@ -13,32 +13,32 @@ use crate::types::planted::{Wrong, is_planted};
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// Copies.
+    /// The number of copies required.
     pub(crate) w: u8,
     /// How many of them are to be fsynced.
     pub(crate) dw: u8,
-    /// This node's own is.
+    /// This node's copy is fsynced.
     pub(in crate::replication) synced: bool,
 }
 
 /// How many copies there are, and how many of them are fsynced.
 pub(crate) type Had = (u8, u8);
 
-/// The copies of one partition's part of a write: of so many operations, each of which needs its own W.
+/// The copies of a command's operations in one partition. Each operation needs its own W.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Copies {
-    /// With this node's own.
+    /// This node's copy counts.
     pub(crate) own: bool,
-    /// How many operations each node was sent, one after the other.
+    /// The number of consecutive operations sent to each node.
     pub(in crate::replication) count: u32,
-    /// Node and number of the last one there.
+    /// Each recipient, and the number of the last operation on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 3]>,
-    /// While layouts change: whose copies count in each of them.
+    /// During a layout change, the nodes whose copies count in each layout.
     pub(crate) shares: Option<Arc<[Share]>>,
 }
 
 impl Copies {
-    /// Those of operations that `route` says where they went; `last`: the number of the last one there.
+    /// Tracks `count` operations sent along `route`. `last` returns the last operation number for a node.
     pub(crate) fn of(route: &Route, count: u32, mut last: impl FnMut(NodeIndex) -> u64) -> Self {
         let sent = route.targets.iter();
         Self {
@@ -49,7 +49,7 @@ impl Copies {
         }
     }
 
-    /// How many copies there are where quorums are not met; `None`: they are.
+    /// Returns the copy counts if a quorum is not met, or `None` if all are met.
     pub(in crate::replication) fn short(&self, plane: &Plane, wanted: Wanted) -> Option<Had> {
         let of = |one: &Self| {
             let again = plane.again.latest(one);
@@ -71,13 +71,13 @@ impl Copies {
         others.short(plane, wanted).is_none()
     }
 
-    /// Has nobody refused any of the operations, nor hidden it? Then whoever has the last one has all.
+    /// Whether no operation was refused, shadowed or abandoned. If so, a node that has the last one has them all.
     fn is_sound(&self, plane: &Plane) -> bool {
         let mut sent = self.sent.iter();
         sent.all(|(to, last)| plane.is_sound(*to, (last + 1 - u64::from(self.count), *last)))
     }
 
-    /// The copies of one operation, so many before the last.
+    /// The copies of the single operation `n` before the last.
     fn before(&self, n: u32) -> Self {
         let sent = self.sent.iter();
         Self {

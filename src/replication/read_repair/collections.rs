@@ -1,8 +1,7 @@
 //! Read repair of large collections.
 //!
-//! Copies of large collections that have heard of more than ours. They do not come with the answer to a
-//! read: what ours lacks is on its way already, most often, and whoever reads waits for it. What does
-//! not come is sent for.
+//! A replica answers with the collection's causal history, not its elements. The missing writes are usually in flight
+//! already, so the read waits for them. If they do not arrive, it requests a repair.
 
 use crate::node::Place;
 use crate::node::repair::anti_entropy::status::Demand;
@@ -10,25 +9,25 @@ use crate::replication::data_plane::Plane;
 use crate::types::Database;
 use crate::version::{Floor, History};
 
-/// What is on its way has come by then, in microseconds; else the copies are compared.
+/// How long to wait for in-flight writes before requesting a repair.
 const PATIENCE_US: u64 = 50_000;
 
-/// See the module's head.
+/// A replica's copy that has seen writes which the local copy may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ahead {
     pub(in crate::replication) database: Database,
     pub(in crate::replication) place: Place,
     pub(in crate::replication) key: Box<[u8]>,
-    /// Of this the other copy has heard.
+    /// The replica's causal history of the key.
     pub(in crate::replication) heard: History,
-    /// And so far it knows what was there before its first version.
+    /// The replica's floor, limited to the time before the collection's first version.
     pub(in crate::replication) former: Floor,
-    /// When it said so, in microseconds; `None`: it has been sent for.
+    /// When the answer arrived. `None` once a repair has been requested.
     pub(in crate::replication) since_us: Option<u64>,
 }
 
 impl Ahead {
-    /// Has our copy heard of all that by now?
+    /// Whether the local copy has caught up. Requests a repair if that takes too long.
     pub(in crate::replication) fn has_come(&mut self, plane: &Plane) -> bool {
         let node = &plane.node;
         let keyspace = &node.keyspace;
@@ -42,7 +41,7 @@ impl Ahead {
             .is_some_and(|since| waited(since) > PATIENCE_US)
         {
             self.since_us = None;
-            // Too much waits for repair: then this comes with the next comparison.
+            // If the repair queue is full, the next anti-entropy round repairs the key.
             node.repairs.demand(Demand::Key(self.database, self.place));
         }
         false

@@ -1,7 +1,7 @@
 //! Merges the writes of one command under one partition lock.
 //!
-//! What one command or one EXEC has written in a partition comes as a unit, and is merged under one hold of the lock: who reads
-//! this copy sees all of it or nothing (`docs/consistency.md` says when that ends).
+//! The writes of one command or EXEC in a partition arrive as an atomic batch (a *unit*). Readers of this replica see
+//! all of them or none. `docs/consistency.md` gives the limits.
 
 use super::Served;
 use super::merge::{Merged, Operation};
@@ -15,20 +15,20 @@ use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::{Entries, EntryRef};
 use crate::types::{ActorIndex, Database, WallMs};
 
-/// So often a key of a unit is waited for: its head, the rest of it, its sieve, and once in vain. Were all keys to be here at the
-/// same time, a unit that is larger than the cache would wait for ever.
+/// The maximum loads per key of a batch: its header, its elements, an incremental delete, and one spare. If all keys
+/// had to be in memory at once, a batch larger than the cache would wait forever.
 const LOADS: u8 = 4;
 
 /// How far the keys of a unit have been loaded.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Loaded {
-    /// Those of so many of its bytes,
+    /// The offset of the first entry whose key is not loaded yet.
     bytes: usize,
-    /// and the next one so often.
+    /// The number of loads so far for that entry.
     times: u8,
 }
 
-/// Passes over the operations that are united with the one before them; how many.
+/// Skips the rest of the atomic batch that `first` begins. Returns the number of operations skipped.
 #[inline]
 pub(super) fn pass_united(first: &EntryRef<'_>, left: &mut Entries<'_>) -> u64 {
     let written = |entry: &EntryRef<'_>| {
@@ -48,7 +48,7 @@ pub(super) fn pass_united(first: &EntryRef<'_>, left: &mut Entries<'_>) -> u64 {
 }
 
 impl Served {
-    /// Merges the unit in these entries. Or nothing is done, and this key is to be loaded.
+    /// Merges an atomic batch. If a key must be loaded first, merges nothing and returns that key.
     pub(super) fn merge_unit<'a>(
         &mut self,
         node: &Node,
@@ -117,7 +117,7 @@ fn first_cold<'a>(
     }
 }
 
-/// What is still lacking is read with the lock held, as it was for the EXEC at its seat.
+/// Merges one operation. Reads any missing data with the lock held, as the seat did for the EXEC.
 fn merge_now(
     node: &Node,
     locked: &mut Locked<'_>,
@@ -134,7 +134,7 @@ fn merge_now(
         if let Some(merged) = merged {
             return merged;
         }
-        // What is read goes where the key lives, whatever the peer says of that.
+        // A load stores the key at its true location, so it cannot help if the peer named a wrong one.
         let is_there = node.keyspace.place(named.key) == named.place();
         if !is_there
             || locked

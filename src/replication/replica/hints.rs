@@ -29,7 +29,7 @@ impl Served {
                 delta.encode(&mut bytes);
                 bytes
             }),
-            // Hints are whole: who keeps them need not have the rest.
+            // A hint cannot be a patch, because the fallback may lack the rest of the string.
             Payload::Patch(_) => return Err(Malformed),
         };
         let Ok(record) = record else {

@@ -1,6 +1,6 @@
 //! Merges a replicated write into this node's copy.
 //!
-//! A peer's operation is merged into this node's copy, or waits for its key; so do those behind it that concern the same one.
+//! An operation on a cold key waits for the load, and so do later operations on that key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::types::{ActorIndex, Database, NodeId, PartitionId, Token, WallMs};
 #[derive(Clone, Copy)]
 pub(super) struct Operation<'a> {
     pub(super) number: u64,
-    /// Of the entry.
+    /// The flags of the log entry.
     pub(super) flags: u8,
     /// The epoch that came with it.
     pub(super) stamp: Option<Epoch>,
@@ -31,9 +31,9 @@ pub(super) struct Operation<'a> {
 /// An operation, or a [unit](super::atomic_batch), that waits.
 #[derive(Debug)]
 pub(super) struct Cold {
-    /// As it came.
+    /// The log entries as received.
     entries: Box<[u8]>,
-    /// Of the first.
+    /// The number of the first operation.
     pub(super) number: u64,
     stamp: Option<Epoch>,
     /// The key that is to be loaded next.
@@ -66,11 +66,11 @@ impl Occupied {
     }
 }
 
-/// What has become of an operation, and whether a greater sibling hides it.
+/// The result of a merge, and whether a sibling shadows the write.
 pub(super) type Merged = (Result<Absorbed, NotAbsorbed>, bool);
 
 impl<'a> Operation<'a> {
-    /// The operations of these entries, which have been read before; the first has this number.
+    /// Iterates over already validated entries, numbering them from `first`.
     pub(super) fn all(
         entries: &'a [u8],
         (first, stamp): (u64, Option<Epoch>),
@@ -93,7 +93,7 @@ impl<'a> Operation<'a> {
         bytes
     }
 
-    /// Its bytes, if they are all of a key.
+    /// The payload, if it is a full record.
     pub(super) fn record(&self) -> Option<&'a [u8]> {
         matches!(self.payload, Payload::Record(_)).then(|| self.bytes())
     }
@@ -107,7 +107,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Its partition is locked.
+    /// Merges the operation. The caller holds the partition lock.
     #[inline]
     pub(super) fn merge(&self, locked: &mut Locked<'_>, actors: &[ActorIndex]) -> Merged {
         let incoming = self.incoming(actors);
@@ -128,7 +128,7 @@ impl<'a> Operation<'a> {
 }
 
 impl Served {
-    /// Merges the operation in these entries, or the unit that it begins, or has it wait.
+    /// Merges an operation or the atomic batch that it begins, or queues it behind a load.
     pub(super) fn take(
         &mut self,
         node: &Node,
@@ -194,7 +194,7 @@ impl Served {
         }
     }
 
-    /// Notes what the next acknowledgement is to say of an operation.
+    /// Records an operation's result for the next acknowledgement.
     pub(super) fn note(&mut self, node: &Node, one: &Operation<'_>, (absorbed, is_hidden): Merged) {
         if is_hidden {
             self.hidden.push(one.number);
@@ -209,7 +209,7 @@ impl Served {
             let bytes = one.named.key.len() + one.bytes().len();
             node.transfers.received(one.named.partition, peer, bytes);
         } else {
-            // First it is taken, then it is looked at whether it was the seat's.
+            // The seat check must follow the merge. See `seat_check`.
             self.observed.took(one.named.partition, one.stamp);
         }
     }
@@ -243,7 +243,7 @@ impl Served {
         batch
     }
 
-    /// Its key is loaded: tries the operations that wait, in order.
+    /// Retries the waiting operations in order, after a load.
     pub fn warmed(&mut self, node: &Node, stage: &mut Stage) {
         let now = node.clock.wall();
         while let Some(mut cold) = self.cold.pop_front() {

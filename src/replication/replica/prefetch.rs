@@ -1,7 +1,6 @@
 //! CPU cache prefetch for replicated writes.
 //!
-//! A look at what the next operations of a peer will touch, all at once: the processor then waits for memory once,
-//! not for each of them (`node::keyspace::prefetch`).
+//! Touching the data of several operations together lets their cache misses overlap (`node::keyspace::prefetch`).
 
 use smallvec::SmallVec;
 
@@ -13,7 +12,7 @@ use crate::store::log::Entries;
 
 type Few<T> = SmallVec<[T; TOGETHER]>;
 
-/// Looks at the keys of the next operations, and at the elements that those name which change the first one's key.
+/// Prefetches the keys of the next operations. For the first collection that they change, also prefetches the elements.
 pub(super) fn glance(node: &Node, next: Entries<'_>) {
     let next = next.take(TOGETHER).filter_map(Result::ok);
     let (mut first, mut deltas) = (None, Few::new());
@@ -34,7 +33,7 @@ pub(super) fn glance(node: &Node, next: Entries<'_>) {
     }
 }
 
-/// Looks at the first element of each delta.
+/// Prefetches the first element of each delta.
 fn elements(collection: &Collection, deltas: &[&[u8]]) {
     if !collection.is_far() {
         return;

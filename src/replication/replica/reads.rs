@@ -1,8 +1,7 @@
 //! Answers a coordinator's digest reads.
 //!
-//! Digests of a peer, compared with what this node holds; what differs goes back whole, unless it is
-//! a large collection. Of a key that is on the disk nothing is said before it has been read: "nothing", with
-//! this node's floor beside it, means that the key is dead.
+//! If a digest differs, the replica returns its full record, unless it is a large collection. A cold key is loaded
+//! before the replica answers, because "not found" together with a floor means that the key was deleted.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -29,9 +28,11 @@ use crate::types::{Database, MonoMs, WallMs};
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
-/// What goes back of a record that differs: all of it, or of a large collection only its clock. With it goes the floor:
-/// what is missing here, or differs, may be dead, and nothing else says so. A large collection needs it for its former
-/// lives alone: the rest comes to other nodes much later, and a read there would wait for it.
+/// Builds the answer for a differing key: the full record, or only the causal history of a large collection.
+///
+/// The answer includes the floor, which is the only evidence that a missing version was deleted. For a large collection
+/// it covers only earlier generations of the key. The rest of the floor reaches other nodes much later, and their reads
+/// would wait for it.
 fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> (Said, Cow<'l, [u8]>, Arc<Floor>) {
     let floor = locked.floor_at(item.place.partition);
     if locked.is_told_by_cells(item.place, item.key) {
@@ -68,15 +69,15 @@ fn is_locked(plane: &Plane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
 
 /// What a node that does not own a key knows of it.
 enum StoodIn {
-    /// Nothing: that is no answer.
+    /// There is no hint, so the answer does not count.
     Nothing,
-    /// The record that was shown.
+    /// The hint matches the digest.
     Equal,
-    /// Another one, or a part of it: an entry with its clock.
+    /// The hint is a different record or a delta. Holds a log entry with its causal history.
     Heard(Vec<u8>),
 }
 
-/// Looks at what is kept for owners that are away.
+/// Compares a digest with the hints stored for unreachable owners.
 fn stood_in(plane: &Plane, item: &ReadItem<'_>) -> StoodIn {
     let route = plane.view.route(item.place.partition);
     let owners = route.keepers().filter_map(|owner| plane.view.node(owner));
@@ -100,7 +101,7 @@ fn stood_in(plane: &Plane, item: &ReadItem<'_>) -> StoodIn {
     StoodIn::Heard(entry_of(item, &clock))
 }
 
-/// A record as it travels.
+/// Encodes a record as a log entry.
 fn entry_of(item: &ReadItem<'_>, record: &[u8]) -> Vec<u8> {
     let mut entry = Vec::with_capacity(item.key.len() + record.len() + 40);
     let Place { partition, token } = item.place;
@@ -133,7 +134,7 @@ fn unread(number: u64, item: &ReadItem<'_>, consulting: bool) -> Unread {
 pub(super) struct Unread {
     database: Database,
     key: Box<[u8]>,
-    /// As it would have come in a frame of its own.
+    /// The request, encoded as the body of a frame with one item.
     body: Vec<u8>,
     consulting: bool,
 }
@@ -156,11 +157,11 @@ impl Served {
         unread.map(|one| (one.database, one.key.clone())).collect()
     }
 
-    /// They are loaded: answers what was asked of them. One that has left the table again waits once more.
+    /// Answers the deferred reads after a load. A read whose key was evicted again keeps waiting.
     pub fn read_again(&mut self, plane: &mut Plane, stage: &mut Stage) {
         let now = plane.node.clock.wall();
         for one in std::mem::take(&mut self.unread) {
-            // It was understood when it came.
+            // The request was validated on arrival.
             let _ = self.compare(plane, (&one.body, one.consulting), stage, now);
         }
     }
@@ -173,8 +174,7 @@ impl Served {
         now: WallMs,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
-        // What is promised is looked up before the records are: a write that is taken after the
-        // promise and is not the seat's is told so.
+        // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
         let seats = Arc::clone(&node.view.load().seats);
         let mut promises = Vec::new();
         let mut reader = Reader::new(body);
@@ -202,7 +202,7 @@ impl Served {
             locked.note_remote_read(item.place, item.key);
             let digest = locked.digest_at(item.place, item.key, &plane.actors);
             let of_key = (item.place, item.key);
-            // Of a large collection its head is enough.
+            // For a large collection, the header is enough.
             if digest == Some(0)
                 && node.may_be_cold()
                 && locked.lacks_cells_at(of_key, [].into_iter())
@@ -210,15 +210,15 @@ impl Served {
                 self.unread.push(unread(number, &item, consulting));
                 continue;
             }
-            // Looked for only where there is no digest: the disk does not give the key.
+            // Only a key without a digest can be unreadable.
             let is_unreadable = digest.is_none() && locked.is_unreadable(item.place, item.key);
             if consulting {
-                // Who lacks data has promised, and vouches for nothing.
+                // A replica that lacks data is not authoritative, whatever it has promised.
                 let vouches = !lacks && !is_unreadable;
                 promises.push(if vouches { promised } else { Epoch::NONE });
             }
             if is_unreadable {
-                // That there is nothing would mean, with the floor beside it, that what was shown is dead.
+                // Together with the floor, "not found" would mean that the coordinator's version was deleted.
                 unheard.push(number);
                 codec::put_said(&mut answers, number, Said::Equal);
                 continue;
@@ -278,7 +278,7 @@ impl Served {
         Ok(())
     }
 
-    /// Names the actors that records of ours may hold.
+    /// Sends the actors that the peer has not been sent yet, because the records may refer to them.
     fn announce(&mut self, plane: &mut Plane, header: &Header) {
         plane.refresh_actors();
         let new = plane.actors.get(self.announced..).unwrap_or_default();

@@ -1,21 +1,20 @@
 //! Checks the seat epoch of the sender of a replicated write.
 //!
-//! Writes of a peer that were taken here, and whether it was theirs to coordinate. A replica first takes,
-//! then looks at what it has promised, then acknowledges (`protocol::seat`): a claim that it yields to
-//! in between sees the write in the exchange that follows.
+//! A replica merges the write, then checks its promise, then acknowledges (`protocol::seat`). If it yields to a claim
+//! in between, the claimant gets the write in the partition sync that follows.
 
 use crate::node::Node;
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::Epochs;
 use crate::types::{NodeId, PartitionId};
 
-/// Distinct partitions that are kept before doubles are looked for.
+/// The number of entries above which duplicates are removed.
 const KEPT: usize = 256;
 
-/// See the module's head.
+/// The partitions that a peer has written since the last acknowledgement.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
-    /// Partitions that were written without an epoch, a bit for each: in the healthy case all there are.
+    /// A bitmap of partitions written without an epoch. In a healthy cluster, no write has one.
     unstamped: Vec<u64>,
     /// Partition, and the epoch that came with the write.
     writes: Vec<(PartitionId, Option<Epoch>)>,
@@ -23,7 +22,7 @@ pub(crate) struct Observed {
 }
 
 impl Observed {
-    /// A write was taken.
+    /// Records a merged write.
     #[inline]
     pub(in crate::replication) fn took(&mut self, partition: PartitionId, epoch: Option<Epoch>) {
         if epoch.is_none() {
@@ -47,12 +46,12 @@ impl Observed {
         }
     }
 
-    /// What goes into the acknowledgement of all that was taken; the machine hears of it too.
+    /// Returns the notices for the next acknowledgement, and reports writes from a non-seat to the seat state machine.
     pub(in crate::replication) fn notices(&mut self, node: &Node, from: NodeId) -> Epochs {
         let view = node.view.load();
         let mut notices = Epochs::new();
         if view.seats.is_empty() {
-            // The machine does not run here: this copy vouches for nothing.
+            // The seat state machine is not running, so this replica is not authoritative.
             self.writes.clear();
             self.unstamped.clear();
             return notices;

@@ -24,7 +24,7 @@ fn node() -> Arc<Node> {
     Node::open(config, clock).expect("the memory engine opens nothing")
 }
 
-/// An owner that had a key on its disk alone said that it held nothing. With its floor beside it that meant: dead.
+/// Regression: an owner answered "not found" for a cold key. With its floor, that meant that the key was deleted.
 #[test]
 fn of_a_key_on_the_disk_nothing_is_said_before_it_is_read() {
     let node = node();
@@ -55,8 +55,7 @@ fn of_a_key_on_the_disk_nothing_is_said_before_it_is_read() {
     assert!(served.unread().is_empty() && !served.out.is_empty());
 }
 
-/// Whether any key had left the table was looked at before the partition was locked. The first that did so just then
-/// passed for dead.
+/// Regression: `may_be_cold` was read before the partition was locked, so the first evicted key could appear deleted.
 #[test]
 fn of_a_key_that_leaves_the_table_just_now_nothing_is_said() {
     let node = node();
@@ -81,7 +80,7 @@ fn of_a_key_that_leaves_the_table_just_now_nothing_is_said() {
         let mut partition = node.keyspace.lock(place.partition);
         let before = collisions();
         let comparing = scope.spawn(compare);
-        // Until it waits for the partition.
+        // Wait until the thread blocks on the partition lock.
         while collisions() == before && !comparing.is_finished() {
             std::thread::yield_now();
         }
@@ -93,8 +92,7 @@ fn of_a_key_that_leaves_the_table_just_now_nothing_is_said() {
     assert_eq!(unread, 1);
 }
 
-/// A disk that failed for a moment took a key from the other owners, too: "nothing" was the answer, with the floor beside
-/// it.
+/// Regression: a transient I/O error produced "not found" with a floor, which deleted the key on the other owners.
 #[test]
 fn of_a_key_that_the_disk_does_not_give_nothing_is_said() {
     let node = node();
@@ -155,7 +153,7 @@ fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
     }
 }
 
-/// A "not found" of a node that owns nothing of the key counted if anybody had asked in the same frame what it had promised.
+/// Regression: a non-owner's "not found" counted if the same frame requested promises.
 #[test]
 fn who_owns_nothing_of_a_key_does_not_say_that_it_is_missing() {
     let node = node();
@@ -193,7 +191,7 @@ fn who_owns_nothing_of_a_key_does_not_say_that_it_is_missing() {
     }
 }
 
-/// The numbers go on over all connections between two nodes: a hundred million refusals went into one frame.
+/// Regression: numbering continues across connections, so one frame listed a hundred million refusals.
 #[test]
 fn a_connection_refuses_no_more_than_it_has_brought() {
     let node = node();
@@ -210,8 +208,7 @@ fn a_connection_refuses_no_more_than_it_has_brought() {
     assert_eq!(served.refused, [100_000_000]);
 }
 
-/// Only this node's own clients waited for a slow disk. What other owners sent filled its memory until the process was
-/// killed.
+/// Regression: only local clients waited for a slow disk. Replicated writes filled memory until the process was killed.
 #[test]
 fn operations_are_refused_where_the_tree_is_far_behind() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -248,14 +245,14 @@ fn operations_are_refused_where_the_tree_is_far_behind() {
         served.refused
     };
     assert!(refused(0).is_empty());
-    // Clients wait.
+    // At this level, only clients are throttled.
     assert!(refused(3 << 19).is_empty());
     assert_eq!(refused(1 << 20), [1]);
     assert!(refused(-(1 << 20)).is_empty());
     node.durable.as_ref().expect("it has a log").stop();
 }
 
-/// Whoever sent it is told, and does not count it; what is kept already stays.
+/// The sender gets a refusal and does not count the hint. Stored hints are kept.
 #[test]
 fn a_hint_beyond_the_bound_is_refused() {
     let node = node();

@@ -21,7 +21,7 @@ pub(super) struct Places {
     pub(super) to: Option<NodeIndex>,
     pub(super) several: bool,
     pub(super) partitions: SmallVec<[PartitionId; 4]>,
-    /// A command that came before in its pass is not done, and would find what this one does.
+    /// An earlier command of the pipeline is still pending, and could see this one's effects.
     pub(super) overtakes: bool,
 }
 
@@ -48,7 +48,7 @@ impl Places {
 }
 
 impl Hook<'_> {
-    /// Whom a read of this partition goes to.
+    /// The node that serves a read of this partition.
     fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
         // So that the connection sees its own writes.
@@ -64,7 +64,7 @@ impl Hook<'_> {
         nearest.copied().or(route.seat)
     }
 
-    /// Whom a write goes to: what was forwarded runs at the seat or nowhere.
+    /// The node that runs a write. A forwarded write goes only to the seat.
     pub(super) fn writer(&self, partition: PartitionId) -> Option<NodeIndex> {
         if self.forwarded {
             self.plane.view.route(partition).seat
@@ -73,8 +73,8 @@ impl Hook<'_> {
         }
     }
 
-    /// Must a command on this key wait for others of its pass before it runs at `to`: for those that have gone elsewhere, a
-    /// write for the reads of its key, and a read for what is made anew?
+    /// Whether a command on this key must wait before it runs at `to`. Any command waits for earlier ones that went to
+    /// another node. A write also waits for reads of its key, and a read waits for retries.
     fn overtakes(
         &self,
         write: bool,
@@ -92,8 +92,8 @@ impl Hook<'_> {
             }
     }
 
-    /// Whom a read goes to behind a WATCH. That has asked the seat: another owner may show less than it has seen, and EXEC
-    /// would run on what is out of date.
+    /// The node that serves a read after WATCH, normally the seat. WATCH saw the seat's copy, so a read from another
+    /// owner could make EXEC succeed on stale data.
     fn watched_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let is_slow = |to: NodeIndex| self.compared && self.plane.lags(to);
         let answers =
@@ -180,7 +180,7 @@ impl Hook<'_> {
         self.plane.runs_here(command, partition)
     }
 
-    /// WATCH remembers what keys are at their seats: somebody else's are asked for.
+    /// Routes WATCH, which fingerprints each key at its seat. Remote seats need a multi-node command.
     pub(super) fn route_watch(&self, command: &Command, argv: Argv<'_>) -> Routed {
         let here = |key| {
             let partition = self.plane.node.keyspace.partition_of(key);
@@ -193,7 +193,7 @@ impl Hook<'_> {
         }
     }
 
-    /// The seats of some keys of a unit: it runs where its writes do, its reads with them.
+    /// Adds the seats of these keys of an EXEC to `all`. Its reads run at the seats too.
     pub(super) fn place_unit<'k>(
         &self,
         all: &mut Places,
@@ -210,7 +210,7 @@ impl Hook<'_> {
     }
 }
 
-/// GETVERSIONS key LOCAL.
+/// Whether the command is `GETVERSIONS key LOCAL`.
 pub(super) fn asks_here_only(command: &Command, argv: Argv<'_>) -> bool {
     command.is(Trait::ReadsVersions)
         && argv

@@ -14,7 +14,7 @@ use crate::protocol::transaction::locks::Scope;
 use crate::replication::data_plane::Plane;
 use crate::types::{Database, MonoMs, PartitionId};
 
-/// See the module's head.
+/// The state of a command that may have to wait for transaction locks.
 #[derive(Debug, Default)]
 pub(super) struct LockGate {
     /// The ticket of the command that runs next, if it has waited.

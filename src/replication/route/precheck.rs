@@ -1,7 +1,6 @@
 //! Rejects a write early when it cannot reach W replicas.
 //!
-//! Whether a write that is to run here can have its copies. One that cannot is refused before it is made: the client
-//! hears at once, and that nothing was written.
+//! The check precedes the write, so the client learns at once that nothing was written.
 
 use super::{Hook, What};
 use crate::commands::{CommandError, is_to_write, queued};
@@ -11,7 +10,7 @@ use crate::session::Session;
 use crate::types::PartitionId;
 
 impl Hook<'_> {
-    /// Why the write at hand is not made, if it is not.
+    /// Returns the error that rejects the current write, if any.
     #[inline]
     pub(super) fn unable(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
         let view = &self.plane.view;
@@ -42,7 +41,7 @@ impl Hook<'_> {
         is_cut_off || self.plane.node.refuses_writes() && self.partitions.iter().all(has_successor)
     }
 
-    /// Some nodes are away: are those that are left enough for this one?
+    /// Returns an error if the reachable nodes cannot meet this write's W.
     #[cold]
     fn too_few(&self, session: &Session, what: &What<'_>) -> Option<CommandError> {
         let commands = match *what {
@@ -57,14 +56,14 @@ impl Hook<'_> {
         let keyspace = &node.keyspace;
         let (w, reached) = keys.find_map(|key| {
             let w = self.w_of(quorum_of(session).w, key);
-            // One copy is this node's own, whoever owns the key.
+            // This node's copy counts even if it is not an owner.
             let w = Some(w.min(view.widest)).filter(|w| *w > 1)?;
             view.route(keyspace.partition_of(key)).short_of(w)
         })?;
         Some(self.short_of(w, reached))
     }
 
-    /// Why a step of a transaction does not write in this partition, if it does not.
+    /// Returns the error that rejects a transaction's write to this partition, if any.
     pub(in crate::replication) fn refusal(
         &self,
         partition: PartitionId,
@@ -85,7 +84,7 @@ impl Hook<'_> {
         format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written").into()
     }
 
-    /// The W of a write to a key: what its client has asked for, or its policy, or the cluster's.
+    /// The W for a key: the client's choice, else the key's policy, else the cluster's default.
     pub(super) fn w_of(&self, asked: Option<u8>, key: &[u8]) -> u8 {
         let of_key = || self.plane.node.keyspace.policies.load().of(key).w;
         asked.or_else(of_key).unwrap_or(self.plane.view.w)

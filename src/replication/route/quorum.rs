@@ -32,7 +32,7 @@ const OVERLOAD: CommandError = CommandError::text(
 fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     let Fanout { view, touched, .. } = fanout;
     let mut copies = SmallVec::new();
-    // What each node was sent after the operations at hand.
+    // For each node, the number of operations queued after the current partition's.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
     for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
         let route = view.route(*partition);
@@ -55,7 +55,7 @@ fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
 }
 
 impl Hook<'_> {
-    /// Counts a command that is refused because nobody has its key.
+    /// Counts a command that is refused because no node for its key is reachable.
     pub(super) fn unreachable(&self) -> CommandError {
         self.count_unreachable();
         NO_SEAT
@@ -130,8 +130,7 @@ impl Hook<'_> {
         self.compare(keys, &mut asked);
     }
 
-    /// Tells the other nodes what EXEC or a script has published on this one. A PUBLISH by itself is run by
-    /// each of them.
+    /// Relays the messages that an EXEC or a script published here. A plain PUBLISH already runs on every node.
     fn pass_on(&mut self, published: &mut Vec<OwnedArgv>) {
         if self.anyway {
             return;
@@ -183,7 +182,8 @@ impl Hook<'_> {
         }
     }
 
-    /// Shows other owners what we hold of the keys that were read, each with its R and whether it is an available read.
+    /// Sends other owners the digests of the keys that were read. Each key comes with its R and whether the read is
+    /// `READS AVAILABLE`.
     pub(super) fn compare(
         &mut self,
         keys: &mut Locked<'_>,
@@ -207,7 +207,7 @@ impl Hook<'_> {
             }
             let before = waits.asked_keys();
             let digest = keys.digest_at(place, key, &self.plane.actors);
-            // A record that does not decode compares as nothing: the others' copies mend it.
+            // A corrupt record compares as missing, so read repair replaces it.
             let digest = digest.unwrap_or(0);
             let item = ReadItem {
                 place,
@@ -216,7 +216,8 @@ impl Hook<'_> {
                 digest,
             };
             let route = view.route(place.partition);
-            // What is not found here may have been lost, or written before this node stood in: that is no answer.
+            // A local "not found" does not count if the key may have been lost, or written before this node became a
+            // fallback.
             let unheard =
                 digest == 0 && (!route.mine || self.plane.node.wholeness.lacks(place.partition));
             waits.add((self.plane, &view), &item, quorum, !unheard);

@@ -1,8 +1,8 @@
 //! Chooses the next node for a write that a peer refused.
 //!
-//! Whom a write goes to once the node that was taken for its seat has refused it: another owner, which passes it
-//! on if it knows better. Who owns nothing of a partition hears of no claim to it; and where two owners do not
-//! hear each other, the seat is not always the first that everybody else can reach.
+//! After the presumed seat refuses, the write goes to another owner, which forwards it if it knows the real seat. The
+//! presumption can be wrong because non-owners receive no claims. Also, if two owners cannot reach each other, the seat
+//! is not always the first reachable owner.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::Plane;
 use crate::types::PartitionId;
 
-/// For so many microseconds others are asked: as long as an owner that has yielded names a seat that it does not
-/// reach itself.
+/// How long other owners are tried. An owner that has yielded keeps naming a seat that it cannot reach for the same
+/// time.
 const ELSEWHERE_US: u64 = 1_000_000;
 
 /// Partitions whose seat has refused a write: how often, and until when that counts.
@@ -19,7 +19,7 @@ const ELSEWHERE_US: u64 = 1_000_000;
 pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
 
 impl Plane {
-    /// Whoever was taken for the seat has refused to run a write.
+    /// Records that the presumed seat refused a write.
     pub(in crate::replication) fn refused_by_seat(&mut self, partition: PartitionId) {
         let now_us = self.node.mono_us();
         self.refusals.0.retain(|_, (_, until)| *until > now_us);
@@ -29,9 +29,8 @@ impl Plane {
         *until = (*until).max(now_us + ELSEWHERE_US / 2);
     }
 
-    /// Whom a write goes to: the seat, as far as this node knows, or its owners in turn once that has refused. Not
-    /// one that is drained, which coordinates nothing and may be about to stop with the write on its way, nor one that
-    /// warms up or is impaired, which may take longer than the write has.
+    /// The node to send a write to: the presumed seat, or each owner in turn after a refusal. Skips drained owners,
+    /// which coordinate nothing and may stop at any time, and warming or impaired ones, which may be too slow.
     pub(in crate::replication) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.view.route(partition);
         let refusals = self.refusals.0.get(&partition);

@@ -10,14 +10,14 @@ use crate::replication::pipeline::{Asked, Waits};
 use crate::replication::quorum::read_before_write::Consulted;
 
 impl Hook<'_> {
-    /// The command that runs first has been run before, and this was read for it.
+    /// Restores the quorum reads and the lock ticket from the next command's previous attempt.
     pub fn set_consulted(&mut self, mut consulted: Consulted) {
         self.gate.ticket = consulted.ticket.take();
         self.consulted = consulted;
     }
 
-    /// The command has been run before, and other owners have shown what they hold of what it reads: they are not asked
-    /// once more, or a key that is written all the time could never be read.
+    /// Marks the command's reads as already compared with other owners. They are not compared again, or a constantly
+    /// written key could never be read.
     pub fn set_compared(&mut self, compared: bool) {
         self.compared = compared;
     }
@@ -42,7 +42,7 @@ impl Hook<'_> {
         self.unplaced > 0
     }
 
-    /// The command has waited, and its client is answered after so long at the latest.
+    /// Sets the time that remains for a command that has already waited.
     pub fn set_left(&mut self, left: Duration) {
         self.left_ms = (left + self.plane.respite()).as_millis() as u64;
     }
@@ -92,21 +92,21 @@ impl Hook<'_> {
             && plane.view.supports(Capability::LinkHealth)
     }
 
-    /// What has been asked for the command that is to be run again.
+    /// Takes the quorum reads and the lock ticket, for the command's next attempt.
     pub fn take_consulted(&mut self) -> Consulted {
         let mut consulted = std::mem::take(&mut self.consulted);
         consulted.ticket = self.gate.ticket.take();
         consulted
     }
 
-    /// How a command was asked for that has been made anew: should it have to be once more.
+    /// Saves the session state of a retried command, in case it needs another retry.
     pub fn keep_asked(&mut self, asked: Asked) {
         if self.unplaced > 0 {
             self.pass.ask_last(asked);
         }
     }
 
-    /// The command that was run could not be: it is made anew, and answered then unless it is `silent`.
+    /// Schedules a retry of the current command. `silent` suppresses its reply.
     pub fn try_again(&mut self, silent: bool) {
         let consulted = self.take_consulted();
         self.pass.order.postpone(&self.partitions);

@@ -1,7 +1,7 @@
 //! Routes scripts that are called by their SHA-1.
 //!
-//! Scripts that are called by their names. In a pipeline or a transaction a client cannot send one again: its node remembers
-//! what it has sent, and tells whoever is to run it.
+//! A client cannot resend a script in the middle of a pipeline or transaction. So its node caches the script, and sends
+//! it to the node that will run it.
 
 use super::{Hook, What};
 use crate::commands::{is_script, named_script, queued};
@@ -23,7 +23,7 @@ pub(super) fn user_for_scripts(session: &Session, what: &What<'_>) -> Option<Vec
 }
 
 impl Hook<'_> {
-    /// Another node is about to be sent this.
+    /// Sends `to` the scripts of a request that is about to be forwarded there.
     pub(super) fn tell_scripts(&mut self, session: &Session, to: NodeIndex, what: &What<'_>) {
         match what {
             What::Command(_, argv) => self.tell_script(to, *argv),
@@ -34,7 +34,7 @@ impl Hook<'_> {
         }
     }
 
-    /// Once for each connection between the two: a text may be long, and is called thousands of times a second.
+    /// Sends a script once per connection, because it may be large and called thousands of times a second.
     fn tell_script(&mut self, to: NodeIndex, argv: Argv<'_>) {
         let scripts = &self.plane.node.scripts;
         let flushes = scripts.flushes();

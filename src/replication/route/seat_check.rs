@@ -84,8 +84,8 @@ impl Hook<'_> {
         if self.anyway || keys.is_unlocked() {
             return Before::Run;
         }
-        // A newer view has been published before its partitions' locks were taken for a handover: so
-        // whoever holds the lock and sees the old one still mints before that handover.
+        // A handover publishes the new routing table before it takes the partition locks. So a write that holds the
+        // lock and sees the old table gets its version before the handover.
         if !Arc::ptr_eq(&self.plane.node.view.load(), &self.plane.view) {
             return Before::Again;
         }
@@ -94,9 +94,10 @@ impl Hook<'_> {
             return Before::Run;
         }
         let consulted = std::mem::take(&mut self.consulted);
-        // What waits for another command is read for at once: so a pipeline waits once, and not once for each command.
+        // A command that waits for another starts its quorum reads now, so a pipeline needs one round trip and not one
+        // per command.
         let mut waits = self.pass.order.has_postponed(&self.partitions);
-        // Then the seat machine has yet to hear of it, and the view is older than it looks.
+        // After a stall that the seat state machine has not handled yet, the routing table may be stale.
         let doubts = self.plane.node.pulses.has_stood_still(self.plane.pass_us);
         if !waits && !doubts && !self.plane.view.unseated {
             return Before::Run;
@@ -159,7 +160,7 @@ impl Hook<'_> {
             && !is_planted(Wrong::UnreadKeyIsMissing)
     }
 
-    /// Asks all owners that can be asked; false: there is none.
+    /// Reads the key from all reachable owners. Returns false if there is none.
     fn consult(
         &mut self,
         keys: &Locked<'_>,
@@ -169,7 +170,7 @@ impl Hook<'_> {
     ) -> bool {
         let me: NodeId = self.plane.node.id;
         let view = Arc::clone(&self.plane.view);
-        // What does not decode, or is not ours to hold, compares as nothing: the others' copies come.
+        // A corrupt or absent record compares as missing, so the owners send their copies.
         let digest = keys.digest_at(place, key, &self.plane.actors).unwrap_or(0);
         let own = u8::from(view.route(place.partition).mine);
         let mut asked = Asked {

@@ -10,8 +10,8 @@ use crate::resp::Reply;
 use crate::session::Turn;
 use crate::types::NodeId;
 
-/// The words that concern a connection, and the lines of these keys: what; node (16 bytes), its number
-/// there (8) and the type that it waits for (1); the keys.
+/// Encodes a wait queue request: the verb, the waiter and the keys. The waiter is a node ID (16 bytes), a client ID (8)
+/// and the awaited type (1).
 pub fn line(what: &[u8], waiter: Waiter, kind: Kind, keys: &[&[u8]]) -> Vec<Box<[u8]>> {
     line_in_group(what, waiter, (kind, None), keys)
 }
@@ -57,8 +57,8 @@ pub(crate) const PROMISED: i64 = -1;
 /// An answer to ENTER: none of the keys exists, and an earlier client waits for one of them.
 pub(crate) const QUEUED: i64 = -2;
 
-/// Answers any of them. ENTER is answered with the number of keys that have something for the client, or with one of
-/// the values above. `Some`: this key must be loaded first.
+/// Answers ENTER, LEAVE or INVITE. ENTER is answered with the number of keys that have something for the client, or
+/// with one of the values above. `Some`: this key must be loaded first.
 pub(super) fn answer(
     node: &Node,
     locked: &mut Locked<'_>,

@@ -14,23 +14,23 @@ use crate::resp::Argv;
 use crate::session::Session;
 use crate::types::PartitionId;
 
-/// What one node is asked.
+/// A request to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// Whom.
+    /// The recipient.
     pub to: NodeIndex,
-    /// A question of [`crate::replication::rpc`]; otherwise a command that runs there whoever the seat is.
+    /// True for a request of [`crate::replication::rpc`]. False for a command that the recipient runs, seat or not.
     pub inner: bool,
-    /// Its words.
+    /// The name and arguments.
     pub words: Vec<Box<[u8]>>,
 }
 
-/// The members, as far as this node can ask them.
+/// The members, split by whether this node can reach them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Whom {
-    /// Can be asked, this node first.
+    /// Reachable members, this node first.
     pub up: Vec<NodeIndex>,
-    /// Cannot.
+    /// Unreachable members.
     pub down: Vec<NodeIndex>,
 }
 
@@ -73,7 +73,7 @@ impl Plane {
         self.view.route(partition).seat
     }
 
-    /// Asks a peer; the answer comes into `pass`, in the order of the questions.
+    /// Sends a request to a peer. `pass` collects the answers in request order.
     pub fn ask(&mut self, session: &Session, question: &Question, pass: &mut Pass) {
         let item = item(session, if question.inner { INNER } else { LOCAL });
         let words = question.words.iter().map(|word| &**word);
@@ -81,7 +81,7 @@ impl Plane {
         Self::await_answer(question.to, number, pass);
     }
 
-    /// Asks a peer something that concerns no connection; the answer comes into `pass`.
+    /// Sends an internal request that belongs to no session. `pass` collects the answer.
     pub fn inquire<'k>(
         &mut self,
         to: NodeIndex,
@@ -120,13 +120,13 @@ impl Plane {
         pass.push(waits, Span::default());
     }
 
-    /// Tells a peer something whose answer nobody waits for.
+    /// Sends an internal request and discards its answer.
     pub fn tell(&mut self, session: &Session, question: &Question) {
         let words = question.words.iter().map(|word| &**word);
         self.link(question.to).tell(&item(session, INNER), words);
     }
 
-    /// Lets the other nodes run a command that publishes: `told` has who is to answer, and by which number.
+    /// Sends a publishing command to the other nodes, and adds each node and request number to `told`.
     pub(in crate::replication) fn tell_all(
         &mut self,
         words: Argv<'_>,
@@ -157,7 +157,7 @@ impl Plane {
         }
     }
 
-    /// Something has come into a key that a connection of another node waits for.
+    /// Wakes a client of another node, because a key that it waits for has data.
     pub fn invite(&mut self, waiter: Waiter) {
         if let Some(to) = self.view.index_of(waiter.node) {
             let words = rpc::line(rpc::INVITE, waiter, Kind::List, &[]);
@@ -166,7 +166,7 @@ impl Plane {
         }
     }
 
-    /// A peer that may have been away, or holds something else, learns of flushes that it has not seen.
+    /// Sends the flush markers to a peer that may have missed a FLUSHDB or FLUSHALL.
     pub fn tell_markers(&mut self, to: NodeIndex) {
         let markers = self.node.markers();
         if markers.is_empty() {

@@ -7,7 +7,7 @@ use crate::protocol::collection_sync::{
 use crate::resp::Reply;
 use crate::types::{Actor, ActorIndex, Database};
 
-/// Answers a question; `Some`: this key must be loaded first, nothing was done.
+/// Answers a sync request. If its key must be loaded first, does nothing and returns the key.
 pub(super) fn answer(
     node: &Node,
     locked: &mut Locked<'_>,

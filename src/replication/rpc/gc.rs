@@ -15,7 +15,7 @@ use crate::types::PartitionId;
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
-/// What this node knows of the partitions whose bits are set. Of those that lack data it says nothing.
+/// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data.
 pub(super) fn known(node: &Node, wanted: &[u8]) -> Vec<u8> {
     let mut groups: Vec<(Floor, Vec<PartitionId>)> = Vec::new();
     for id in node.keyspace.partition_ids() {
@@ -37,7 +37,7 @@ pub(super) fn known(node: &Node, wanted: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The same back, with our numbers for the actors.
+/// Decodes a peer's floors, and translates its actors to local indexes.
 pub fn take_floors(node: &Node, bytes: &[u8]) -> Result<Floors, Malformed> {
     let mut reader = Reader::new(bytes);
     let mut floors = Floors::new();
@@ -51,7 +51,7 @@ pub fn take_floors(node: &Node, bytes: &[u8]) -> Result<Floors, Malformed> {
     Ok(floors)
 }
 
-/// One floor.
+/// Encodes one floor.
 pub fn encode_floor(node: &Node, floor: &Floor) -> Vec<u8> {
     let actors = node.keyspace.actors.lock();
     let named = floor.iter();
@@ -63,7 +63,7 @@ pub fn encode_floor(node: &Node, floor: &Floor) -> Vec<u8> {
     out
 }
 
-/// The same back.
+/// Decodes one floor.
 pub fn decode_floor(node: &Node, bytes: &[u8]) -> Result<Floor, Malformed> {
     let mut reader = Reader::new(bytes);
     let floor = take_floor(node, &mut reader)?;

@@ -1,6 +1,6 @@
 //! Tests of the wire format against a fixture.
 //!
-//! What the frames between workers hold, frozen: the fixture was made by a second implementation.
+//! The fixture freezes the frame bodies. A second implementation generated it.
 
 use super::*;
 use crate::node::Place as KeyPlace;
@@ -34,7 +34,7 @@ fn frozen(wanted: &str) -> Vec<u8> {
     bytes.collect()
 }
 
-/// The bodies of frames by their names, as they stand in what was written.
+/// Parses the output into frame names and bodies.
 fn bodies(written: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     let mut frames = arrived(written);
     let mut all = Vec::new();

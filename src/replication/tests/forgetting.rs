@@ -10,7 +10,7 @@ use crate::types::{Actor, ActorIndex};
 use crate::version::Floor;
 
 impl World {
-    /// Everybody knows all that was written so far, and forgets what is dead.
+    /// Raises every node's floors above all writes so far, and collects the tombstones.
     pub(super) fn forget(&mut self) {
         let said = |peer: &Peer| {
             let keyspace = &peer.node.keyspace;
@@ -42,7 +42,7 @@ impl Peer {
         record.map(std::borrow::Cow::into_owned)
     }
 
-    /// An old disk comes back: with this record, and without what was known since.
+    /// Simulates restoring an old disk: the record returns, and the floors are lost.
     fn go_back_to(&mut self, key: &str, record: &[u8]) {
         let keyspace = &self.node.keyspace;
         keyspace.drop_floors();
@@ -98,7 +98,7 @@ fn a_new_value_has_no_sibling_in_a_forgotten_one() {
     );
 }
 
-/// Were it a floor, a key that one owner has evicted would be dead for all.
+/// If this watermark were a floor, eviction by one owner would delete the key everywhere.
 #[test]
 fn what_has_come_to_all_owners_lives_on_where_it_was_not_evicted() {
     let mut world = World::of_three();

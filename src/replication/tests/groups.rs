@@ -3,7 +3,7 @@
 use super::*;
 use crate::types::Actor;
 
-/// All workers met at the lock of that table with each pass.
+/// Regression: all workers contended for the actor table's lock in every batch.
 #[test]
 fn the_table_of_actors_is_looked_at_when_there_is_a_new_one() {
     let mut world = World::of_three();
@@ -11,7 +11,7 @@ fn the_table_of_actors_is_looked_at_when_there_is_a_new_one() {
     let node = Arc::clone(&peer.node);
     peer.plane.refresh(&mut peer.stage);
     let table = node.keyspace.actors.lock();
-    // It would wait here for ever.
+    // This would deadlock if it took the lock.
     peer.plane.refresh(&mut peer.stage);
     drop(table);
     let index = node.intern_actor(Actor(77)).expect("there is no log");
@@ -20,7 +20,7 @@ fn the_table_of_actors_is_looked_at_when_there_is_a_new_one() {
     assert_eq!(known, Some(&Actor(77)));
 }
 
-/// Whoever had ever belonged to the cluster was looked at.
+/// Regression: each flush visited every past member of the cluster.
 #[test]
 fn a_group_looks_at_those_whom_it_concerns() {
     let mut world = World::of_three();
@@ -33,7 +33,7 @@ fn a_group_looks_at_those_whom_it_concerns() {
     assert_eq!(peer.plane.in_hand, [index(0, 1)]);
 }
 
-/// There is no connection to it when they come, and nobody else has it in hand.
+/// The peer is disconnected when the operations are queued, and nothing else uses its link.
 #[test]
 fn what_came_for_a_peer_that_is_given_up_is_noted_with_the_next_group() {
     let mut world = World::of_three();

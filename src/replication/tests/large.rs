@@ -16,15 +16,14 @@ fn add(world: &mut World, name: &str) {
     world.pump();
 }
 
-/// The other copy of a set that is written all the time is always a moment ahead or behind: a read waits
-/// for what is on its way, and no copy of the set comes with the answer.
+/// Copies of a busy set always differ slightly. The read waits for the in-flight writes instead of fetching the set.
 #[test]
 fn a_read_waits_for_what_is_on_its_way() {
     let mut world = World::of_three();
     fill(&mut world);
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SADD", "s", "late"]), ":1\r\n");
-    // It asks the other one, which has the write.
+    // Node 2 asks node 1, which has the write.
     world.set_view(2, &[1, 2]);
     let mut running = Running::new(None, &["SISMEMBER", "s", "late"]);
     world.peers[2].advance(&mut running, false);
@@ -43,7 +42,7 @@ fn a_read_waits_for_what_is_on_its_way() {
     assert_eq!(running.output, b":1\r\n");
 }
 
-/// How far the other node knows the partition is heard of much later than the write, and is no news of the set.
+/// A floor spreads much later than a write, and does not change the set.
 #[test]
 fn a_read_waits_for_no_floor() {
     let mut world = World::of_three();
@@ -52,7 +51,7 @@ fn a_read_waits_for_no_floor() {
     world.peers[2].node.keyspace.drop_floors();
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SADD", "s", "late"]), ":1\r\n");
-    // It asks the other one, which has the write.
+    // Node 2 asks node 1, which has the write.
     world.set_view(2, &[1, 2]);
     let mut running = Running::new(None, &["SISMEMBER", "s", "late"]);
     world.peers[2].advance(&mut running, false);
@@ -65,8 +64,8 @@ fn a_read_waits_for_no_floor() {
     assert_eq!(running.output, b":1\r\n");
 }
 
-/// A node missed that the set was deleted, which the others have forgotten, and has all that was added since. Nothing but
-/// how far they know tells that its old members are dead.
+/// A node missed the set's deletion but has all later additions. The others have collected the tombstone, so only their
+/// floors show that the old members are deleted.
 #[test]
 fn a_read_waits_for_a_delete_that_is_forgotten() {
     let mut world = World::of_three();
@@ -84,7 +83,7 @@ fn a_read_waits_for_a_delete_that_is_forgotten() {
     assert_eq!(reply, "-NOQUORUM R=2 not met (answered 1)\r\n");
 }
 
-/// Who is ahead itself has its answer at once, whatever the others lack.
+/// A node with the newest copy replies at once, whatever the others lack.
 #[test]
 fn a_read_does_not_wait_for_those_behind() {
     let mut world = World::of_three();
@@ -102,7 +101,6 @@ fn a_read_does_not_wait_for_those_behind() {
     assert_eq!(running.output, b":2001\r\n");
 }
 
-/// What does not come by itself is sent for.
 #[test]
 fn what_does_not_come_is_sent_for() {
     let mut world = World::of_three();

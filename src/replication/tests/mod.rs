@@ -1,7 +1,7 @@
 //! Test harness: three nodes without sockets.
 //!
-//! Workers of three nodes without sockets: what one writes another is handed, in this thread and in this
-//! order, unless the link is cut. With [`World::seated`] each has its seat machine too.
+//! One thread passes the frames between the nodes in order, unless a link is cut. With [`World::seated`], each node
+//! also runs its seat state machine.
 
 mod bodies;
 mod changes;
@@ -48,36 +48,36 @@ struct Peer {
     stage: Stage,
     stats: WorkerStats,
     session: Session,
-    /// By who asks.
+    /// Indexed by the requesting peer.
     served: Vec<Served>,
     /// Forwarded commands that are not answered yet, and answers that have not left.
     asked: Vec<Running>,
     answers: Vec<Vec<u8>>,
-    /// Was the last command not run, since this node is not its seat?
+    /// The last command was refused because this node is not its seat.
     refuses: bool,
-    /// Has the next one run before, and been compared?
+    /// The next command is a rerun whose reads are already compared.
     compared: bool,
     seating: Seating,
     indexes: Indexes,
-    /// Whom it believes up.
+    /// The nodes that this one considers up.
     up: BTreeSet<usize>,
     published: u64,
 }
 
 /// A command on its way to its reply.
 struct Running {
-    /// Who forwarded it.
+    /// The forwarding node and its request.
     ask: Option<(usize, Ask)>,
     words: Vec<String>,
     pass: Pass,
     output: Vec<u8>,
     executed: bool,
-    /// Not here: this node is not its seat.
+    /// This node refused the command because it is not the seat.
     refused: bool,
     consulted: Consulted,
 }
 
-/// An exchange that a seat machine has asked for.
+/// A partition sync that a seat state machine has requested.
 #[derive(Clone, Copy)]
 struct Exchange {
     by: usize,
@@ -93,9 +93,9 @@ struct World {
     now: u64,
     seat_frames: Vec<(usize, usize, Vec<u8>)>,
     exchanges: Vec<Exchange>,
-    /// Seats of partitions as they change, by whom.
+    /// The nodes that became seated, in order.
     seated: Vec<usize>,
-    /// A planted bug: this node's workers do not hear what its seat machine decides.
+    /// Injected bug: this node's workers do not see the decisions of its seat state machine.
     deaf: Option<usize>,
 }
 
@@ -108,7 +108,7 @@ fn session() -> Session {
     Session::new(Arc::new(ClientHandle::new(1, nowhere, nowhere, 0, 0)), true)
 }
 
-/// What a link has brought.
+/// A frame reader over received bytes.
 fn arrived(bytes: &[u8]) -> FrameReader {
     let mut reader = FrameReader::new(CLUSTER);
     reader.room().extend_from_slice(bytes);
@@ -123,7 +123,7 @@ fn place(id: NodeId) -> usize {
     id.0 as usize - 1
 }
 
-/// Index of peer `other` as `me` counts: itself first.
+/// The index of `other` in the routing table of `me`, which lists itself first.
 fn index(me: usize, other: usize) -> NodeIndex {
     NodeIndex(match other.cmp(&me) {
         std::cmp::Ordering::Equal => 0,
@@ -192,7 +192,7 @@ impl World {
         world
     }
 
-    /// The machine of a node that has just started.
+    /// Starts a node's seat state machine.
     fn start(&mut self, me: usize) {
         let layout = self.layout.clone().expect("a layout");
         let ids = (0..PARTITIONS).map(PartitionId);
@@ -220,7 +220,7 @@ impl World {
                 Act::Publish => self.publish(me),
                 Act::Send { to, body } => self.seat_frames.push((me, place(to), body)),
                 Act::HandOver { ticket, to, .. } => {
-                    // Whatever it has goes before the yield.
+                    // Pending writes are sent before the yield.
                     self.carry(me, place(to));
                     let mut acts = Vec::new();
                     let now = MonoMs(self.now);
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// What `me` routes by, as its machines have it.
+    /// Publishes the routing table of `me` from its state machines.
     fn publish(&mut self, me: usize) {
         let layout = self.layout.clone().expect("a layout");
         if self.deaf == Some(me) {
@@ -293,7 +293,7 @@ impl World {
         peer.node.view.store(Arc::new(made));
     }
 
-    /// A node comes to believe another down, or up.
+    /// Makes `me` consider `other` up or down.
     fn believe(&mut self, me: usize, other: usize, up: bool) {
         if up {
             self.peers[me].up.insert(other);
@@ -307,7 +307,7 @@ impl World {
         self.publish(me);
     }
 
-    /// Nobody hears a node, and all come to know.
+    /// Cuts and disconnects all links of a node.
     fn isolate(&mut self, node: usize) {
         for other in (0..3).filter(|other| *other != node) {
             self.cut.extend([(node, other), (other, node)]);
@@ -328,7 +328,7 @@ impl World {
         self.connect();
     }
 
-    /// Everything moves, a step at a time.
+    /// Advances all nodes in steps of 5 ms.
     fn pass_time(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
@@ -342,7 +342,7 @@ impl World {
         }
     }
 
-    /// What `me` routes by, with these believed up.
+    /// Gives `me` a routing table in which the nodes in `up` are reachable.
     fn set_view(&mut self, me: usize, up: &[usize]) {
         let known = |id: usize| Known {
             id: NodeId(id as u128 + 1),
@@ -407,7 +407,7 @@ impl World {
         peer.plane.refresh(&mut peer.stage);
     }
 
-    /// Runs a command at a node; its reply once everything that can arrive has, or the time is up.
+    /// Runs a command at a node, and returns its reply once it settles or times out.
     fn run(&mut self, at: usize, words: &[&str]) -> String {
         let mut running = Running::new(None, words);
         for _ in 0..ROUNDS {
@@ -425,7 +425,7 @@ impl World {
         String::from_utf8(running.output).expect("text")
     }
 
-    /// Carries everything that is written to where it goes, and the answers back.
+    /// Delivers all pending frames and their answers.
     fn pump(&mut self) {
         for me in 0..3 {
             for other in (0..3).filter(|other| *other != me) {
@@ -483,7 +483,7 @@ impl World {
         }
     }
 
-    /// One page each way, or later when a link is cut.
+    /// Syncs one page each way. Defers the sync if the link is cut.
     fn exchange(&mut self, one: Exchange) {
         let Exchange {
             by,
@@ -652,7 +652,7 @@ impl Peer {
         ended
     }
 
-    /// Goes on with a command as far as it goes.
+    /// Advances a command until it finishes or must wait.
     fn advance(&mut self, running: &mut Running, last: bool) {
         let words: Vec<&str> = running.words.iter().map(String::as_str).collect();
         let forwarded = running.ask.is_some();
@@ -719,7 +719,7 @@ impl Peer {
         }
     }
 
-    /// Goes on with what others have forwarded.
+    /// Advances the commands that other nodes have forwarded.
     fn work(&mut self, _me: usize) {
         for mut running in std::mem::take(&mut self.asked) {
             self.advance(&mut running, false);
@@ -734,7 +734,7 @@ impl Peer {
         }
     }
 
-    /// Serves what a peer has sent; what goes back.
+    /// Serves a peer's frames and returns the response bytes.
     fn serve(&mut self, from: usize, bytes: &[u8]) -> Vec<u8> {
         let mut served = std::mem::take(&mut self.served[from]);
         let mut asks = Vec::new();
@@ -794,7 +794,7 @@ impl Peer {
         }
     }
 
-    /// Forgets a key without knowing it.
+    /// Drops a key without the node noticing.
     fn lose(&mut self, key: &str) {
         let place = self.node.keyspace.place(key.as_bytes());
         let mut partition = self.node.keyspace.lock(place.partition);
@@ -802,7 +802,7 @@ impl Peer {
         assert!(table.remove(place.token, key.as_bytes()).is_some());
     }
 
-    /// What this node alone holds of a key.
+    /// Reads the local copy of a key.
     fn own(&mut self, key: &str) -> String {
         let mut output = Vec::new();
         self.execute(&["GET", key], None, &mut output);

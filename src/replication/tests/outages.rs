@@ -5,7 +5,7 @@ use crate::replication::link::in_flight::{Answered, ReplyBytes};
 use crate::replication::pipeline::Settled;
 use crate::version::Floor;
 
-/// The write arrives by itself between the look at our copy and the other's answer.
+/// The replicated write arrives between the local read and the replica's answer.
 #[test]
 fn a_read_that_was_overtaken_by_the_write_is_made_again() {
     let mut world = World::of_three();
@@ -15,7 +15,7 @@ fn a_read_that_was_overtaken_by_the_write_is_made_again() {
     world.peers[2].advance(&mut running, false);
     assert_eq!(running.output, b"$-1\r\n", "what it has itself");
     world.cut.clear();
-    // The first node's write is carried before the read's question.
+    // The first node's write is delivered before the digest read.
     for _ in 0..ROUNDS {
         world.pump();
         world.peers[2].advance(&mut running, false);
@@ -23,7 +23,7 @@ fn a_read_that_was_overtaken_by_the_write_is_made_again() {
     assert_eq!(running.output, b"$3\r\nnew\r\n");
 }
 
-/// A worker that begins when the cluster is known already: the view never changes for it.
+/// A worker that starts after the cluster has formed never sees the routing table change.
 #[test]
 fn the_first_view_of_a_worker_fans_out_too() {
     let world = World::of_three();
@@ -34,7 +34,7 @@ fn the_first_view_of_a_worker_fans_out_too() {
     assert!(!fanout.view.alone);
 }
 
-/// What was given up while the peer was away is not acknowledged by what it acknowledges later.
+/// A later acknowledgement does not cover operations that were abandoned while the peer was down.
 #[test]
 fn an_operation_that_was_given_up_never_counts() {
     let mut world = World::of_three();
@@ -59,7 +59,7 @@ fn an_operation_that_was_given_up_never_counts() {
     assert!(matches!(pass.settled(), [Settled::Error(text)] if text.contains("(acked 1)")));
 }
 
-/// A peer that is stopped keeps its connections: believed down, it is asked nothing.
+/// A paused peer keeps its connections, but gets no requests while it is considered down.
 #[test]
 fn a_peer_that_is_believed_down_is_not_asked() {
     let mut world = World::of_three();
@@ -71,7 +71,7 @@ fn a_peer_that_is_believed_down_is_not_asked() {
     assert_eq!(reply, "$1\r\nv\r\n", "of the third node");
 }
 
-/// It was read again, behind the DEL that had gone with it: nothing was there, and whatever there had been was gone.
+/// Regression: the read was retried after a later DEL of its pipeline, so the client never saw the deleted value.
 #[test]
 fn a_read_that_is_lost_with_a_write_behind_it_is_not_made_again() {
     let mut world = World::of_three();
@@ -98,7 +98,7 @@ fn a_read_that_is_lost_with_a_write_behind_it_is_not_made_again() {
     assert_eq!(again, [false, false, false, false, true, false]);
 }
 
-/// An EXEC that found nobody is made anew as it was, whatever its connection has asked for since.
+/// An unsent EXEC is retried with its original state, whatever the connection has changed since.
 #[test]
 fn an_exec_is_made_anew_with_what_it_ran() {
     let mut world = World::of_three();
@@ -124,7 +124,7 @@ fn an_exec_is_made_anew_with_what_it_ran() {
     assert_eq!(queue.expect("a queue").commands.len(), 1);
 }
 
-/// It was made anew with what a later command of its pipeline had chosen: acknowledged by fewer nodes than were asked for.
+/// Regression: the retry used a later command's quorum, so fewer nodes acknowledged it than requested.
 #[test]
 fn a_write_is_made_anew_with_its_own_quorum() {
     let mut world = World::of_three();
@@ -145,7 +145,7 @@ fn a_write_is_made_anew_with_its_own_quorum() {
     assert_eq!(asked.once.and_then(|once| once.w), Some(3));
 }
 
-/// Another owner had not answered: the EXEC ran once more, and whatever had become of the watched key.
+/// Regression: when another owner did not answer, the EXEC ran again without checking its watched key.
 #[test]
 fn an_exec_that_is_made_anew_still_watches() {
     let mut world = World::of_three();
@@ -164,7 +164,7 @@ fn an_exec_that_is_made_anew_still_watches() {
     assert_eq!(watched.len(), 1);
 }
 
-/// Its client stayed in the database that it would have chosen.
+/// Regression: a SELECT took effect although its EXEC did not run.
 #[test]
 fn an_exec_that_another_node_does_not_run_chooses_no_database() {
     for (reply, left) in [
@@ -205,8 +205,8 @@ fn an_exec_that_is_refused_leaves_nothing_queued() {
     assert!(peer.session.queue.is_none());
 }
 
-/// Counterexample F1, "lost memory": a machine is brought back from a snapshot with the process in it, so
-/// that its actor goes on without some of what it has minted.
+/// Counterexample F1, "lost memory": a running process is restored from a machine snapshot, so its actor continues
+/// without some of its own writes.
 #[test]
 fn f1_a_node_that_has_lost_memory_takes_a_new_actor_at_its_first_sign() {
     let after = |notices: bool| {
@@ -219,7 +219,7 @@ fn f1_a_node_that_has_lost_memory_takes_a_new_actor_at_its_first_sign() {
             world.peers[0].lose(key);
         }
         if notices {
-            // The others show it what it has forgotten.
+            // Read repair reveals the loss to the node.
             assert_eq!(world.run(0, &["GET", "a"]), "$3\r\nold\r\n");
         }
         assert!(world.run(0, &["PUTCTX", "b", "", "new"]).starts_with("*2"));
@@ -228,11 +228,12 @@ fn f1_a_node_that_has_lost_memory_takes_a_new_actor_at_its_first_sign() {
         versions.contains("old") && versions.contains("new")
     };
     assert!(after(true), "a write that saw nothing supersedes nothing");
-    // Negative control: before there is a sign, the interval of the write covers what was lost.
+    // Negative control: until the node notices, the new write's causal interval covers the lost write.
     assert!(!after(false));
 }
 
-/// It had said meanwhile that it knew all that it had written: what it had lost was dead by that, here and then for all.
+/// Regression: the node's floor already covered the lost writes, so they counted as deleted, first locally and then
+/// everywhere.
 #[test]
 fn what_was_lost_with_memory_comes_back_after_the_first_sign() {
     let mut world = World::of_three();
@@ -254,7 +255,7 @@ fn what_was_lost_with_memory_comes_back_after_the_first_sign() {
     assert!(node.wholeness.lacks(a) && node.wholeness.lacks(b));
 }
 
-/// The write would be on its way through a node that is about to stop, or has just begun.
+/// Otherwise the write would pass through a node that is about to stop or has just started.
 #[test]
 fn whoever_is_drained_or_warms_up_is_not_asked_in_turn() {
     let mut world = World::of_three();

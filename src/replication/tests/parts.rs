@@ -3,7 +3,7 @@
 use super::*;
 use crate::node::Deadline;
 
-/// Writes a part at the first node. How many bytes does it have for another?
+/// Runs SETRANGE on the first node, and returns the number of bytes queued for one replica.
 fn write(world: &mut World, key: &str, part: &str) -> usize {
     let words = ["SETRANGE", key, "70000", part];
     let mut running = Running::new(None, &words);
@@ -32,7 +32,7 @@ fn owners_are_sent_the_part_and_all_of_it_once_one_has_refused_that() {
         let value = world.peers[at].own(&key);
         assert!(value.starts_with("$100000\r\n") && value.contains("xxtherexx"));
     }
-    // Something else has come in its place at one of them.
+    // One replica gets a different value.
     let peer = &mut world.peers[2];
     let now = peer.node.clock.wall();
     let mut locked = Locked::new(&peer.node.keyspace, Database(0), now, &mut peer.stage);

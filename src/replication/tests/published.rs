@@ -17,7 +17,7 @@ fn without_transactions() -> World {
     world
 }
 
-/// A transaction that published was taken apart, and what it watched with it; a script was heard on its own node only.
+/// Regression: an EXEC that published was split, along with its WATCH. A script's messages reached only its own node.
 #[test]
 fn it_is_heard_on_every_node_once_and_parts_no_transaction() {
     let mut world = without_transactions();
@@ -43,7 +43,7 @@ fn it_is_heard_on_every_node_once_and_parts_no_transaction() {
     heard(&mut world);
     assert_eq!(world.run(0, &["EVAL", PUBLISHES, "1", "k"]), ":1\r\n");
     heard(&mut world);
-    // Others hold what this node does not: whatever only reads is made anew.
+    // This node's copy is stale, which makes a read-only request run again.
     world.peers[0].lose("k");
     for words in [&["MULTI"][..], &["GET", "k"], &publish] {
         world.run(0, words);
@@ -52,7 +52,7 @@ fn it_is_heard_on_every_node_once_and_parts_no_transaction() {
     heard(&mut world);
 }
 
-/// Nobody waited for them: a client could fill the memory of its node, and be heard in the wrong order.
+/// Regression: without this wait, a client could fill its node's memory, and its messages could be reordered.
 #[test]
 fn a_script_is_answered_once_all_nodes_have_what_it_published() {
     let mut world = without_transactions();
@@ -70,7 +70,7 @@ fn a_script_is_answered_once_all_nodes_have_what_it_published() {
     world.peers[0].advance(&mut running, false);
     assert!(running.is_settled());
     assert_eq!(running.output, b":0\r\n");
-    // One that does not answer is waited for until time is up, and leaves nothing behind.
+    // The wait for a silent node ends at the timeout and leaks nothing.
     world.cut.insert((0, 2));
     let mut running = Running::new(None, &["EVAL", PUBLISHES, "0"]);
     world.peers[0].advance(&mut running, false);
@@ -81,7 +81,7 @@ fn a_script_is_answered_once_all_nodes_have_what_it_published() {
     assert_eq!(world.peers[0].plane.link(slow).commands.kept(), 0);
 }
 
-/// What was published for a slow node took memory without end, and the room of all writes with a copy there.
+/// Regression: messages for a slow node used unbounded memory, and left no room for writes on its link.
 #[test]
 fn a_node_that_is_far_behind_is_not_told() {
     let mut world = without_transactions();
@@ -100,7 +100,7 @@ fn a_node_that_is_far_behind_is_not_told() {
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
 }
 
-/// A node serves many clients of another one together: those beside a script that publishes do not wait for all nodes.
+/// A forwarded batch mixes many clients. The others must not wait for one script's messages to reach all nodes.
 #[test]
 fn a_request_that_published_is_settled_by_itself() {
     let mut world = without_transactions();

@@ -32,7 +32,7 @@ fn without_w_nodes_the_outcome_is_unknown_and_says_so() {
     );
 }
 
-/// It was made all the same, and its client heard a second later that it might become visible.
+/// Regression: the write ran anyway, and its client got an unknown outcome a second later.
 #[test]
 fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
     let mut world = World::of_three();
@@ -93,8 +93,8 @@ fn a_write_goes_through_the_seat_whoever_is_asked() {
     assert!(versions.ends_with("*1\r\n$1\r\n2\r\n"), "{versions}");
 }
 
-/// Longer than any frame, forwarded and answered, replicated, and brought to a copy that has missed it.
-/// Each of these frames used to be dropped.
+/// A value larger than a frame is forwarded, returned, replicated and repaired. Regression: each of these frames was
+/// dropped.
 #[test]
 fn a_long_value_is_written_and_read_through_any_node() {
     let mut world = World::of_three();
@@ -111,7 +111,7 @@ fn a_long_value_is_written_and_read_through_any_node() {
     assert!(longer.ends_with("vw\r\n") && longer.len() == reply.len() + 1);
 }
 
-/// Counterexample F6's neighbour: the copy that is asked has missed an acknowledged write.
+/// A variant of counterexample F6: the node that serves the read has missed an acknowledged write.
 #[test]
 fn a_read_at_a_copy_that_lags_sees_what_was_acknowledged() {
     let mut world = World::of_three();
@@ -121,7 +121,7 @@ fn a_read_at_a_copy_that_lags_sees_what_was_acknowledged() {
     world.cut.insert((2, 0));
     world.peers[2].plane.disconnected(index(2, 0));
     assert_eq!(world.run(2, &["GET", "k"]), "$3\r\nnew\r\n");
-    // What it learned it has kept.
+    // The node has kept the repaired value.
     world.cut.extend([(2, 1), (1, 2)]);
     let mut output = Vec::new();
     world.peers[2].execute(&["GET", "k"], None, &mut output);
@@ -145,8 +145,8 @@ fn a_read_mends_the_copy_that_was_behind() {
     assert_eq!(repairs.load(std::sync::atomic::Ordering::Relaxed), 1);
 }
 
-/// What a node had shown was not in its table, or not all of it, when another owner's copy came. Nothing was taken in, and
-/// the old reply went out as one that both hold.
+/// Regression: if the key was not fully in memory when a replica's copy arrived, the merge was skipped and the stale
+/// reply was sent as confirmed.
 #[test]
 fn a_read_waits_until_what_it_shows_can_be_compared() {
     let mut world = World::of_three();
@@ -170,7 +170,7 @@ fn a_read_waits_until_what_it_shows_can_be_compared() {
     world.pump();
     world.peers[2].advance(&mut running, false);
     assert!(!running.is_settled());
-    // It is read again.
+    // The key is loaded again.
     {
         let mut partition = node.keyspace.lock(place.partition);
         partition.complete = true;
@@ -188,7 +188,7 @@ fn a_read_waits_until_what_it_shows_can_be_compared() {
     assert_eq!(running.output, b"$3\r\nnew\r\n");
 }
 
-/// Only one copy is left of a key: at `at`, and nobody was told.
+/// Writes a key on node `at` only, without replicating it.
 fn one_copy(world: &mut World, at: usize) {
     let peer = &mut world.peers[at];
     peer.execute(&["SET", "k", "v"], None, &mut Vec::new());
@@ -198,7 +198,7 @@ fn one_copy(world: &mut World, at: usize) {
     }
 }
 
-/// Trap 16: a node that has lost its disk finds nothing, and that is no answer.
+/// A "not found" from a node that has lost its disk does not count.
 #[test]
 fn what_a_lost_disk_lacks_is_not_missing() {
     let mut world = World::of_three();
@@ -211,7 +211,7 @@ fn what_a_lost_disk_lacks_is_not_missing() {
     // The first owner, which is asked first, has lost its disk.
     world.peers[0].node.wholeness.lose().expect("no file");
     assert_eq!(world.run(1, &["GET", "k"]), "$1\r\nv\r\n");
-    // Where only it is left to ask there is no answer.
+    // The read fails if that node is the only replica left to ask.
     world.peers[1].plane.disconnected(index(1, 2));
     let missing = world.run(1, &["GET", "nosuch"]);
     assert_eq!(missing, "-NOQUORUM R=2 not met (answered 1)\r\n");
@@ -226,7 +226,7 @@ fn a_node_that_has_lost_its_disk_does_not_believe_itself() {
     assert_eq!(world.run(1, &["GET", "nosuch"]), "$-1\r\n");
 }
 
-/// It had found nothing to do, and ran once more when this node had heard of its key: no other copy was waited for.
+/// Regression: a conditional write did nothing at first, then wrote after read repair without waiting for W.
 #[test]
 fn a_write_that_finds_something_to_do_when_it_runs_again_needs_its_quorum() {
     let mut world = World::of_three();
@@ -245,7 +245,7 @@ fn a_write_that_finds_something_to_do_when_it_runs_again_needs_its_quorum() {
     assert_eq!(running.output, b"+OK\r\n");
 }
 
-/// A key that its seat had evicted outlived its DEL where the client wanted no reply, and was back at the seat, too.
+/// Regression: with replies off, DEL missed a key that its seat had evicted, and read repair restored it at the seat.
 #[test]
 fn a_delete_that_nobody_is_told_of_is_done_as_well() {
     let mut world = World::of_three();
@@ -271,8 +271,8 @@ fn too_few_owners_refuse_a_read() {
     );
 }
 
-/// Both sides of a partition write; healed, everybody holds both versions, and a write that has seen
-/// both leaves one.
+/// Both sides of a network partition write. After it heals, every node holds both versions, until a write that has seen
+/// both replaces them.
 #[test]
 fn both_sides_of_a_partition_are_kept_as_siblings() {
     let mut world = World::of_three();
@@ -339,7 +339,7 @@ fn a_refused_operation_does_not_count() {
         !pass.advance(&mut peer.plane, false),
         "refused is not acknowledged"
     );
-    // And what was refused is noted for that owner.
+    // The refused write is added to that owner's missed list.
     peer.plane.flush(&mut peer.stage);
     let (_, missed) = peer.node.keyspace.handoff.metrics(Hlc(0));
     assert_eq!(missed.keys, 1);
@@ -359,7 +359,7 @@ fn a_refused_operation_does_not_count() {
     );
 }
 
-/// Counterexample F10: what may have left goes nowhere else; what never left is routed anew.
+/// Counterexample F10: a write that may have been sent is never resent. An unsent one is rerouted.
 #[test]
 fn a_forwarded_write_is_not_sent_twice() {
     let mut world = World::of_three();
@@ -393,7 +393,7 @@ fn third_is_behind() -> World {
     world
 }
 
-/// What it acknowledges afterwards must win. What the second node shows, and the reply.
+/// Writes through the third node, whose write must win. Returns the reply and the second node's value.
 fn hidden(blind: bool) -> (String, String) {
     let mut world = third_is_behind();
     world.peers[2].plane.is_blind = blind;
@@ -410,8 +410,8 @@ fn a_write_behind_an_acknowledged_one_wins_whatever_the_clocks() {
     );
 }
 
-/// The time of its client was over before the others had it, and was minted again when they did: above what that client
-/// may have been acknowledged since.
+/// Regression: a write that had timed out was restamped when it reached a replica, above the client's later
+/// acknowledged writes.
 #[test]
 fn a_write_that_ended_as_unknown_is_not_brought_forward() {
     let mut world = third_is_behind();
@@ -433,7 +433,7 @@ fn a_write_that_ended_as_unknown_is_not_brought_forward() {
     assert_eq!(world.peers[1].own("k"), "$2\r\nv1\r\n");
 }
 
-/// Negative control: a coordinator that counts what was hidden acknowledges a write that nobody sees.
+/// Negative control: a coordinator that counts a shadowed write acknowledges a value that no reader sees.
 #[test]
 fn a_hidden_write_that_counts_is_found() {
     let (reply, shown) = hidden(true);
@@ -443,7 +443,7 @@ fn a_hidden_write_that_counts_is_found() {
     );
 }
 
-/// A write whose key had left the table when it was found hidden passed for superseded, and counted.
+/// Regression: a shadowed write whose key had been evicted was taken as superseded, and counted.
 #[test]
 fn a_hidden_write_that_cannot_be_minted_again_does_not_count() {
     let mut world = third_is_behind();
@@ -465,7 +465,7 @@ fn a_hidden_write_that_cannot_be_minted_again_does_not_count() {
     assert!(running.output.starts_with(b"-NOQUORUM"));
 }
 
-/// Nothing that nobody has seen is destroyed (G5), and a context that was given stays good.
+/// No unseen version is destroyed (G5), and a context given to a client stays valid.
 #[test]
 fn what_hides_a_write_stays_and_a_write_with_a_context_is_not_minted_again() {
     let mut world = World::of_three();
@@ -497,8 +497,8 @@ fn what_hides_a_write_stays_and_a_write_with_a_context_is_not_minted_again() {
     assert_eq!(minted, 1);
 }
 
-/// A pass over a large value, or over many keys, took longer than a prompt owner does: each time its reads were
-/// made anew at once, until its time was up.
+/// Regression: a batch with a large value or many keys outlasted the hedge delay, so its reads were retried until they
+/// timed out.
 #[test]
 fn how_long_a_pass_runs_is_not_the_owners_fault() {
     let mut world = World::of_three();
@@ -515,7 +515,7 @@ fn how_long_a_pass_runs_is_not_the_owners_fault() {
     assert_eq!(pass.settled(), [Settled::Stands]);
 }
 
-/// A reply of thirty megabytes was given up while it came.
+/// Regression: a 30 MB reply timed out while it was arriving.
 #[test]
 fn nobody_gives_up_while_the_answer_comes() {
     let mut world = World::of_three();
@@ -531,7 +531,7 @@ fn nobody_gives_up_while_the_answer_comes() {
     assert!(pass.advance(plane, true), "its time is up");
 }
 
-/// The log fails under a pipeline of which some replies are still to come: each stays in its place.
+/// The commit log fails while some replies of a pipeline are pending. All replies stay in order.
 #[test]
 fn what_the_log_did_not_take_is_an_error_among_replies_that_are_still_awaited() {
     let mut world = World::of_three();
@@ -564,8 +564,7 @@ fn what_the_log_did_not_take_is_an_error_among_replies_that_are_still_awaited() 
     );
 }
 
-/// A request of a client that wants no replies was answered if it had to be made anew twice: each later reply was taken for that
-/// of the command before.
+/// Regression: a silent request got a reply after its second retry, which shifted all later replies by one.
 #[test]
 fn whoever_wants_no_reply_gets_none_however_often_its_request_is_made_anew() {
     let mut world = World::of_three();
@@ -610,7 +609,6 @@ fn many_replies_that_the_log_did_not_take_are_replaced_at_once() {
     }
 }
 
-/// An owner that keeps a read waiting is not waited for: another one is asked.
 #[test]
 fn a_slow_owner_is_hedged() {
     let mut world = World::of_three();
@@ -641,8 +639,7 @@ fn a_slow_owner_is_hedged() {
     assert_eq!(hedged, 1);
 }
 
-/// A write went out with the questions of the reads before it in its pipeline, and got there first: GET was
-/// answered with what the client wrote after it.
+/// Regression: a write overtook the digest reads before it in the pipeline, so GET returned the client's later write.
 #[test]
 fn a_write_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
@@ -655,8 +652,8 @@ fn a_write_waits_for_the_reads_before_it() {
     assert_eq!(run(&["SET", "other", "v"]), Ended::Replied);
 }
 
-/// The same at an owner that another node decides for: the write left with the questions of the reads before it, and the
-/// read was made anew behind it.
+/// The same on an owner that is not the seat. Regression: the write was forwarded with the digest reads, and the read
+/// was rerun after it.
 #[test]
 fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
     let mut world = World::of_three();
@@ -672,8 +669,7 @@ fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
     assert_eq!(run(&["EXEC"]), Ended::Again);
 }
 
-/// An answer that nobody took kept all behind it in memory for good, and was counted among the questions that the owner
-/// had yet to answer: no read was hedged any more.
+/// Regression: an untaken answer kept all later ones in memory and counted as outstanding, which disabled hedging.
 #[test]
 fn whoever_gives_up_a_read_forgets_all_that_it_has_asked() {
     let mut world = World::of_three();
@@ -693,7 +689,7 @@ fn whoever_gives_up_a_read_forgets_all_that_it_has_asked() {
     }
 }
 
-/// One acknowledged read of a key that this node has lost nothing of held up every write of it behind, for good.
+/// Regression: a read that the local copy alone had satisfied blocked later writes of its key forever.
 #[test]
 fn a_read_that_asks_nobody_holds_up_no_write() {
     let mut world = World::of_three();
@@ -708,7 +704,7 @@ fn a_read_that_asks_nobody_holds_up_no_write() {
     assert_eq!(ended, Ended::Replied);
 }
 
-/// With one copy of each key, those of a dead node read as missing at whoever stood in for it.
+/// Regression: with N = 1, a fallback reported the keys of a dead node as missing.
 #[test]
 fn who_stands_in_finds_what_it_was_given_and_vouches_for_nothing_else() {
     let mut world = World::of_three();
@@ -732,7 +728,7 @@ fn who_stands_in_finds_what_it_was_given_and_vouches_for_nothing_else() {
     assert_eq!(world.run(0, &["GET", "k"]), "$1\r\nv\r\n");
 }
 
-/// It was taken for the refusal of a node that is not the seat, and the script ran again and again.
+/// Regression: the script's error was mistaken for a refusal, so the script ran repeatedly.
 #[test]
 fn a_script_may_answer_what_a_refusal_reads_like() {
     let mut world = World::of_three();
@@ -742,8 +738,8 @@ fn a_script_may_answer_what_a_refusal_reads_like() {
     assert_eq!(world.run(1, &["GET", "k"]), "$1\r\n1\r\n");
 }
 
-/// It was compared as if it had run. When another owner was slow it was made anew, read the key, and wrote; then its
-/// connection, which had waited to run it again, had it write once more.
+/// Regression: the script's reads were compared as if it had run. A slow owner caused a retry, which wrote. The
+/// connection then reran it after the load, and it wrote again.
 #[test]
 fn a_script_that_wants_a_key_from_the_disk_has_not_run() {
     let mut world = World::of_three();
@@ -762,7 +758,7 @@ fn a_script_that_wants_a_key_from_the_disk_has_not_run() {
     assert!(pass.is_empty() && output.is_empty());
 }
 
-/// A read that had to be made anew was answered in the protocol that was chosen behind it, or as a subscriber's.
+/// Regression: a retried read replied in the protocol or subscriber mode that a later command had selected.
 #[test]
 fn who_changes_its_replies_waits_for_those_before() {
     let mut world = World::of_three();

@@ -4,7 +4,7 @@ use super::*;
 
 const RETURN_1: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
-/// In a pipeline its client could not send it again.
+/// A client cannot resend the script in the middle of a pipeline.
 #[test]
 fn whoever_runs_a_script_by_its_name_is_told_it_before() {
     let mut world = World::seated();
@@ -15,10 +15,10 @@ fn whoever_runs_a_script_by_its_name_is_told_it_before() {
     let call = ["EVALSHA", RETURN_1, "1", &other];
     assert_eq!(world.run(2, &call), ":1\r\n");
     world.peers[1].node.scripts.flush();
-    // It is told once, and again when it says that it lacks the script.
+    // The script is sent once, and again after the peer replies NOSCRIPT.
     assert!(world.run(2, &call).starts_with("-NOSCRIPT"));
     assert_eq!(world.run(2, &call), ":1\r\n");
-    // And when it was believed down: who knows what it has heard meanwhile?
+    // It is also resent after the peer was considered down, because the peer may have flushed it.
     world.peers[1].node.scripts.flush();
     world.peers[2].plane.link(index(2, 1)).abandoned();
     assert_eq!(world.run(2, &call), ":1\r\n");

@@ -1,7 +1,7 @@
 //! Tests of seats in a running cluster.
 //!
-//! Seats in a running cluster: every write of a partition through one node, whatever fails, and what is
-//! told and unlearned when two believe that they are it.
+//! All writes of a partition go through one node despite failures. If two nodes both act as the seat, notices unseat
+//! one.
 
 use super::*;
 use crate::commands::elsewhere::{Elsewhere as _, Routed};
@@ -39,14 +39,14 @@ fn each_partition_has_one_seat_its_first_owner_and_no_write_carries_an_epoch() {
     }
 }
 
-/// A dead seat costs one detection time, and no write: what cannot be sent waits for the next seat.
+/// A dead seat costs one failure detection delay, but no write: unsent writes wait for the next seat.
 #[test]
 fn a_seat_that_dies_is_followed_by_the_next_owner() {
     let mut world = World::seated();
     let key = world.key_of(0);
     assert_eq!(world.run(2, &["INCR", &key]), ":1\r\n");
     world.isolate(0);
-    // Nobody has noticed yet: the command finds no link, and is routed anew until somebody has.
+    // The command finds no link, and is rerouted until the failure is detected.
     let mut running = Running::new(None, &["INCR", &key]);
     for _ in 0..5 {
         world.peers[2].advance(&mut running, false);
@@ -66,8 +66,7 @@ fn a_seat_that_dies_is_followed_by_the_next_owner() {
     assert_eq!(world.run(1, &["INCR", &key]), ":3\r\n");
 }
 
-/// The last write of a worker was never over: its acknowledgement waited behind a notice for somebody to look, and a
-/// change of layout waited for the write.
+/// Regression: no task polled the held acknowledgement of a worker's last write, so a layout change waited forever.
 #[test]
 fn an_acknowledgement_behind_a_notice_counts_though_no_client_waits() {
     let mut world = World::seated();
@@ -96,8 +95,8 @@ fn an_acknowledgement_behind_a_notice_counts_though_no_client_waits() {
     assert!(plane.has_ended(to, number) && !plane.is_waited_for());
 }
 
-/// A write at a seat that had moved, hidden behind a greater sibling, was to be minted again with the next group.
-/// Nobody asked for one: its client waited until its time was up.
+/// Regression: a shadowed write at a former seat awaited restamping, but nothing requested the next group, so it timed
+/// out.
 #[test]
 fn what_is_hidden_behind_a_notice_asks_for_a_group() {
     let mut world = World::seated();
@@ -116,7 +115,8 @@ fn what_is_hidden_behind_a_notice_asks_for_a_group() {
     assert!(plane.take_asking());
 }
 
-/// Changes of collections went without it: who had not heard of the claim took each for that of a stranger.
+/// Regression: collection deltas carried no epoch, so a replica that had missed the claim treated them as writes from a
+/// non-seat.
 #[test]
 fn whatever_an_heir_writes_carries_its_epoch() {
     let mut world = World::seated();
@@ -137,8 +137,8 @@ fn whatever_an_heir_writes_carries_its_epoch() {
     }
 }
 
-/// Counterexample G4: the heir has not seen what the dead seat and the third owner acknowledged. What
-/// the next two increments answer, at once or after the exchange.
+/// Counterexample G4: the new seat has missed a write that the dead seat and the third owner acknowledged. Returns the
+/// replies to two increments, before or after the partition sync.
 fn heir(exchanged: bool, blind: bool) -> [String; 2] {
     let mut world = World::seated();
     let key = world.key_of(0);
@@ -170,7 +170,7 @@ fn an_heir_reads_before_it_writes() {
     assert_eq!(heir(true, false), [":2\r\n", ":3\r\n"]);
 }
 
-/// Negative control: an unseated owner that writes without reading answers a number again.
+/// Negative control: an unseated owner that writes without reading returns a duplicate number.
 #[test]
 fn an_unseated_owner_that_does_not_read_is_found() {
     assert_eq!(
@@ -184,7 +184,7 @@ fn an_unseated_owner_that_does_not_read_is_found() {
     );
 }
 
-/// MOVE and COPY wrote over what others had acknowledged in the database that they name.
+/// Regression: MOVE and COPY overwrote acknowledged writes in their destination database.
 #[test]
 fn an_heir_reads_in_each_database_that_it_writes_to() {
     let mut world = World::seated();
@@ -208,7 +208,7 @@ fn an_heir_reads_in_each_database_that_it_writes_to() {
     assert_eq!(asked(&["EXEC"]), 2);
 }
 
-/// What had been written before the seat died was unknown to its heir, which found the watched key as it had been.
+/// Regression: the new seat had missed the old seat's last write, so it found the watched key unchanged.
 #[test]
 fn an_heir_reads_what_is_watched_before_it_decides() {
     for queued in ["SET {} x", "PING"] {
@@ -221,7 +221,7 @@ fn an_heir_reads_what_is_watched_before_it_decides() {
             let words: Vec<&str> = line.split(' ').collect();
             world.peers[heir].execute(&words, Some(&mut Pass::default()), &mut Vec::new());
         };
-        // It stays watched in the database where it is.
+        // The key stays watched in its original database.
         world.peers[heir].execute(&["WATCH", &key], None, &mut Vec::new());
         run(&mut world, "SELECT 1");
         world.cut.insert((0, heir));
@@ -236,8 +236,8 @@ fn an_heir_reads_what_is_watched_before_it_decides() {
     }
 }
 
-/// Increments while the seat dies and comes back, from all nodes that live; then again with its heir
-/// cut off from it. The replies.
+/// Increments through all live nodes while the seat dies and returns, then with its successor cut off from it. Returns
+/// the replies.
 fn there_and_back(deaf: bool) -> Vec<String> {
     let mut world = World::seated();
     let key = world.key_of(0);
@@ -276,7 +276,7 @@ fn there_and_back(deaf: bool) -> Vec<String> {
 #[test]
 fn a_seat_that_returns_has_it_handed_back_and_no_number_is_given_twice() {
     let mut replies = there_and_back(false);
-    // The heir does not reach the seat: it refuses, or does not know.
+    // The successor cannot reach the seat, so it refuses or reports an unknown outcome.
     let last = replies.pop().expect("a reply");
     assert!(last.starts_with('-'), "{last}");
     let numbers = numbers(&replies);
@@ -307,7 +307,7 @@ fn a_superseded_seat_is_unseated_before_its_write_is_acknowledged() {
     assert!(!world.is_seated(0, &key));
 }
 
-/// As another node forwards a command.
+/// The options of a forwarded command.
 fn ask(passed_on: bool) -> Ask {
     Ask {
         number: 1,
@@ -340,7 +340,7 @@ fn a_command_is_passed_on_once_and_then_refused() {
     assert_eq!(world.run(0, &["GET", &key]), "$1\r\n1\r\n");
 }
 
-/// SET was passed on to the seat, and GET, which had come with it, answered from this node's old copy.
+/// Regression: SET was passed on to the seat, but the GET after it read this node's stale copy.
 #[test]
 fn what_comes_behind_a_write_that_is_passed_on_follows_it() {
     let mut world = World::seated();
@@ -362,14 +362,14 @@ fn what_comes_behind_a_write_that_is_passed_on_follows_it() {
     assert_eq!(run(false, &["GET", &key]), Ended::Replied);
     assert_eq!(run(false, &["INCR", &other]), Ended::Sent);
     assert_eq!(run(false, &["GET", &other]), Ended::Sent);
-    // This cannot follow: it waits until that is done.
+    // This command cannot go to the same node, so it waits for the earlier ones.
     assert_eq!(run(false, &["MGET", &key, &other]), Ended::Again);
-    // Nor can what was passed on before. It would wait here for a command that waits over there for one like it.
+    // A command on its second hop is refused instead. If it waited, two nodes could wait for each other.
     assert_eq!(run(true, &["GET", &other]), Ended::Replied);
     assert!(peer.refuses);
 }
 
-/// Refused by the one node, SET was made anew at another; GET had been answered by the first.
+/// Regression: a refused SET was retried on another node, but the GET after it kept the first node's reply.
 #[test]
 fn a_read_behind_a_refused_write_is_made_anew_with_it() {
     let mut world = World::of_three();
@@ -391,7 +391,7 @@ fn a_read_behind_a_refused_write_is_made_anew_with_it() {
     assert_eq!(ended, Ended::Again);
 }
 
-/// Its reply was thrown away, since a write of another key had been refused, and the key read again behind its own DEL.
+/// Regression: a refused write of another key discarded the read's reply, and the retry ran after the key's DEL.
 #[test]
 fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     let mut world = World::of_three();
@@ -419,7 +419,7 @@ fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     assert_eq!(pass.settled().get(2), Some(&read));
 }
 
-/// One that writes nothing went to the same node again and again, until its time was up.
+/// Regression: a read-only EXEC was resent to the same node until it timed out.
 #[test]
 fn an_exec_that_was_refused_is_sent_to_another_owner() {
     let mut world = World::of_three();
@@ -436,7 +436,7 @@ fn an_exec_that_was_refused_is_sent_to_another_owner() {
     assert_eq!(peer.plane.coordinator(partition), Some(other));
 }
 
-/// Of `OBJECT ENCODING k` the first word alone was looked up, which has no key: it found nothing at the seat of another one.
+/// Regression: routing ignored the subcommand of `OBJECT ENCODING k`, found no key, and ran it at another key's seat.
 #[test]
 fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
     let mut world = World::seated();
@@ -458,8 +458,8 @@ fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
     assert_eq!(exec(&["RING", "EXPLAIN", &key]), Ended::Split);
 }
 
-/// SET k 1 was refused; what came with it waited for a key, and ran when this node had become the seat: SET k 2 too. Then
-/// SET k 1 came anew.
+/// Regression: SET k 1 was refused. The rest of its batch, including SET k 2, waited for a load and ran once this node
+/// was the seat. The retry of SET k 1 came last.
 #[test]
 fn no_write_runs_before_a_refused_one_that_it_came_with() {
     let mut world = World::seated();
@@ -481,7 +481,7 @@ fn no_write_runs_before_a_refused_one_that_it_came_with() {
     assert!(!run(&mut world, false, &mut Pass::default()));
 }
 
-/// A write of a client that was made anew here, and could not run yet.
+/// Returns a pass in which this local write is postponed for a retry.
 fn postponed(peer: &mut Peer, words: &[&str]) -> Pass {
     let mut pass = Pass::default();
     let argv = OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
@@ -495,8 +495,8 @@ fn postponed(peer: &mut Peer, words: &[&str]) -> Pass {
     pass
 }
 
-/// SET k 1 and SET k 2 came back from a seat that had stopped. The first had to wait for something: the second ran, and then
-/// the first.
+/// Regression: SET k 1 and SET k 2 were rerouted from a stopped seat. The first had to wait, and the second overtook
+/// it.
 #[test]
 fn no_write_runs_before_one_of_its_partition_that_is_made_anew() {
     let mut world = World::seated();
@@ -514,7 +514,7 @@ fn no_write_runs_before_one_of_its_partition_that_is_made_anew() {
     assert_eq!(ended, Ended::Again);
 }
 
-/// A pipeline that an unseated heir runs would wait for as many rounds as it has commands.
+/// Otherwise a pipeline on an unseated coordinator would need one round trip per command.
 #[test]
 fn what_waits_for_another_write_is_read_for_meanwhile() {
     let mut world = World::seated();
