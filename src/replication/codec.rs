@@ -1,8 +1,7 @@
 //! Wire format of the frames between workers.
 //!
-//! Bodies of the frames that carry data between workers, version 1: actors, operations,
-//! acknowledgements, forwarded commands, digests. `docs/internals/wire-format.md` has them byte by byte. Reading
-//! is total: whatever a peer sends is understood or refused, and nothing is allocated for a claim.
+//! These are the frame bodies of version 1. `docs/internals/wire-format.md` specifies them byte by byte. The decoder
+//! parses or rejects any input, and never allocates on the strength of a length that the peer merely claims.
 //!
 //! ```text
 //!   Actors      first index, count, ids of 8 bytes
@@ -13,8 +12,8 @@
 //!   Answer      number, outcome, length and bytes of the reply
 //!   Read        first number, count, items
 //!     item      partition, database, token (8 bytes), key, digest (8 bytes)
-//!   ReadAnswer  count, items
-//!     item      number * 4 + what, and but for `Equal` one log entry
+//!   ReadAnswer  items
+//!     item      number * 4 + result, then one log entry unless the result is `Equal`
 //! ```
 
 pub(crate) mod epochs;

@@ -1,17 +1,17 @@
 //! Replication: the path of a request between nodes, without I/O.
 //!
-//! The cluster as a worker drives it: routing, replication, reads that ask others, forwarded commands.
+//! This module routes commands, replicates writes and runs quorum reads for one worker.
 //!
 //! ```text
 //!   connection ─► dispatch ─► route ─► here: table, batch ──► outbox ──► link ──► peer's replica
 //!                              │                                          ▲             │
 //!                              └──► elsewhere: link ── Command ───────────┘   Ack, Answer, ReadAnswer
-//!   pipeline: the replies of one pass over the input, each until it has its quorum
+//!   pipeline: holds the replies of one batch of requests until each has its quorum
 //! ```
 //!
-//! No socket, task or clock here: drivers in `server` write [`Link::out`] and [`Served::out`], and hand
-//! in what arrives. What is always true: a reply leaves only when W distinct nodes have committed what
-//! it acknowledges, or R hold what it shows; what a peer sent is understood or its link is closed.
+//! The drivers in `server` own the sockets, tasks and timers. They write [`Link::out`] and [`Served::out`], and pass
+//! in the frames that arrive. A reply is sent only when W distinct nodes have committed its writes, or R nodes hold
+//! the data that it shows. A malformed frame closes its link.
 //!
 //! - `route`: where a command runs.
 //! - `pipeline`, `quorum`: what its reply waits for.

@@ -1,29 +1,29 @@
 //! Serves internal requests from other nodes.
 //!
-//! Questions of one node to another that are no client's command: what a command over all keys, or all
-//! nodes, is made of. They travel as forwarded commands do, marked as what they are; a client can't
-//! ask them.
+//! Repair, transactions and multi-node commands are built from these requests. They travel as forwarded commands with
+//! the `INNER` flag, so a client cannot send them.
 //!
 //! ```text
-//!   count BITMAP     keys of the partitions whose bits are set: an integer
-//!   print KEY        what WATCH remembers of a key: an integer
-//!   fix              the first round of a flush: a bulk string, see [`take_fixed`]
-//!   mark MARKERS     the second: OK
-//!   hashes ROWS      of this node's trees (`protocol::anti_entropy`): a bulk string
-//!   floors BITMAP    how far these partitions are known (`protocol::gc`): a bulk string
-//!   agreed           a hash of the facts of the cluster that hold here: an integer
-//!   reached WHAT     has all that was written here by now reached the `peers` that it was sent to, all its
-//!                    `owners`, the `disk` here? or is this node `whole`? an integer
-//!   enter WHO KEY..   a connection waits in the lines of keys: in how many there is something
-//!   leave WHO KEY..   it does not any more
-//!   invite WHO        something has come for a connection of the node that is asked
-//!   exchange OFFER HOW FLOOR   a page of a partition (`protocol::partition_sync`): a bulk string, its answer
-//!   cells QUESTION   what this node lacks of a large collection (`protocol::collection_sync`): a bulk string
-//!   txn REQUEST      steps of a transaction (`protocol::transaction::message`): a bulk string, their answers
-//!   evict KEYS       keys that a full node wants evicted: a bulk string, one verdict for each
-//!   audience NAMES   how many clients of this node listen to each channel: a bulk string
-//!   changes READER   this node's change feed from a position on (`protocol::tracking`): a bulk string
-//!   changed NODE     the feed of that node has grown
+//!   request                    reply    purpose
+//!   count BITMAP               integer  counts the keys of some partitions
+//!   print KEY                  integer  a key's fingerprint for WATCH
+//!   fix                        bulk     the first round of FLUSHDB or FLUSHALL (`take_fixed`)
+//!   mark MARKERS               OK       the second round
+//!   hashes ROWS                bulk     Merkle tree hashes (`protocol::anti_entropy`)
+//!   floors BITMAP              bulk     the floors of some partitions (`protocol::gc`)
+//!   agreed                     integer  a hash of this node's cluster settings
+//!   reached WHAT               integer  whether all writes so far have reached their `peers`, their `owners` or the
+//!                                       local `disk`; or whether this node's data is complete (`whole`)
+//!   enter WHO KEY..            integer  adds a client to wait queues, and counts the keys that have data for it
+//!   leave WHO KEY..            integer  removes a client from wait queues
+//!   invite WHO                 integer  wakes a blocked client of this node
+//!   exchange OFFER HOW FLOOR   bulk     syncs one page of a partition (`protocol::partition_sync`)
+//!   cells QUESTION             bulk     syncs part of a large collection (`protocol::collection_sync`)
+//!   txn REQUEST                bulk     runs steps of a transaction (`protocol::transaction::message`)
+//!   evict KEYS                 bulk     evicts keys for a full node, with one verdict for each
+//!   audience NAMES             bulk     counts this node's subscribers of each channel
+//!   changes READER             bulk     reads this node's change feed from a position (`protocol::tracking`)
+//!   changed NODE               OK       signals that the feed of that node has grown
 //! ```
 
 mod blocked;

@@ -182,7 +182,7 @@ impl Participant {
         }
     }
 
-    /// Why the step does not get as far as its keys, if it does not.
+    /// Returns the step's result if it ends or must wait before it touches its keys.
     fn admit(
         &mut self,
         (node, view): (&Node, &View),

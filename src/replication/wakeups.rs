@@ -1,8 +1,7 @@
 //! Wakes the connections that wait for peers.
 //!
-//! Who waits for other nodes, and for what: what a peer sends wakes those whom it concerns, and time those whose time
-//! it is. Were all woken, each of fifty clients would be looked at fifty times for one reply, and each of ten thousand
-//! that wait for a slow node a hundred times a second.
+//! A frame wakes only the waiters that it concerns, and the timer only those that are due. Waking all would poll each
+//! of 50 clients 50 times per reply, and each of 10,000 clients of a slow node 100 times a second.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
@@ -14,36 +13,34 @@ use super::pipeline::{Pass, Waits};
 use super::quorum::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
 
-/// Who was sent something, and its number there.
+/// Recipients, each with the request's number on its link.
 type Sent = SmallVec<[(NodeIndex, u64); 3]>;
 
-/// What comes first of all that a pass waits for.
+/// The next event that a pass needs.
 #[derive(Debug)]
 enum Awaited {
-    /// Whatever comes may be it, and so may what nobody tells of: this node's own copy grows.
+    /// Any frame or tick. The local copy may catch up without a signal.
     Anything,
     /// The answer to this command.
     Answer(NodeIndex, u64),
-    /// The word of one of these owners on what was read.
+    /// An answer to one of these digest reads.
     Word(Sent),
-    /// One more copy of a write than there are, in any of these operations.
+    /// A change in the number of copies of these operations.
     Copy(Sent, usize),
 }
 
-/// One who waits, to be looked at again once something has come, or its time.
+/// A task to wake on an event or at its deadline.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     waker: Waker,
     awaited: Awaited,
-    /// When it ends as it stands.
     deadline: Instant,
-    /// It may ask somebody else before, and is woken each time that the clock is looked at, and from this time on, in
-    /// microseconds, by whatever comes.
+    /// Set if the read may hedge. Every tick wakes it, and from this time on so does every frame.
     hedges_from_us: Option<u64>,
 }
 
 impl Waiting {
-    /// For the first reply of a pass that is not settled.
+    /// Waits for the first unsettled reply of a pass.
     fn of(plane: &Plane, pass: &Pass, deadline: Instant, waker: Waker) -> Self {
         let open = pass.items.get(pass.settled.len()).map(|item| &item.waits);
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
@@ -58,7 +55,7 @@ impl Waiting {
                 Awaited::Word(Sent::from_slice(&asked.sent))
             }
             Some(Waits::Written { copies, wanted }) => {
-                // All are needed: whoever waits for the first that is short need not look at the others.
+                // Every partition needs its quorum, so it is enough to watch the first that lacks it.
                 let is_short =
                     |one: &&Copies| copies.len() == 1 || one.short(plane, *wanted).is_some();
                 let short = copies.iter().find(is_short);
@@ -70,7 +67,7 @@ impl Waiting {
             },
             _ => Awaited::Anything,
         };
-        // Others may be asked instead.
+        // Only reads hedge.
         let hedges_from_us = match open {
             Some(Waits::Read(read)) => read.next_hedge_us(plane),
             _ => None,
@@ -114,23 +111,23 @@ impl Plane {
         });
     }
 
-    /// Is there something more for the next group since this was last called?
+    /// Whether requests were queued for the next group since the last call.
     pub fn take_asking(&mut self) -> bool {
         std::mem::take(&mut self.is_asking)
     }
 
-    /// Does anybody wait?
+    /// Whether a task waits or an acknowledgement is held.
     pub fn is_waited_for(&self) -> bool {
         !self.waiting.is_empty() || !self.held.is_empty()
     }
 
-    /// Lets acknowledgements count that were held, and wakes everyone who waits.
+    /// Counts the held acknowledgements that are ready, and wakes all waiters.
     pub fn wake(&mut self) {
         self.let_count();
         self.waiting.drain(..).for_each(|one| one.waker.wake());
     }
 
-    /// Something has come from a peer: wakes those for whom it may be enough, and those who may have to ask another one.
+    /// After a frame, wakes the waiters that it may satisfy and those that may have to hedge.
     pub fn wake_concerned(&mut self) {
         self.let_count();
         let now_us = self.pass_us;
@@ -140,8 +137,8 @@ impl Plane {
         });
     }
 
-    /// Time has passed: wakes those whose time it is, and those for whom something has changed that no frame told of: a
-    /// link was given up, a request has never left, a write that was minted again is committed here.
+    /// On a tick, wakes the waiters that are due. Also covers changes that no frame signals: an abandoned link, an
+    /// unsent request, or the local commit of a restamped write.
     pub fn wake_due(&mut self, now: Instant) {
         self.let_count();
         let respite = self.respite();
@@ -175,16 +172,16 @@ impl Plane {
                 self.link_of(*to)
                     .is_none_or(|link| !link.reads.is_waiting(*number))
             }),
-            // Another operation may stand for it, whose copies come by other numbers.
+            // A restamped write is acknowledged under other operation numbers.
             Awaited::Copy(sent, copies) => {
                 self.copies(sent) != *copies || sent.iter().any(|one| self.again.is_minted(*one))
             }
         }
     }
 
-    /// One more copy of these operations than there are.
+    /// The event of these operations gaining a copy.
     fn copy_of(&self, copies: &Copies) -> Awaited {
-        // Of several the last one's are counted: those before it may be short where it is not.
+        // Only the last operation's copies are counted. An earlier one may have fewer, so then any copy wakes the task.
         let had = if copies.count > 1 {
             0
         } else {
@@ -193,7 +190,7 @@ impl Plane {
         Awaited::Copy(copies.sent.clone(), had)
     }
 
-    /// How many nodes have these operations; whose disk has them, too, counts twice.
+    /// Counts the nodes that have these operations. A node that has fsynced them counts twice.
     fn copies(&self, sent: &[(NodeIndex, u64)]) -> usize {
         let has = |synced| {
             let those = sent.iter();

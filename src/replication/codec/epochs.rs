@@ -1,18 +1,18 @@
 //! Wire format of seat epochs.
 //!
-//! Epochs of seats where data travels: beside operations for those who have not promised them yet, in
-//! acknowledgements of writes that were not the seat's, in answers to whoever coordinates unseated. All
-//! of them are extensions of frames: while every partition has its seat none is written.
+//! Epochs travel as frame extensions: with writes to a replica that has not promised them yet, in acknowledgements of
+//! writes from a non-seat, and in answers to an unseated coordinator. None is sent while every partition has its seat.
 //!
 //! ```text
 //!   frame                 tag   field
 //!   apply                  1    stamps: entries, one for each partition whose writes need an epoch
-//!                          2    empty: somebody waits for the receiver's disk, and is to be told when it has them
-//!   ack                    1    notices: entries, what the sender has promised of partitions written
-//!                          2    hidden: count, operation numbers
-//!   read                   1    empty: the answer is to say what is promised
+//!                          2    empty: requests an acknowledgement after the receiver's fsync
+//!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
+//!                          2    hidden: count, numbers of shadowed operations
+//!   read                   1    empty: requests the promised epochs
 //!   read-answer            1    promises: for each item in order, hlc (varint), node (16 bytes)
 //!                          2    unheard: count, numbers of items that the sender lacks, and may have lost
+//!                          4    locked: count, numbers of items whose keys a transaction has locked
 //!
 //!   entries = count (varint), count × (partition (varint), hlc (varint), node (16 bytes))
 //! ```

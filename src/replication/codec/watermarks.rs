@@ -1,8 +1,7 @@
 //! Wire format of the watermarks of tombstone garbage collection (GC).
 //!
-//! What a replica knows beside what it holds: the floors of partitions (`protocol::gc`), as answers to
-//! reads carry them for keys of which both sides hold something else. An extension of the frame: where copies
-//! are equal none is written.
+//! When a digest differs, the replica's answer carries its floor for the key's partition (`protocol::gc`). The floors
+//! are a frame extension, which is omitted if all digests match.
 //!
 //! ```text
 //!   read-answer   3   floors: count, count x (number of the item, count, count x (actor's index, hlc))

@@ -1,7 +1,7 @@
 //! Serves and encodes the watermarks of tombstone garbage collection (GC).
 //!
-//! How far nodes know their partitions (`protocol::gc`), as they tell each other: actors by their own
-//! names, partitions that are known alike together.
+//! Nodes exchange the floors of their partitions (`protocol::gc`). The encoding names actors by ID, not by index, and
+//! groups partitions with equal floors.
 //!
 //! ```text
 //!   floors   groups: partitions, a bit for each; count, count x (actor (8 bytes), hlc)

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::*;
 use crate::peer::FrameKind;
 
-/// The first key was merged, and the second waited for the disk.
+/// Regression: the first key became visible while the second waited for a load.
 #[test]
 fn an_owner_shows_all_of_a_command_or_nothing() {
     let mut world = World::of_three();
@@ -17,7 +17,7 @@ fn an_owner_shows_all_of_a_command_or_nothing() {
     node.keyspace.lock(partition).complete = false;
     let before = world.peers[1].own("{t}a");
     assert_eq!(world.run(0, &["MSET", "{t}a", "2", "{t}b", "2"]), "+OK\r\n");
-    // Nor does what comes later overtake it.
+    // A later write must not overtake the batch.
     assert_eq!(world.run(0, &["SET", "{t}a", "3"]), "+OK\r\n");
     world.pump();
     let peer = &mut world.peers[1];
@@ -31,7 +31,7 @@ fn an_owner_shows_all_of_a_command_or_nothing() {
     }
 }
 
-/// Its link may break between two frames.
+/// A command's writes must share a frame, because the link may break between frames.
 #[test]
 fn a_long_group_is_cut_between_commands() {
     let value = "v".repeat(300_000);
@@ -54,7 +54,7 @@ fn a_long_group_is_cut_between_commands() {
     assert_eq!(counts, [3; 4], "two commands, for two owners");
 }
 
-/// It was sifted with the lock held.
+/// Regression: the incremental delete ran with the partition lock held.
 #[test]
 fn a_delete_that_has_missed_something_waits_for_its_sieve_with_the_rest() {
     let mut world = World::of_three();

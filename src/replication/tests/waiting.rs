@@ -27,7 +27,7 @@ impl Woken {
     }
 }
 
-/// Polls a pass for the first time: it waits, until then at most.
+/// Polls a pass once, and checks that it is pending. `times` holds the current time and the deadline.
 fn wait_until(peer: &mut Peer, pass: &mut Pass, times: (Instant, Instant)) -> Arc<Woken> {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
@@ -38,7 +38,7 @@ fn wait_until(peer: &mut Peer, pass: &mut Pass, times: (Instant, Instant)) -> Ar
     woken
 }
 
-/// The same for so long that no test sees the end of it.
+/// Like `wait_until`, with a deadline that no test reaches.
 fn wait(peer: &mut Peer, pass: &mut Pass) -> Arc<Woken> {
     let now = peer.node.clock.now();
     wait_until(peer, pass, (now, now + Duration::from_hours(1)))
@@ -69,12 +69,12 @@ fn an_answer_wakes_whoever_waits_for_it() {
     receive(peer, index(1, 0), &answers);
     assert_eq!((a.times(), b.times()), (1, 0));
     assert!(first.advance(&mut peer.plane, false));
-    // A connection that comes or goes may concern everybody.
+    // A connect or disconnect wakes every waiter.
     peer.plane.wake();
     assert_eq!((a.times(), b.times()), (1, 1));
 }
 
-/// Each node that it came to gave it a whole new time: it ran when its client had long been told that it had failed.
+/// Regression: each hop restarted the timeout, so a write ran long after its client got an error.
 #[test]
 fn a_command_that_has_waited_is_sent_on_with_the_time_that_is_left() {
     let mut world = World::of_three();
@@ -101,7 +101,7 @@ fn a_command_that_has_waited_is_sent_on_with_the_time_that_is_left() {
     assert_eq!(times.collect::<Vec<_>>(), [Some(400), Some(1_000)]);
 }
 
-/// Each of ten thousand clients of a slow node was looked at a hundred times a second.
+/// Regression: each of 10,000 clients of a slow node was polled 100 times a second.
 #[test]
 fn time_wakes_those_whose_time_it_is() {
     let mut world = World::of_three();
@@ -120,7 +120,7 @@ fn time_wakes_those_whose_time_it_is() {
     }
 }
 
-/// No frame tells that a node is given up, nor when to ask another one instead.
+/// No frame signals an abandoned link or a due hedge, so the timer must.
 #[test]
 fn what_no_frame_tells_of_is_seen_when_the_clock_is_looked_at() {
     let mut world = World::of_three();
@@ -139,7 +139,7 @@ fn what_no_frame_tells_of_is_seen_when_the_clock_is_looked_at() {
     assert_eq!((a.times(), b.times()), (1, 1));
 }
 
-/// Every frame woke everyone who read.
+/// Regression: every frame woke every reader.
 #[test]
 fn a_word_on_what_was_read_wakes_whoever_waits_for_it() {
     let mut world = World::of_three();
@@ -149,7 +149,7 @@ fn a_word_on_what_was_read_wakes_whoever_waits_for_it() {
     let a = wait(peer, &mut first);
     peer.plane.flush(&mut peer.stage);
     let asked = std::mem::take(&mut peer.plane.link(index(0, 1)).out);
-    // This one has not left.
+    // This read has not been sent.
     peer.execute(&["GET", "k"], Some(&mut second), &mut Vec::new());
     let b = wait(peer, &mut second);
     let said = world.peers[1].serve(0, &asked);
@@ -159,7 +159,7 @@ fn a_word_on_what_was_read_wakes_whoever_waits_for_it() {
     assert!(first.advance(&mut peer.plane, false));
 }
 
-/// It would ask another owner up to ten milliseconds late.
+/// With only the timer, the hedge could be 10 ms late.
 #[test]
 fn who_is_kept_waiting_for_a_read_is_woken_by_whatever_comes() {
     let mut world = World::of_three();
@@ -198,7 +198,7 @@ fn a_copy_wakes_whoever_waits_for_it() {
     assert!(first.advance(&mut peer.plane, false) && second.advance(&mut peer.plane, false));
 }
 
-/// Once any write had been minted again, everybody was woken by each frame for good.
+/// Regression: after the first restamp, every frame woke every waiter.
 #[test]
 fn a_write_that_is_minted_again_wakes_nobody_else() {
     let mut world = World::of_three();

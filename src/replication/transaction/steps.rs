@@ -352,8 +352,8 @@ impl<'a> Seat<'a> {
         Ok(Answer::Done { replies })
     }
 
-    /// Reads the ledger and the keys of an orphan from N − W + 1 owners. This node may have lost its seat without
-    /// knowing it. It then learns that its successor has applied the intent.
+    /// Reads the ledger and the keys of an orphan from N − W + 1 owners, or from all reachable ones if they are fewer.
+    /// This node may have lost its seat without knowing it. It then learns that its successor has applied the intent.
     fn read_replicas(
         &self,
         keys: &mut Locked<'_>,
