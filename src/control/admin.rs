@@ -16,10 +16,10 @@ use crate::node::control::admin_queue::{Answer, Moved, Plan, Planned, Request, W
 use crate::ring::{Capacity, Layout, Member, claim, moves};
 use crate::types::{NodeId, hex};
 
-/// Characters of a plan's hash that are shown, and suffice.
+/// The minimum length of the hash prefix that COMMIT accepts.
 const HASH_SHOWN: usize = 12;
 
-/// Who was heard so long ago at most answers: gossip, probes or seats are never silent for longer.
+/// A node heard from within this time is running. Gossip, probes and seat messages never pause for longer.
 const ANSWERS_MS: u64 = 2_000;
 
 impl From<Wanted> for Staged {
@@ -35,7 +35,8 @@ impl From<Wanted> for Staged {
 }
 
 impl Control {
-    /// Answers whoever has asked. Each finds what was committed a moment before, and RING STATUS shows what it has done.
+    /// Serves the admin queue. Layouts are refreshed around each request, so that it sees earlier commits and RING
+    /// STATUS shows its result.
     pub(super) fn serve_desk(&mut self) {
         for (request, answer) in self.node.desk.take() {
             self.look_at_layouts();
@@ -98,7 +99,7 @@ impl Control {
         self.gossip(GossipInput::Changed(change));
     }
 
-    /// Nothing is staged any more, of one node or of any.
+    /// Clears the staged changes of one node, or of all.
     fn clear_staged(&mut self, only: Option<NodeId>) {
         for (name, of, _) in staged(self.gossip.state().facts()) {
             if only.is_none_or(|only| only == of) {
@@ -124,7 +125,7 @@ impl Control {
     /// The layout that these changes lead to.
     fn next(&self, changes: &[(NodeId, Staged)]) -> Result<Layout, String> {
         let newest = self.newest()?;
-        // Who was declared lost goes with whatever comes next.
+        // The next layout always drops members that were declared lost.
         let placed = newest.members().iter().filter(|m| !self.is_removed(m.id));
         let mut members: BTreeMap<NodeId, Member> = placed.map(|m| (m.id, m.clone())).collect();
         let comes = |members: &mut BTreeMap<NodeId, Member>, node| {
@@ -187,8 +188,8 @@ impl Control {
         changes.map(|(_, node, change)| (node, change)).collect()
     }
 
-    /// Members that are to be replaced and do not answer. Nobody waits for what they could still give away:
-    /// the commit declares them lost.
+    /// The unreachable members that are being replaced. The commit declares them lost instead of waiting for their
+    /// data.
     fn given_up(&self, changes: &[(NodeId, Staged)]) -> Vec<NodeId> {
         let replaced = changes.iter().filter_map(|(_, change)| match change {
             Staged::Replace(gone) => Some(*gone),
@@ -347,7 +348,7 @@ impl Control {
         Ok(())
     }
 
-    /// Who leaves is told before the layout says so: an unplaced member would be placed again.
+    /// Commits a layout. Departing members are marked as leaving first, or they would be placed again.
     fn commit_next(&mut self, next: &Layout) -> Result<(), String> {
         let newest = self.newest()?;
         let gone = newest.members().iter().map(|member| member.id);
@@ -362,7 +363,7 @@ impl Control {
 
     fn declare_lost(&mut self, node: NodeId) -> Result<(), String> {
         let name = self.name(node);
-        // One that has come and gone often is believed down for a while, and answers all the same.
+        // A flapping node stays marked down for a while even though it answers.
         let heard = self.node.others.of(node).heard;
         let ago = self.node.mono_ms().saturating_sub(heard.0);
         let link = self.links.get(&node);
@@ -375,8 +376,8 @@ impl Control {
         if self.is_removed(node) {
             return Ok(());
         }
-        // A change that is under way goes on without it. Once there is none, and all others answer, a layout
-        // without it follows: by this node at once, else by the lifecycle.
+        // A change in progress continues without the node. If there is none and all other members are reachable, this
+        // node commits a layout without it now. Otherwise the lifecycle state machine does so later.
         let placed = self.layouts.placed();
         let answers = |id: &NodeId| {
             [node, self.node.id].contains(id) || self.is_removed(*id) || self.up.contains(id)
@@ -391,7 +392,7 @@ impl Control {
     }
 }
 
-/// Names a plan: the layout that it leads to, and who is given up for it.
+/// Identifies a plan by its resulting layout and the members that it declares lost.
 fn hash(next: &Layout, given_up: &[NodeId]) -> [u8; 16] {
     let gone = given_up.iter().fold(0, |all, gone| all ^ gone.0);
     (u128::from_be_bytes(next.hash()) ^ gone).to_be_bytes()

@@ -1,7 +1,7 @@
 //! Detects a lost or rolled-back disk.
 //!
-//! Noticing that this node has lost data (`node::repair::rebuild`): the cluster, or the node's own memory of it,
-//! knows it in a life of which its log and tree know nothing.
+//! The node has lost data (`node::repair::rebuild`) if a peer or its own state file knows an incarnation of which its
+//! commit log and LSM tree have no record.
 
 use super::Control;
 use crate::node::Node;
@@ -9,9 +9,9 @@ use crate::peer::FrameKind;
 use crate::protocol::seat::{Input, Partitions};
 use crate::types::{Actor, Hlc, NodeId};
 
-/// The node was once known by this actor, and was heard last at this time of its own clock.
+/// Starts a rebuild if the stored data lacks incarnation `life`, which was last heard from at hybrid time `last`.
 pub(super) fn look_back(node: &Node, life: Actor, last: Hlc) {
-    // An entry that was made before the node's first start names none.
+    // A member entry from before the node's first start has no actor.
     if life == Actor(0) || node.wholeness.is_noticed() || !node.has_forgotten(life, last) {
         return;
     }
@@ -23,8 +23,8 @@ pub(super) fn look_back(node: &Node, life: Actor, last: Hlc) {
 }
 
 impl Control {
-    /// Tells a node that has started anew what was last heard of its life before: a disk that was put back from an
-    /// old copy knows less than that.
+    /// Sends a restarted peer the last timestamp seen from its previous incarnation. A disk restored from an old copy
+    /// ends before that time.
     pub(super) fn tell_former(&self, peer: NodeId, life: Actor) {
         let index = self.node.view.load().index_of(peer);
         let heard = index.and_then(|index| self.node.pulses.former(index));
@@ -37,9 +37,9 @@ impl Control {
         }
     }
 
-    /// The same, told to this node.
+    /// Handles such a message about this node.
     pub(super) fn former_told(&self, body: &[u8]) {
-        // A later version may say more.
+        // A later version may append fields.
         let (words, _) = body.as_chunks::<8>();
         if let &[actor, last, ..] = words {
             let [actor, last] = [actor, last].map(u64::from_le_bytes);
@@ -47,7 +47,7 @@ impl Control {
         }
     }
 
-    /// Tells the seat machine of which partitions this node's copy does not count.
+    /// Tells the seat state machine which partitions lack data on this node.
     pub(super) fn tell_wholeness(&mut self) {
         let wholeness = &self.node.wholeness;
         self.wholeness_told = wholeness.changes();

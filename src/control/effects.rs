@@ -18,7 +18,7 @@ use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::protocol::seat::Input as SeatInput;
 use crate::types::{Hlc, MonoMs, NodeId, hex};
 
-/// Between two tries to keep a state that the disk does not take.
+/// The interval between attempts to save the state after a failure.
 const KEEP_AGAIN_MS: u64 = 1_000;
 
 impl Control {
@@ -26,7 +26,7 @@ impl Control {
         self.gossip_all([input]);
     }
 
-    /// The same of several things: what follows from them is done together.
+    /// Feeds several inputs to gossip, then executes their effects together.
     pub(super) fn gossip_all(&mut self, inputs: impl IntoIterator<Item = GossipInput>) {
         let mut effects = Vec::new();
         for input in inputs {
@@ -36,9 +36,9 @@ impl Control {
         self.gossiped(effects);
     }
 
-    /// Does what gossip has decided. The state is kept whole: once is enough, before anything that rests on it.
+    /// Executes gossip's effects. The whole state is saved once, before any effect that depends on it.
     pub(super) fn gossiped(&mut self, effects: Vec<GossipEffect>) {
-        // What is kept names the present life: whether another one is forgotten is looked at before.
+        // Check for data loss first, because the saved state will name the current incarnation.
         for effect in &effects {
             if let GossipEffect::LivedSince(life) = effect {
                 super::data_loss::look_back(&self.node, *life, Hlc(0));
@@ -129,7 +129,7 @@ impl Control {
                         let name = self.name(node);
                         tracing::warn!(name, %node, "node is unreachable; routing around it");
                     } else {
-                        // One that has just been let in is still on its way.
+                        // A newly admitted node may still be starting.
                         let name = self.name(node);
                         tracing::info!(name, %node, "node without partitions is unreachable");
                     }
@@ -154,7 +154,7 @@ impl Control {
         }
     }
 
-    /// Lets the lifecycle hear of something, and notes who waits for whom; what it decides.
+    /// Steps the lifecycle state machine and returns its effects. Also records which joins wait for which nodes.
     fn decide(&mut self, input: LifecycleInput) -> Vec<LifecycleEffect> {
         let mut effects = Vec::new();
         let members = self.gossip.state().members().clone();
@@ -190,7 +190,7 @@ impl Control {
                 | LifecycleEffect::GiveUp { .. }
                 | LifecycleEffect::Answer { .. }
                 | LifecycleEffect::AnswerAdmitted { .. }
-                // These belong to the way in.
+                // These occur only while joining.
                 | LifecycleEffect::Found { .. }
                 | LifecycleEffect::AskSeed { .. }
                 | LifecycleEffect::Join { .. }
@@ -237,13 +237,13 @@ impl Control {
         }
     }
 
-    /// Is all that one member acknowledged with others, too?
+    /// Whether every acknowledged write is on more than one node.
     fn has_copies(&self) -> bool {
         let newest = self.layouts.newest();
         newest.is_some_and(|layout| layout.replicas() > 1) && self.node.config.load().cluster.w > 1
     }
 
-    /// Whoever is drained does not say beside that whether it has all its data.
+    /// The drained members. They do not also announce whether they have all their data.
     fn resting(&self) -> BTreeSet<NodeId> {
         let drained = drained(self.gossip.state().facts());
         drained.into_keys().collect()
@@ -257,7 +257,8 @@ impl Control {
         })
     }
 
-    /// What cannot be kept is not told to others, but for whether this node takes writes: it goes on reading.
+    /// Saves the gossip state. Until that succeeds, the node gossips only whether it refuses writes. It still serves
+    /// reads.
     fn persist(&mut self) {
         let lagged = self.memory.lags();
         match self.memory.keep(self.gossip.state().clone()) {
@@ -272,7 +273,7 @@ impl Control {
         self.keeps_at = MonoMs(self.now().0 + KEEP_AGAIN_MS);
     }
 
-    /// Tries again what could not be kept.
+    /// Retries a failed save.
     pub(super) fn look_at_memory(&mut self) {
         if self.memory.lags() && self.now() >= self.keeps_at {
             self.persist();

@@ -8,11 +8,11 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
 use crate::types::{MonoMs, NodeId};
 
-/// Whoever has asked something soon asks more.
+/// How long to poll heartbeats faster after traffic, because more is likely to follow.
 const BUSY_MS: u64 = 200;
 
 impl Control {
-    /// One frame; what it gossips goes to `gossip`.
+    /// Handles one frame. Gossip messages are appended to `gossip`.
     pub(super) fn frame(
         &mut self,
         from: NodeId,
@@ -21,7 +21,7 @@ impl Control {
         back: &mpsc::Sender<Vec<u8>>,
         gossip: &mut Vec<GossipInput>,
     ) {
-        // An answer comes on the connection that was asked on: our own, most often.
+        // A probe answer usually arrives on this node's own connection, so it offers no new return path.
         if kind != FrameKind::PROBE_ANSWER {
             self.backs.insert(from, back.clone());
         }
@@ -39,7 +39,7 @@ impl Control {
                 Err(error) => tracing::warn!(%from, %error, "malformed gossip message"),
             },
             FrameKind::JOIN => self.asked(body, back),
-            // It is answered where it came in.
+            // The connection's task has already answered it.
             FrameKind::PROBE => self.probed(from, body),
             FrameKind::SEAT => {
                 self.detect(DetectorInput::Contacted(from));
@@ -51,7 +51,7 @@ impl Control {
         }
     }
 
-    /// Workers note when they asked and when they heard; the detector is told here.
+    /// Passes the workers' latest request and response times to the failure detector.
     pub(super) fn feel_pulses(&mut self) {
         let view = self.node.view.load_full();
         for (place, known) in view.nodes.iter().enumerate().skip(1) {

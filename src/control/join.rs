@@ -1,7 +1,7 @@
 //! Joins a cluster, or founds one.
 //!
-//! The way in: a node finds out which cluster it belongs to before it opens its data, since the
-//! cluster's keys decide where every record stands.
+//! A node identifies its cluster before it opens its data, because the cluster's hash keys determine each record's
+//! location.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,7 +22,7 @@ use crate::peer::{Local, Secrets, VERSIONS};
 use crate::ring::Layout;
 use crate::types::{Actor, ClusterId, Hlc, MonoMs, NodeId};
 
-/// Why a node does not get in. Nothing was changed.
+/// Why a node cannot join. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error(transparent)]
@@ -33,7 +33,7 @@ pub(crate) enum JoinError {
     Refused(String),
 }
 
-/// A node that is in.
+/// The state of a node that has joined.
 pub(crate) struct Joined {
     pub(crate) memory: Memory,
     /// The node as it is configured.
@@ -41,14 +41,14 @@ pub(crate) struct Joined {
     pub(crate) lifecycle: Lifecycle,
 }
 
-/// Finds or makes the node's identity, and with it its cluster. Waits for seeds if it must.
+/// Loads or creates the node's identity, which names its cluster. Waits for the seeds if necessary.
 pub(crate) async fn enter(
     config: &Config,
     clock: &Clock,
     found: bool,
 ) -> Result<(Identity, Joined), JoinError> {
     let directory = Path::new(&config.node.data_dir);
-    // The memory engine keeps what it is only where it was told to be one of several.
+    // The memory engine persists its identity only if the node is meant to be part of a cluster.
     let several = found || !config.peer.seeds.is_empty();
     let keeps = config.storage.engine == Engine::Fjall || several || Identity::is_in(directory);
     let known = if keeps {
@@ -122,7 +122,7 @@ pub(crate) async fn enter(
         };
         lifecycle.step(way.now(), view, input, &mut effects);
     }
-    // A cluster begins with what this node is told; one that there is has settings of its own.
+    // A new cluster adopts this node's quorums. An existing cluster has its own.
     if way.founds || remembered.as_ref().is_some_and(Memory::begins) {
         let problems = quorum_problems(config);
         if !problems.is_empty() {
@@ -147,8 +147,8 @@ pub(crate) fn check_identity(directory: &Path) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// What a node remembers that knows who it is. Where it knows no layout and has nobody to ask, it is all of its cluster:
-/// its data was made before there were layouts, or its memory was lost.
+/// Loads the cluster state of a node with an identity. Without a layout or seeds, the node forms a one-node cluster:
+/// its data predates layouts, or its state file was lost.
 fn memory_of(
     config: &Config,
     known: &Identity,
@@ -181,7 +181,7 @@ fn founding(config: &Config, identity: &Identity, me: &MemberEntry) -> Result<La
     layout.map_err(|error| JoinError::Refused(error.to_string()))
 }
 
-/// What the node knows of its place in a cluster.
+/// The node's saved cluster and membership status.
 fn saved(known: Option<&Identity>, remembered: Option<&Memory>, id: NodeId) -> Option<Saved> {
     let from_memory = remembered.map(|memory| Saved {
         cluster: memory.cluster(),
@@ -213,9 +213,9 @@ struct Way<'a> {
     hlc: Hlc,
     id: NodeId,
     outcome: Option<Outcome>,
-    /// It is the first of its cluster.
+    /// This node founds the cluster.
     founds: bool,
-    /// What the last cluster that answered is made with.
+    /// The parameters of the cluster that answered last.
     founded: Option<Founded>,
     described: Option<MemberEntry>,
     seeds: Seeds,
@@ -226,7 +226,7 @@ impl Way<'_> {
         MonoMs((self.clock.now() - self.began).as_millis() as u64)
     }
 
-    /// Who we are, for a handshake.
+    /// This node's side of a handshake.
     fn local(&self) -> Local {
         Local {
             node: self.id,
@@ -238,7 +238,7 @@ impl Way<'_> {
         }
     }
 
-    /// The next answer of a seed; `None`: there was none until then.
+    /// Waits for the next answer from a seed, at most until `until`.
     async fn answer(&mut self, until: MonoMs) -> Option<Told> {
         let wait = Duration::from_millis(until.0.saturating_sub(self.now().0));
         tokio::select! {
@@ -282,8 +282,8 @@ impl Way<'_> {
         Ok(())
     }
 
-    /// Who the node is, and what it remembers. What is new of that is kept, and its memory first: a node that knows who it is
-    /// knows its part in its cluster, wherever a start has ended.
+    /// Returns the node's identity and cluster state, and saves them if they are new. The state is saved first, so a
+    /// node with an identity has its state even after an interrupted start.
     fn arrive(
         &mut self,
         remembered: Option<Memory>,
@@ -365,7 +365,7 @@ mod tests {
         config
     }
 
-    /// It was killed before it had opened its data, and never started again.
+    /// Regression: a founder that was killed before opening its data could never start again.
     #[test]
     fn a_founder_goes_on_wherever_its_first_start_has_ended() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -387,7 +387,7 @@ mod tests {
         assert_ne!(goes_on(&config), founder, "it had not got so far");
     }
 
-    /// Its file ended a member, whose cluster has quorums of its own.
+    /// Regression: invalid quorums in the config file stopped a member, although the cluster's quorums applied.
     #[test]
     fn only_a_cluster_that_begins_needs_quorums_that_it_can_have() {
         let directory = tempfile::tempdir().expect("a directory");

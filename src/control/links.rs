@@ -1,7 +1,6 @@
 //! The control connections to peers.
 //!
-//! Control connections: one that we dial to each member, for what we send; and those that others dial,
-//! for what we hear.
+//! This node dials one connection to each member for sending, and receives on the connections that members dial.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,17 +24,17 @@ pub(crate) use crate::worker::net::path::local_of;
 use crate::worker::net::path::{self, Dialled};
 use crate::worker::net::reconnect;
 
-/// Frames on their way to one member; what does not fit is lost, as gossip and probes may be.
+/// The send queue per member. Excess frames are dropped, which gossip and probes tolerate.
 const QUEUE: usize = 256;
 
-/// A control task may be at its disk for so long, in microseconds, and probes are answered for it. One that takes longer
-/// has no part in the cluster for now: others are to do without it.
+/// Probes are still answered while the control task is blocked on the disk for up to this long. After that, peers
+/// should treat the node as down.
 pub(super) const AT_WORK_US: u64 = 2_000_000;
 
-/// Extension of a control frame: what the sender's wall clock shows, in milliseconds (8 bytes).
+/// Frame extension: the sender's wall clock, in milliseconds (8 bytes).
 const CLOCK: u64 = 2;
 
-/// One frame of ours.
+/// Encodes a control frame.
 pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let header = Header {
         kind,
@@ -52,7 +51,7 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The connection that we dial to a member, again whenever it breaks.
+/// The outgoing connection to a member. It is redialled whenever it breaks.
 pub(super) struct Outgoing {
     pub(super) address: String,
     frames: mpsc::Sender<Vec<u8>>,
@@ -104,7 +103,7 @@ impl Outgoing {
     }
 
     pub(super) fn send(&self, frame: Vec<u8>) {
-        // A full queue means that the peer does not take what it is sent: it may miss this too.
+        // A full queue means that the peer is not reading, so drop the frame.
         let _ = self.frames.try_send(frame);
     }
 }
@@ -172,14 +171,14 @@ async fn talk(
             }
         }
         let wait = backoff.lost(elapsed(), rng::random_u64());
-        // What waits is stale by the time that there is a connection.
+        // Queued frames would be stale by the time of the reconnect.
         while frames.try_recv().is_ok() {}
         reconnect::rest(&node, to, wait).await;
     }
 }
 
-/// Writes frames, and hears what comes back: a peer that does not know us as a member yet has no other
-/// way to answer.
+/// Writes frames and reads replies. A peer that does not know this node as a member yet can reply only on this
+/// connection.
 pub(super) async fn exchange(
     node: &Node,
     peer: NodeId,
@@ -216,7 +215,7 @@ pub(super) async fn exchange(
     }
 }
 
-/// Hears a peer that has dialled us, until its connection breaks.
+/// Serves an incoming control connection until it breaks.
 pub(crate) async fn accepted(
     node: Arc<Node>,
     mut stream: Stream,
@@ -224,7 +223,7 @@ pub(crate) async fn accepted(
     events: mpsc::Sender<Event>,
 ) {
     if established.peer_belongs {
-        // Before anything that it says in this life.
+        // Report the peer's incarnation before any of its frames.
         let lives = Event::Lives(established.peer, established.actor);
         let _ = events.send(lives).await;
     }
@@ -254,15 +253,15 @@ pub(crate) async fn accepted(
     }
 }
 
-/// Is the control task at work, or was it a moment ago, and does the disk take what clients write? Where that stands
-/// still, all that is sent here piles up at whoever sent it.
+/// Whether the control task ran recently and the disk accepts writes. If the disk stalls, writes for this node pile up
+/// at their senders.
 fn is_at_work(node: &Node) -> bool {
     let (_, last_us) = node.pulses.of(NodeIndex::ME);
     let now_us = node.mono_us();
     now_us.saturating_sub(last_us) < AT_WORK_US && !node.stats.waits_for_disk(now_us)
 }
 
-/// Takes frames out of what has arrived. False: the connection is to be closed.
+/// Handles the complete frames in `bytes`. Returns false if the connection must close.
 async fn heard(
     node: &Node,
     peer: NodeId,
@@ -282,7 +281,7 @@ async fn heard(
             }
         };
         let kind = frame.header.kind;
-        // Who does not belong yet may ask to; nothing else.
+        // A non-member may only ask to join.
         let ours = belongs && frame.header.cluster == node.cluster;
         if ours || kind == FrameKind::JOIN {
             let clock = frame.extensions.get(CLOCK);
@@ -295,7 +294,7 @@ async fn heard(
                 return false;
             }
             if kind == FrameKind::PROBE && is_at_work(node) {
-                // At once, for nothing rests on it. Lost if it does not fit: nobody reads there.
+                // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
                 let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();
                 let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, echo));
             }
@@ -322,7 +321,7 @@ mod tests {
     use crate::env::Clock;
     use crate::node::status::stats::WorkerStats;
 
-    /// A node whose control task was at work a moment ago.
+    /// A node whose control task ran recently.
     fn node() -> Arc<Node> {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
@@ -331,7 +330,7 @@ mod tests {
         node
     }
 
-    /// What it answers to a probe while that task takes nothing out.
+    /// The node's answer to a probe while its control task is busy.
     fn answer(node: &Node) -> Option<FrameKind> {
         let (back, mut answers) = mpsc::channel(1);
         let (events, _busy) = mpsc::channel(1);
@@ -344,18 +343,18 @@ mod tests {
         Some(answer.header.kind)
     }
 
-    /// A node that wrote its state to a slow disk was taken for dead.
+    /// Regression: a node that was saving its state to a slow disk was marked down.
     #[test]
     fn a_probe_is_answered_whatever_the_control_task_is_at() {
         assert_eq!(answer(&node()), Some(FrameKind::PROBE_ANSWER));
     }
 
-    /// It kept its seats, and what it was sent piled up at the others until they took no writes either.
+    /// Regression: the node kept its seats, and writes for it piled up until its peers refused writes too.
     #[test]
     fn a_node_whose_disk_stands_still_answers_no_probe() {
         let (node, worker) = (node(), Arc::new(WorkerStats::new(0)));
         node.stats.add_worker(Arc::clone(&worker));
-        // Due when the node began.
+        // A commit has been overdue since the node started.
         worker.commit_due_us.store(0, Ordering::Relaxed);
         assert_eq!(answer(&node), None);
         worker.committed();

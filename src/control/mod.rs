@@ -71,19 +71,19 @@ pub(crate) use crate::worker::inbox::Event;
 use crate::worker::inbox::WorkerMessage;
 use rebalance::Layouts;
 
-/// Events on their way to the task; whoever finds it full tries again or lets it be.
+/// The capacity of the event queue. When it is full, senders wait or drop the event.
 const EVENTS: usize = 1024;
 
-/// How often pulses are looked at,
+/// How often heartbeats are polled during traffic.
 const PULSE: Duration = Duration::from_millis(20);
 
-/// and how often while nothing is asked of anybody: what is asked first is then noticed so late.
+/// How often they are polled while idle. The first request can go unnoticed for this long.
 const IDLE_PULSE: Duration = Duration::from_millis(100);
 
-/// Asleep for longer, in microseconds, this process has stood still for about as long as others wait for it.
+/// A longer sleep counts as a stall, because peers mark a node down after about this time.
 const ASLEEP_US: u64 = 400_000;
 
-/// What the task drives.
+/// The control task's state machines and connections.
 pub(crate) struct Control {
     node: Arc<Node>,
     began: Instant,
@@ -99,54 +99,54 @@ pub(crate) struct Control {
     /// The members that rank last for seats because they are slow or unreliable.
     impaired: BTreeMap<NodeId, Impairment>,
     layouts: Layouts,
-    /// Layouts, or what members say of them, may have changed.
+    /// The layouts or the members' rebalance progress may have changed.
     look: bool,
-    /// When this life last could not take a write.
+    /// When this incarnation last refused writes.
     refused_at: Option<MonoMs>,
-    /// When this node, which has given all away, ends.
+    /// When this node will leave, after handing over all its data.
     leaves_at: Option<MonoMs>,
     indexes: Indexes,
-    /// What the present view's routes were made from.
+    /// The inputs of the current routes.
     routed: Option<publish::Routed>,
     up: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Outgoing>,
-    /// Members whose control connection stood, and broke.
+    /// Members whose control connection has broken.
     unlinked: BTreeSet<NodeId>,
-    /// Where peers hear us that have dialled us: the only way while they are no members here, and as
-    /// long as our own connection does not stand.
+    /// Return paths on incoming connections. They are used while the peer is not a known member, or the outgoing
+    /// connection is down.
     backs: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
     memory: Memory,
-    /// When it is tried again to keep what the disk did not take.
+    /// When to retry a failed save of the cluster state.
     keeps_at: MonoMs,
     events: mpsc::Sender<Event>,
     seating: Seating,
     /// The setting `cluster.auto_join` as the lifecycle knows it.
     auto_join: bool,
-    /// The W that the seat machine counts with.
+    /// The W last passed to the seat state machine.
     quorum_of_seats: u8,
-    /// The state of this node's data that the seat machine knows.
+    /// The version of the rebuild state last passed to the seat state machine.
     wholeness_told: u64,
-    /// This node has yet to get its data at hand; `None`: nobody has looked.
+    /// Whether the cache is still warming. `None` before the first check.
     warms: Option<bool>,
-    /// The life that each member was last seen in.
+    /// The last incarnation seen of each member.
     lives: BTreeMap<NodeId, Actor>,
     workers: Vec<mpsc::Sender<WorkerMessage>>,
-    /// When a peer was last reported to the detector as asked, by microseconds of its pulse.
+    /// Each peer's request and response times as last reported to the failure detector, in microseconds.
     told: BTreeMap<NodeId, (u64, u64)>,
-    /// Until then there is enough going on for [`PULSE`].
+    /// Poll at the [`PULSE`] rate until this time.
     busy_until: MonoMs,
     /// The hybrid clock does not skip for a failed peer again before this time.
     skips_from: MonoMs,
 }
 
-/// What is wanted of the task beside its machines.
+/// The control task and its event queue, ready to run.
 pub(crate) struct Started {
     pub(crate) control: Control,
     pub(crate) events: mpsc::Receiver<Event>,
 }
 
 impl Control {
-    /// Goes on with what the node remembers, and what entering the cluster has brought.
+    /// Starts the state machines from the saved state and the result of joining.
     pub(crate) fn start(
         node: Arc<Node>,
         joined: Joined,
@@ -164,9 +164,9 @@ impl Control {
             actors.actor(node.keyspace.actor())
         };
         me.actor = actor.expect("this life's actor was interned when the keyspace was made");
-        // Before anything remembers the node in its present life.
+        // Read the entry before gossip replaces it with the current incarnation's.
         let former = memory.state().members().get(node.id);
-        // Who has founded its cluster and is alone in it has nobody to get anything back from.
+        // A lone founder has no peer to rebuild from.
         let knows_layout = memory.state().layouts().newest().is_some();
         let is_alone = memory.is_alone() && knows_layout;
         if let Some(former) = former.filter(|_| !is_alone) {
@@ -241,7 +241,7 @@ impl Control {
         let node = Arc::clone(&self.node);
         let mut heard = Vec::new();
         loop {
-            // For as long as it is at work others answer probes for it.
+            // Connection tasks answer probes only while this heartbeat is recent.
             node.pulses.heard(NodeIndex::ME, node.mono_us());
             self.come_by(ASLEEP_US);
             let now = self.now();
@@ -284,7 +284,7 @@ impl Control {
         let past = |deadline: Option<MonoMs>| deadline.is_some_and(|at| at <= now);
         self.feel_pulses();
         for peer in self.unlinked.clone() {
-            // An answer that was still on its way must not stand for a second's peace.
+            // A late answer must not make a disconnected peer look healthy for another second.
             if self.detector.belief(peer) == Belief::Up {
                 self.detect(DetectorInput::ConnectionLost(peer));
             }
@@ -297,7 +297,7 @@ impl Control {
             self.gossip(GossipInput::Ticked);
         }
         if past(self.lifecycle.deadline()) {
-            // What it claims stands on the newest layout.
+            // A layout that it computes must build on the newest one.
             self.look_at_layouts();
             self.live(LifecycleInput::Ticked);
         }
@@ -318,8 +318,8 @@ impl Control {
         self.leave_when_done();
     }
 
-    /// Hears all that has come. Gossip is taken in last, and together: it may always be late, and a slow disk takes for
-    /// one message as long as for all.
+    /// Handles a batch of events. Gossip goes last and together: it tolerates delay, and one save then covers all its
+    /// messages.
     fn hear_all(&mut self, events: impl IntoIterator<Item = Event>) {
         let mut gossip = Vec::new();
         for event in events {
@@ -351,7 +351,7 @@ impl Control {
                 self.hear(Event::Lost(peer), gossip);
             }
             Event::Lost(peer) => {
-                // What was heard before the loss must not speak for the peer after it.
+                // Report earlier heartbeats first, so that they do not count as signs of life after the loss.
                 self.feel_pulses();
                 self.detect(DetectorInput::ConnectionLost(peer));
             }
@@ -373,7 +373,7 @@ impl Control {
         match (link, self.backs.get(&to)) {
             (Some(link), None) => link.send(frame),
             (Some(link), Some(_)) if link.stands() => link.send(frame),
-            // Lost if it does not fit, as gossip may be.
+            // The frame is dropped if the queue is full, which gossip tolerates.
             (link, Some(back)) => {
                 if let (Err(mpsc::error::TrySendError::Closed(frame)), Some(link)) =
                     (back.try_send(frame), link)
@@ -386,7 +386,6 @@ impl Control {
     }
 }
 
-/// A body as gossip wants it.
 fn gossip_bytes(message: &Message) -> Bytes {
     Bytes::from(message.encode())
 }

@@ -1,6 +1,6 @@
 //! Publishes the routing table to the workers.
 //!
-//! What the rest of the node learns of the cluster: whom to connect to, whom to watch, what to route by.
+//! Also keeps the control connections and the failure detector in step with the membership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::types::{MonoMs, NodeId};
 /// probe, the hop to the coordinator, the read of an unseated coordinator, and replication.
 const ROUND_TRIPS: u64 = 4;
 
-/// What routes follow from, but for the seats.
+/// The inputs that determine the routes, apart from the seats.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Routed {
     layouts: Vec<LayoutId>,
@@ -32,7 +32,7 @@ pub(super) struct Routed {
 }
 
 impl Control {
-    /// Takes on members as gossip has them: whom to connect to, whom to watch.
+    /// Updates the control connections and the failure detector from the gossiped membership.
     pub(super) fn members_changed(&mut self) {
         let me = self.node.id;
         let others: Vec<MemberEntry> = self
@@ -60,7 +60,7 @@ impl Control {
                 self.links.insert(entry.id, link);
             }
         }
-        // It believes newcomers up until they are silent.
+        // The detector considers a new member up until it fails to answer.
         self.detect(DetectorInput::PeersSet(ids.clone()));
         let is_up = |id: &NodeId| self.detector.belief(*id) != Belief::Down;
         self.up = ids.into_iter().filter(is_up).collect();
@@ -80,7 +80,7 @@ impl Control {
         }
     }
 
-    /// Gives workers what they route by, if that has changed.
+    /// Publishes a new routing table if anything in it has changed.
     pub(super) fn publish(&mut self) {
         let config = self.node.config.load();
         let cluster = &config.cluster;
@@ -150,7 +150,7 @@ impl Control {
         if next == *before {
             return;
         }
-        // All that rests on a view is looked at anew with the next number.
+        // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
         self.node.handovers.note(&before, &next, now.0);
@@ -172,7 +172,7 @@ impl Control {
         self.node.viewed.notify_waiters();
         announce_switches(&self.node, &before, &next);
         if has_other_seats {
-            // The lines of keys are at their seats.
+            // Wait queues live at the seats, so blocked clients must join them again.
             self.node.clients.lines_moved();
         }
         if !alone {

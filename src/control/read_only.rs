@@ -1,8 +1,7 @@
 //! Gives up seats while this node refuses writes.
 //!
-//! A node that takes no writes, its disk full or its log failed, keeps no seat that another owner can have: every
-//! write of its partitions would be refused, though W others could take it. It says so to all, as one that
-//! is drained does, and takes its seats back when it can write again.
+//! A seat with a full disk or a failed log would refuse all writes of its partitions, although W other nodes could
+//! accept them. So the node gossips its state, as a drained node does, and reclaims its seats when it can write again.
 
 use std::time::Duration;
 
@@ -11,12 +10,13 @@ use crate::membership::{Key, Message, refuses, refuses_fact};
 use crate::peer::FrameKind;
 use crate::types::{MonoMs, NodeId};
 
-/// A disk that is nearly full has room and has none many times in a minute; seats move less often.
+/// How long the node must accept writes before it reclaims its seats. A nearly full disk can change state many times a
+/// minute.
 const WRITES_FOR: Duration = Duration::from_secs(10);
 
 impl Control {
-    /// Looks whether this node takes writes, and says so if the cluster knows it otherwise: also from a former life,
-    /// which may not have been able to remember what it said.
+    /// Gossips whether this node refuses writes, if the cluster's record differs. That record may come from an earlier
+    /// incarnation that could not save it.
     pub(super) fn look_at_disk(&mut self) {
         let (me, now) = (self.node.id, self.now());
         let cannot = self.node.refuses_writes();
@@ -31,8 +31,8 @@ impl Control {
         }
     }
 
-    /// Tells a peer no more than this, and without having kept it: a disk that takes nothing at all is why others must
-    /// hear it, and nothing rests on it that a later life would have to remember.
+    /// Sends a peer only the "refuses writes" setting, although it is unsaved. Peers need it most when the disk has
+    /// failed, and no later incarnation depends on remembering it.
     pub(super) fn tell_refusal(&self, to: NodeId) {
         let (name, _) = refuses_fact(self.node.id, true);
         if let Some(fact) = self.gossip.state().item(&Key::Fact(name)) {

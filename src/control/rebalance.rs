@@ -1,8 +1,6 @@
 //! Rebalance driver: commits layouts and carries out layout changes.
 //!
-//! Layouts: whoever commits one, and this node's part in the way from one to the next
-//! (`protocol::rebalance`): what the machine hears of gossip and workers, what it decides, done in
-//! its order.
+//! Feeds gossip and worker events to the state machine in `protocol::rebalance`, and executes its effects in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,14 +22,14 @@ use crate::ring::{Capacity, Layout, LayoutId, Member, claim, decode, encode};
 use crate::types::{MonoMs, NodeId};
 use crate::worker::inbox::WorkerMessage;
 
-/// A node that has left the layout stays for so long, or until its hints are delivered: gossip takes a round
-/// or two to tell all.
+/// A node that has left the layout runs this much longer, and until its hints are delivered. Gossip needs a round or
+/// two to reach everyone.
 const LEAVE_MS: u64 = 2_000;
 
 /// What this node knows of layouts.
 pub(super) struct Layouts {
     transition: Transition,
-    /// Those that gossip keeps, by number.
+    /// The layouts in the gossip state, by number.
     kept: Vec<Arc<Layout>>,
     progress: BTreeMap<NodeId, Progress>,
 }
@@ -45,7 +43,7 @@ impl Layouts {
         }
     }
 
-    /// The layout that reads use; `None`: this node has not been told of one that it can rely on.
+    /// The layout that reads use, or `None` if this node knows no usable one yet.
     pub(super) fn reads(&self) -> Option<&Arc<Layout>> {
         self.transition.reads()
     }
@@ -55,7 +53,7 @@ impl Layouts {
         self.kept.last()
     }
 
-    /// Those that writes go to.
+    /// The layouts that writes go to.
     pub(super) fn live(&self) -> &[Arc<Layout>] {
         self.transition.live()
     }
@@ -77,7 +75,7 @@ impl Layouts {
         members.map(|member| member.id).collect()
     }
 
-    /// Takes over what gossip has.
+    /// Reloads the layouts and the members' progress from the gossip state.
     fn refresh(&mut self, state: &State, partitions: u16) {
         let known = std::mem::take(&mut self.kept);
         let decoded = state.layouts().iter().filter_map(|layout| {
@@ -110,7 +108,7 @@ impl Layouts {
 }
 
 impl Control {
-    /// Looks at what has changed since the last time.
+    /// Steps the rebalance state machine if its inputs have changed.
     pub(super) fn look_at_layouts(&mut self) {
         let partitions = self.node.keyspace.partition_count();
         while std::mem::take(&mut self.look) {
@@ -119,7 +117,7 @@ impl Control {
         }
     }
 
-    /// Tells the machine what has happened.
+    /// Steps the rebalance state machine and executes its effects.
     pub(super) fn transit(&mut self, input: Input) {
         let mut effects = Vec::new();
         let was_changing = self.layouts.is_changing();
@@ -154,13 +152,13 @@ impl Control {
         if was_changing && !self.layouts.is_changing() {
             let number = self.layouts.reads().map_or(0, |layout| layout.number());
             tracing::info!(number, "the layout is in effect");
-            // Whoever waits to join may now.
+            // Nodes that wait to join can be placed now.
             self.live(crate::membership::LifecycleInput::MembersChanged);
         }
     }
 
-    /// All who own something by this layout commit it again, and come to the same one. Whoever owns nothing by it may have
-    /// missed later ones.
+    /// Rolls back to layout `read`. Each of its members commits the same result. Non-members do not, because they may
+    /// have missed later layouts.
     fn take_back(&mut self, read: LayoutId) {
         let (me, kept) = (self.node.id, &self.layouts.kept);
         let read = kept.iter().find(|layout| layout.id() == read);
@@ -185,19 +183,19 @@ impl Control {
         self.gossip(GossipInput::Changed(change));
     }
 
-    /// Has every worker take the present view, and finish what it wrote before.
+    /// Makes every worker adopt the current routing table and finish its earlier writes.
     fn settle(&self, ticket: u64) {
         let (workers, events) = (self.workers.clone(), self.events.clone());
         task::local("settle", async move {
-            // Where the node is stopping, what is not settled is not said.
+            // A stopping node must not report unfinished writes as settled.
             if end_writes(workers).await {
                 let _ = events.send(Event::Settled(ticket)).await;
             }
         });
     }
 
-    /// This node was to leave, and all that it had is elsewhere: it goes, once all can have heard so and
-    /// nobody waits for what it keeps. Not while none of those answers who have it now.
+    /// Leaves the cluster once this node has handed over its data, gossip has had time to spread that, and no hints or
+    /// missed keys remain. It stays while all new owners are unreachable.
     pub(super) fn leave_when_done(&mut self) {
         let me = self.node.id;
         let own = self.gossip.state().members().get(me);
@@ -228,15 +226,15 @@ impl Control {
         self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
     }
 
-    /// Why nothing that is planned here can be committed now.
+    /// The reason why this node cannot commit a plan now, if any.
     pub(super) fn not_now(&self) -> Option<String> {
         let changing = "another change is in progress: COMMIT is refused until it finishes";
         let changes = self.layouts.is_changing().then(|| changing.to_owned());
         self.not_here().or(changes)
     }
 
-    /// Why this node commits no layout, if it is in none: others come into effect without it, and what it takes for the
-    /// newest may not be that any more. Where all who are in it were removed there is nobody else.
+    /// Returns a refusal if this node is not in the newest layout. Layouts take effect without it, so it may have
+    /// missed a newer one. It may still commit if all members of that layout were removed.
     pub(super) fn not_here(&self) -> Option<String> {
         let placed = self.layouts.placed();
         if placed.contains(&self.node.id) || placed.iter().all(|id| self.is_removed(*id)) {
@@ -260,7 +258,7 @@ impl Control {
         let Some(newest) = self.layouts.newest() else {
             return;
         };
-        // Who is placed keeps the zone and the weight that it was given.
+        // Existing members keep their zone and weight.
         let placed = |id: NodeId| newest.member(id).cloned();
         let one = |id: &NodeId| placed(*id).or_else(|| known.get(*id).map(ring_member));
         let chosen: Vec<Member> = members.iter().filter_map(one).collect();
@@ -278,7 +276,7 @@ impl Control {
         self.commit(&next);
     }
 
-    /// Makes a layout known to all; its members belong to the cluster from now on.
+    /// Gossips a layout, and promotes its nodes to full members.
     pub(super) fn commit(&mut self, next: &Layout) {
         if let Err(violations) = next.validate() {
             tracing::error!(?violations, "refusing to commit an invalid layout");
@@ -317,7 +315,7 @@ pub(super) fn ring_member(entry: &MemberEntry) -> Member {
     }
 }
 
-/// The layout of a node that knows none: nobody routes by it.
+/// A placeholder layout for a node that knows none. No request is routed by it.
 pub(super) fn stand_in(node: &Node) -> Layout {
     let member = Member {
         id: node.id,

@@ -13,22 +13,22 @@ use crate::protocol::seat::{SeatMap, Standing};
 use crate::ring::{Layout, Targets, reachable};
 use crate::types::{NodeId, PartitionId};
 
-/// Quorums and times as the cluster has them.
+/// The cluster's quorum and timeout settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorums {
     /// Read quorum.
     pub r: u8,
     /// Write quorum.
     pub w: u8,
-    /// Of these, after an fsync.
+    /// How many of the W copies must be fsynced.
     pub dw: u8,
-    /// Others stand in for owners.
+    /// Fallback nodes accept writes for unreachable owners.
     pub sloppy: bool,
-    /// Milliseconds until a request is given up.
+    /// The request timeout.
     pub request_timeout_ms: u64,
 }
 
-/// Indexes of nodes, given in the order of first sight and never again: this node's is 0.
+/// Assigns node indexes in order of first appearance, and never reuses one. This node has index 0.
 #[derive(Clone, Debug)]
 pub struct Indexes {
     nodes: Vec<NodeId>,
@@ -36,7 +36,7 @@ pub struct Indexes {
 }
 
 impl Indexes {
-    /// Knows this node.
+    /// Creates a table that contains only this node.
     pub fn new(me: NodeId) -> Self {
         Self {
             nodes: vec![me],
@@ -55,27 +55,28 @@ impl Indexes {
     }
 }
 
-/// What a view is made from.
+/// The inputs of a routing table.
 pub struct Sources<'a> {
-    /// All members ever.
+    /// All current and former members.
     pub members: &'a Members,
     /// The layout that is read and written.
     pub layout: &'a Layout,
-    /// Others that are live: written, and not read.
+    /// The other live layouts, which are written but not read.
     pub others: &'a [Arc<Layout>],
-    /// Writes by older layouts are refused.
+    /// Writes routed by a layout with a lower number are refused.
     pub least: u64,
     /// Quorums of the cluster.
     pub quorums: Quorums,
-    /// Whom this node believes up.
+    /// Whether this node considers a node up.
     pub up: &'a dyn Fn(NodeId) -> bool,
     /// Who coordinates a partition, as far as this node knows.
     pub seats: &'a Arc<SeatMap>,
-    /// A view made from the same layouts, and with the same nodes up: only other seats change its routes.
+    /// An earlier table with the same layouts and reachable nodes. Its routes are reused unless their seats have
+    /// changed.
     pub before: Option<&'a View>,
 }
 
-/// The view of this moment; `number` counts them.
+/// Builds the routing table with sequence number `number`.
 pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> View {
     let layout = sources.layout;
     for entry in sources.members.iter() {
@@ -199,7 +200,7 @@ fn mark_unpromised(nodes: &mut [Known], partition: PartitionId, route: &Route, s
     }
 }
 
-/// A partition's part in one layout: its owners, and the first N that can be reached.
+/// A partition's owners in one layout, and its first N reachable nodes.
 struct Part {
     owners: SmallVec<[NodeId; 3]>,
     chosen: Targets,
@@ -249,7 +250,8 @@ fn route(
     let part = |layout| Part::of(layout, partition, sources.quorums.sloppy, is_up);
     let mut parts: SmallVec<[Part; 1]> = SmallVec::from_iter([part(sources.layout)]);
     let is_there = |owner| !sources.members.is_removed(owner);
-    // Where all owners were removed nobody will ever read, and no write could have its quorum.
+    // Skip a layout if all the partition's owners in it were removed. It will never be read, and no write could meet
+    // its quorum.
     let others = sources.others.iter();
     for other in others.filter(|other| other.owners(partition).any(is_there)) {
         if !parts
@@ -274,7 +276,7 @@ fn route(
     };
     route.mine = route.owners.contains(&NodeIndex::ME);
     let seat = sources.seats.route(partition, is_up);
-    // No owner can be reached: the first that stands in for them coordinates.
+    // If no owner is reachable, the first fallback coordinates.
     let seat = if keepers.contains(&seat) && is_up(seat) {
         Some(seat)
     } else {
@@ -282,7 +284,7 @@ fn route(
         first.map(|target| target.node)
     };
     route.seat = seat.map(|seat| indexes.of(seat));
-    // W is clipped by the widest live layout. Where that was left out the others say how many copies they have.
+    // W is capped by the widest live layout. If that one was skipped, the shares must cap W for the narrower ones.
     let is_narrow = |part: &Part| {
         let mut others = sources.others.iter();
         others.any(|other| other.replicas() > part.owners.len())
@@ -294,8 +296,8 @@ fn route(
     route
 }
 
-/// Where a write goes, each node once: to all owners that can be reached, and to those who stand in for
-/// others; whom nobody stands in for misses it.
+/// Fills in a write's targets: each reachable owner and fallback, once. An unreachable owner without a fallback goes
+/// into `missed`.
 fn spread(
     route: &mut Route,
     keepers: &[NodeId],
@@ -307,11 +309,11 @@ fn spread(
     let mut missed = SmallVec::<[NodeId; 3]>::new();
     for target in parts.iter().flat_map(|part| &part.chosen) {
         let to = indexes.of(target.node);
-        // An owner of another layout keeps it for itself.
+        // A fallback that is an owner in another layout stores the write itself, not as a hint.
         let owed = target.stands_in_for;
         let stands_for = owed.filter(|_| !keepers.contains(&target.node));
         if to == NodeIndex::ME {
-            // This node stands in with its own table: what it writes there it owes to the owner.
+            // As a fallback, this node writes to its own keyspace and adds the key to the owner's missed list.
             missed.extend(stands_for);
             stood_in.extend(stands_for);
         } else if !route.targets.iter().any(|known| known.to == to) {

@@ -1,7 +1,7 @@
 //! Seat driver.
 //!
-//! Drives the seat machine (`docs/internals/seats.md`): what it hears of layouts, beliefs, frames and workers, and
-//! what it decides, done in its order.
+//! Feeds layouts, peer status, frames and worker events to the seat state machine (`docs/internals/seats.md`), and
+//! executes its effects in order.
 
 pub(crate) mod effects;
 
@@ -25,15 +25,15 @@ impl Control {
         self.node.keyspace.tick(self.node.clock.wall())
     }
 
-    /// Tells the machine what has happened.
+    /// Steps the seat state machine and executes its effects.
     pub(super) fn seat(&mut self, input: Input) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
         self.seating.step(now, hlc, input, &mut acts);
         self.act(acts);
     }
 
-    /// The task will be here again within so long. If it is late itself the machine hears of that first: until then
-    /// workers do not trust its last word.
+    /// Promises that the control task will run again within `within_us`. If it missed the previous deadline, it first
+    /// reports the stall to the state machine. Until then, workers do not trust their seats.
     pub(super) fn come_by(&mut self, within_us: u64) {
         if self.node.pulses.has_stood_still(self.node.mono_us()) {
             self.seat(Input::StoodStill);
@@ -41,21 +41,21 @@ impl Control {
         self.node.pulses.expect(self.node.mono_us() + within_us);
     }
 
-    /// A seat frame.
+    /// Handles a seat frame.
     pub(super) fn seat_said(&mut self, from: NodeId, body: &[u8]) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
         self.seating.received(now, hlc, (from, body), &mut acts);
         self.act(acts);
     }
 
-    /// Workers have sent what was minted before a handover.
+    /// Handles the end of a handover: the workers have sent all writes made under the old seat.
     pub(super) fn handed_over(&mut self, ticket: u64) {
         let (now, mut acts) = (self.now(), Vec::new());
         self.seating.handed_over(now, ticket, &mut acts);
         self.act(acts);
     }
 
-    /// Time has passed, and workers may have news.
+    /// Handles the workers' seat events and the state machine's timer.
     pub(super) fn seats_ticked(&mut self) {
         let (inputs, ticket) = self.node.seats.take();
         let mut acts = Vec::new();
@@ -82,7 +82,7 @@ impl Control {
         self.node.config.load().cluster.w
     }
 
-    /// Another layout is live, or another W.
+    /// Handles a change of the live layouts, of W or of the owners' ranking.
     pub(super) fn layouts_changed(&mut self) {
         let w = self.write_quorum();
         self.quorum_of_seats = w;
@@ -117,15 +117,15 @@ impl Control {
         self.publish();
     }
 
-    /// Who was removed owns partitions until the layouts that say so retire, and no detector watches it: no seat waits
-    /// for its word.
+    /// Marks removed members as down, so that no seat waits for them. They own partitions until their layouts retire,
+    /// but the failure detector no longer watches them.
     pub(super) fn give_up_removed(&mut self) {
         let live = self.layouts.live().iter();
         let members = live.flat_map(|layout| layout.members());
         let ids = members.map(|member| member.id);
         let removed: BTreeSet<NodeId> = ids.filter(|id| self.is_removed(*id)).collect();
         if !removed.is_empty() {
-            // Nor does a write, where all owners of a layout were.
+            // Rebuild the routes, so that no write waits for a layout whose owners were all removed.
             self.routed = None;
         }
         for node in removed {
@@ -133,8 +133,8 @@ impl Control {
         }
     }
 
-    /// A handshake has shown a node's present life: one that has started anew has forgotten what it
-    /// promised, also if nobody missed it.
+    /// Records a peer's incarnation from a handshake. A restarted peer has forgotten its promises, even if it was never
+    /// marked down.
     pub(super) fn lives(&mut self, peer: NodeId, life: Actor) {
         if let Some(index) = self.node.view.load().index_of(peer) {
             self.node.pulses.lives(index, life, Hlc(0));
@@ -154,7 +154,7 @@ impl Control {
     fn act(&mut self, acts: Vec<Act>) {
         for act in acts {
             match act {
-                // The first shows all that was decided: the others find nothing new.
+                // The first publish includes all changes, so later ones do nothing.
                 Act::Publish => self.publish(),
                 Act::Send { to, body } => self.send(to, FrameKind::SEAT, &body),
                 Act::HandOver {
@@ -171,7 +171,7 @@ impl Control {
                     tracing::debug!(partitions = partitions.len(), "seated");
                     self.tell_first(WorkerMessage::Seated(partitions));
                 }
-                // Claimed anew, since others own them now.
+                // The owners have changed, so this node claims the seats again.
                 Act::Unseated(partitions, seat) if seat == self.node.id => {
                     tracing::debug!(partitions = partitions.len(), "claiming seats again");
                 }
@@ -185,8 +185,8 @@ impl Control {
 
     fn hand_over(&self, ticket: u64, partitions: &Partitions, to: NodeId) {
         for partition in partitions.iter() {
-            // Whoever held it has decided under the old view, and has put what it minted with what
-            // its worker is to send; whoever takes it now sees the new one.
+            // The lock is a barrier. Earlier holders used the old routing table and have queued their writes. Later
+            // ones see the new table.
             drop(self.node.keyspace.lock(partition));
         }
         let (workers, events) = (self.workers.clone(), self.events.clone());
@@ -207,20 +207,20 @@ impl Control {
         task::local("handover", run);
     }
 
-    /// Worker 0 exchanges partitions for the node.
+    /// Asks worker 0 to sync the partitions with each of these nodes.
     fn exchange(&self, claim: Hlc, partitions: &Partitions, with: Vec<NodeId>) {
         for to in with {
             self.tell_first(WorkerMessage::Exchange(claim, partitions.clone(), to));
         }
     }
 
-    /// Tells worker 0, which does the node's own errands.
+    /// Sends a message to worker 0, which runs the node's background tasks.
     pub(super) fn tell_first(&self, what: WorkerMessage) {
         let Some(worker) = self.workers.first().cloned() else {
             return;
         };
         task::local("errand", async move {
-            // A worker that is gone has none.
+            // The worker may have stopped.
             let _ = worker.send(what).await;
         });
     }

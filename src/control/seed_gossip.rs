@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::peer::{Class, FrameKind, HANDSHAKE_TIMEOUT, dial};
 use crate::types::NodeId;
 
-/// A round of gossip with a seed takes no longer.
+/// The time limit of a gossip round with a seed.
 const SEED_TALK: Duration = Duration::from_secs(2);
 
 /// Sends a gossip message to the node at a seed's address, and reads its answers on the same connection.

@@ -1,8 +1,8 @@
 //! Contacts the seed nodes.
 //!
-//! Seeds of a node that is in no cluster yet: all are asked at once, and the first that knows a cluster is
-//! enough. One that is starting itself takes the connection and says nothing for a while. Each address of a name is
-//! asked as a seed of its own, because the first may be this node, or another one that waits.
+//! A node without a cluster asks all its seeds at once, and one answer is enough. A seed that is itself starting
+//! accepts the connection but stays silent for a while. Every address of a name is asked, because the first may be this
+//! node or another waiting one.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,23 +29,24 @@ const ANSWER: Duration = Duration::from_secs(1);
 pub(super) struct Told {
     pub(super) from: NodeId,
     pub(super) answer: JoinAnswer,
-    /// With what its cluster was made.
+    /// The cluster's partition count and keys.
     pub(super) founded: Founded,
     /// The cluster state, for a node that the first layout has already.
     pub(super) items: Vec<Item>,
     pub(super) hlc: Hlc,
 }
 
-/// See the module's head.
+/// The join requests in progress.
 pub(super) struct Seeds {
-    /// The cluster that this node's data is of: it could not be read with the keys of another one.
+    /// The cluster that this node's data belongs to. Another cluster's keys would make the data unreadable.
     of: Option<ClusterId>,
     asked: JoinSet<(String, Result<Progress, Unasked>)>,
-    /// Addresses of those that are being asked.
+    /// The addresses with a request in progress.
     under_way: BTreeSet<String>,
-    /// Why seeds could not be asked the last time: each reason is told once.
+    /// The last error per address, so that each is logged once.
     failed: BTreeMap<String, String>,
-    /// Some seed has proved itself since this was last asked: two nodes without a cluster refuse each other.
+    /// A handshake has succeeded since the last check. That implies a cluster, because two nodes without one refuse
+    /// each other.
     met: Rc<Cell<bool>>,
 }
 
@@ -58,14 +59,14 @@ enum Progress {
 
 /// Why there is no answer.
 enum Unasked {
-    /// No connection to be used; `true`: a Redis server answers there, rather than a node.
+    /// The connection failed. `true` means that the address is a Redis client port.
     Undialled(DialError, bool),
-    /// It took the question, and no answer came.
+    /// The seed accepted the request but did not answer.
     Silent,
 }
 
 impl Seeds {
-    /// `of`: the cluster that the node's data is of, if there is any.
+    /// `of` is the cluster that the node's existing data belongs to.
     pub(super) fn new(of: Option<ClusterId>) -> Self {
         Self {
             of,
@@ -76,12 +77,12 @@ impl Seeds {
         }
     }
 
-    /// Has a member of a cluster been reached since this was last asked, whether it has answered or not?
+    /// Whether a cluster member was reached since the last call, even if it has not answered.
     pub(super) fn have_met(&self) -> bool {
         self.met.take()
     }
 
-    /// Asks whoever is at this address, unless that is being done.
+    /// Sends a join request to an address, unless one is in progress.
     pub(super) fn ask(&mut self, address: String, entry: MemberEntry, mut local: Local) {
         if !self.under_way.insert(address.clone()) {
             return;
@@ -105,13 +106,13 @@ impl Seeds {
         });
     }
 
-    /// The next answer; never, while nobody is asked.
+    /// Waits for the next answer. Never completes while no request is in progress.
     pub(super) async fn told(&mut self) -> Told {
         loop {
             let Some(asked) = self.asked.join_next().await else {
                 return std::future::pending().await;
             };
-            // A task ends otherwise only with its runtime.
+            // The task is cancelled only when the runtime shuts down.
             let Ok((address, told)) = asked else { continue };
             self.under_way.remove(&address);
             match told {
@@ -260,7 +261,7 @@ mod tests {
         }
     }
 
-    /// It was let into the other cluster, and took its keys: what was on its disk could not be read any more.
+    /// Regression: the node joined the other cluster and adopted its keys, which made its own data unreadable.
     #[test]
     fn a_node_with_data_asks_no_other_cluster() {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -292,7 +293,7 @@ mod tests {
         });
     }
 
-    /// The first that it heard was the news of its own admission: it took that for no answer, and asked again a second
+    /// Regression: gossip about the node's admission arrived first and counted as no answer, so it asked again a second
     /// later.
     #[test]
     fn what_comes_before_the_answer_is_passed_over() {

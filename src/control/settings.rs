@@ -1,7 +1,6 @@
 //! Spreads and applies cluster-wide settings, policies and users.
 //!
-//! What the cluster agrees upon beside members and layouts: settings and policies, said by commands of any
-//! node, kept here, and gossiped.
+//! A command on any node can change them. Each is a last-writer-wins register (a *fact*) that is saved and gossiped.
 
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::Hlc;
 
 impl Control {
-    /// At the start: what the node remembers holds; a cluster that begins takes on what this node has.
+    /// At startup, applies the saved facts. A new cluster adopts this node's configuration instead.
     pub(super) fn take_facts(&mut self, begins: bool) {
         self.node.facts.listen();
         if self
@@ -30,7 +29,7 @@ impl Control {
         }
     }
 
-    /// Commands may have said something new.
+    /// Gossips the facts that commands have set.
     pub(super) fn facts_ticked(&mut self) {
         let (said, ticket) = self.node.facts.take();
         if !said.is_empty() {
@@ -39,7 +38,7 @@ impl Control {
         }
     }
 
-    /// Makes these facts of the cluster.
+    /// Timestamps, saves and gossips these facts.
     pub(super) fn say_facts(&mut self, facts: Vec<Said>) {
         let node = Arc::clone(&self.node);
         let mut hlc = Hlc::default();
@@ -75,7 +74,7 @@ impl Control {
     }
 }
 
-/// Is it a setting, a policy or a user? Others say how far a node is with a change of layout.
+/// Whether a fact applies to the whole cluster. The others hold one node's rebalance progress.
 pub(super) fn is_shared(name: &[u8]) -> bool {
     !name.starts_with(PROGRESS_PREFIX)
 }

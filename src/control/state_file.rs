@@ -1,7 +1,7 @@
 //! The file that stores the cluster state, `cluster.bin`.
 //!
-//! What the node remembers of its cluster, in a file of the data directory: written whole, fsynced and
-//! renamed before anything rests on it. And what a cluster tells a node that it admits.
+//! The file is written in full, fsynced and renamed before anything depends on its contents. This module also encodes
+//! the answer to a join request.
 
 use std::path::{Path, PathBuf};
 
@@ -21,10 +21,10 @@ use crate::version::wire::{Reader, put_varint};
 /// The file's name.
 const FILE: &str = "cluster.bin";
 
-/// What lets it be written on a full disk.
+/// A file that reserves space, so that the state can be saved on a full disk.
 const ROOM: &str = "cluster.room";
 
-/// Why it could not be read or written.
+/// Why the state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemoryError {
     #[error("{path}: {source}")]
@@ -38,23 +38,23 @@ pub(crate) enum MemoryError {
     Damaged(PathBuf),
 }
 
-/// See the module's head.
+/// The saved cluster state.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// `None`: nothing is kept (the memory engine, alone).
+    /// `None` for a standalone node with the memory engine, which saves nothing.
     path: Option<PathBuf>,
     cluster: ClusterId,
     node: NodeId,
     state: State,
-    /// There is a newer state that could not be kept.
+    /// A newer state could not be saved.
     lags: bool,
-    /// How often something was.
+    /// The number of successful saves.
     #[cfg(test)]
     pub(super) times: usize,
 }
 
 impl Memory {
-    /// An empty memory that is kept in this directory, or nowhere.
+    /// Creates an empty state, to be saved in `directory` if there is one.
     pub(crate) fn new(directory: Option<&Path>, cluster: ClusterId, node: NodeId) -> Self {
         Self {
             path: directory.map(|directory| directory.join(FILE)),
@@ -67,7 +67,7 @@ impl Memory {
         }
     }
 
-    /// What a directory remembers, if anything.
+    /// Loads the state file of a directory, if it has one.
     pub(crate) fn of(directory: &Path, node: NodeId) -> Result<Option<Self>, MemoryError> {
         let path = directory.join(FILE);
         let bytes = match files::read(&path) {
@@ -103,13 +103,13 @@ impl Memory {
         self.is_alone() && self.state.layouts().newest().is_some()
     }
 
-    /// Does this node know no layout, nor anybody who may have one?
+    /// Whether this node knows neither a layout nor a member that could have one.
     pub(super) fn is_blank(&self) -> bool {
         let founds = |one: &MemberEntry| one.id == self.node && one.status == Status::Member;
         self.state.layouts().newest().is_none() && self.state.members().iter().all(founds)
     }
 
-    /// Has this node founded its cluster, and not told yet with which settings and policies it begins?
+    /// Whether this node has founded its cluster but not yet gossiped the initial settings and policies.
     pub(crate) fn begins(&self) -> bool {
         let newest = self.state.layouts().newest();
         let newest = newest.and_then(|newest| ring::decode(&newest.bytes).ok());
@@ -127,8 +127,8 @@ impl Memory {
         is_mine && !self.state.facts().iter().any(|(name, _)| is_shared(name))
     }
 
-    /// Keeps what a node knows before it opens its data: itself, and if it founds the cluster, the layout in which it owns
-    /// everything. Wherever a start ends after that, the next one goes on from here.
+    /// Saves the node's entry, and a founder's first layout, before the data is opened. An interrupted start resumes
+    /// from this state.
     pub(super) fn begin(
         &mut self,
         me: &MemberEntry,
@@ -142,8 +142,8 @@ impl Memory {
         self.keep(state)
     }
 
-    /// Does each partition that this node owns have other owners, which have all that was acknowledged? By the
-    /// layout that the node has read: those of a later one may still be getting their data.
+    /// Whether other owners have this node's acknowledged writes. It uses the layout for reads, because owners in a
+    /// later one may still be receiving data.
     pub(crate) fn has_copies(&self) -> bool {
         let said = self.state.facts().get(&fact_name(self.node));
         let reads = said.and_then(|value| Progress::decode(value));
@@ -156,12 +156,12 @@ impl Memory {
         self.cluster
     }
 
-    /// Could the newest state not be kept? Nobody else may hear of it then.
+    /// Whether the newest state is unsaved. It must not be gossiped then.
     pub(crate) fn lags(&self) -> bool {
         self.lags
     }
 
-    /// Keeps this state from now on.
+    /// Saves a new state.
     pub(crate) fn keep(&mut self, state: State) -> Result<(), MemoryError> {
         let kept = Persisted {
             cluster: self.cluster,
@@ -186,7 +186,7 @@ impl Memory {
     }
 }
 
-/// The answer to a node that asks, and with it what a new member's data is made with.
+/// Encodes the answer to a join request, with the cluster's partition count and keys.
 ///
 /// A node that is a member before its first start also gets the cluster state. So the cluster survives if the node that
 /// answers loses its disk before they have gossiped.
@@ -213,7 +213,7 @@ pub(super) fn join_answer(node: &Node, answer: JoinAnswer, state: &State) -> Vec
     out
 }
 
-/// The other side of [`join_answer`].
+/// Decodes the output of [`join_answer`].
 pub(super) fn read_join_answer(body: &[u8]) -> Option<(JoinAnswer, Founded, Vec<Item>)> {
     let mut reader = Reader::new(body);
     let length = reader.varint().ok()?;

@@ -29,7 +29,7 @@ fn with_control(test: impl FnOnce(&mut Control)) {
     with_memory(|_| {}, test);
 }
 
-/// The same of one that starts again, and remembers more than its beginning.
+/// Like `with_control`, for a restarted node whose saved state `more` extends.
 fn with_memory(more: impl FnOnce(&mut State), test: impl FnOnce(&mut Control)) {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
@@ -56,8 +56,7 @@ fn with_memory(more: impl FnOnce(&mut State), test: impl FnOnce(&mut Control)) {
     });
 }
 
-/// The founder and the other node, which is `status` now, own everything together; or the founder has left it all to
-/// the other one.
+/// Adds a second node with this status, and a layout that contains it. The founder is in that layout only if `stays`.
 fn remember_two(state: &mut State, status: Status, stays: bool) {
     let newest = state.layouts().newest().expect("it has founded");
     let first = decode(&newest.bytes).expect("a layout");
@@ -92,7 +91,7 @@ fn remember_two(state: &mut State, status: Status, stays: bool) {
     state.merge_item(Item::Fact(fact_name(me), read));
 }
 
-/// A node says something.
+/// A gossip frame with one item.
 fn told(from: NodeId, item: Item) -> Event {
     Event::Frame {
         from,
@@ -102,7 +101,7 @@ fn told(from: NodeId, item: Item) -> Event {
     }
 }
 
-/// A third node says that this one was declared lost.
+/// Gossips from a third node that `node` was declared lost.
 fn lose(control: &mut Control, node: NodeId) {
     let known = control.gossip.state().members().get(node);
     let lost = MemberEntry {
@@ -112,7 +111,7 @@ fn lose(control: &mut Control, node: NodeId) {
     control.hear_all([told(NodeId(9), Item::Member(lost))]);
 }
 
-/// A node says a fact.
+/// A gossip frame with one fact.
 fn said(by: u128, name: &'static str) -> Event {
     let from = NodeId(by);
     let fact = Fact {
@@ -122,7 +121,7 @@ fn said(by: u128, name: &'static str) -> Event {
     told(from, Item::Fact(name.into(), fact))
 }
 
-/// While many nodes started, one with a slow disk wrote its state down for each message of each.
+/// Regression: while many nodes started, one with a slow disk saved its state once per message.
 #[test]
 fn gossip_that_comes_together_is_kept_once() {
     with_control(|control| {
@@ -136,8 +135,8 @@ fn gossip_that_comes_together_is_kept_once() {
     });
 }
 
-/// As long as the two did not reach each other this node spoke for the other's former life, and a flush spared what that
-/// had written last.
+/// Regression: while two nodes were disconnected, one kept using the other's old incarnation, so a flush missed the
+/// latest writes.
 #[test]
 fn a_third_node_tells_of_a_new_life() {
     with_control(|control| {
@@ -154,7 +153,7 @@ fn a_third_node_tells_of_a_new_life() {
     });
 }
 
-/// Both were answered with OK, and of two layouts of one number one is dropped.
+/// Regression: both got OK, but one of two layouts with the same number is dropped.
 #[test]
 fn of_two_changes_that_are_asked_for_together_the_second_waits() {
     with_control(|control| {
@@ -174,7 +173,7 @@ fn of_two_changes_that_are_asked_for_together_the_second_waits() {
         assert!(first.as_mut().poll(&mut context).is_pending());
         assert!(second.as_mut().poll(&mut context).is_pending());
         control.serve_desk();
-        // Whoever has the answer finds the change under way.
+        // The change is visible by the time its client gets the reply.
         assert!(node.transfers.report().is_some());
         assert_eq!(first.as_mut().poll(&mut context), Poll::Ready(Ok(None)));
         let Poll::Ready(Err(refused)) = second.as_mut().poll(&mut context) else {
@@ -184,8 +183,8 @@ fn of_two_changes_that_are_asked_for_together_the_second_waits() {
     });
 }
 
-/// No detector watches it, so nobody said that it was down: after a power cut all writes waited for it until its layout
-/// had retired.
+/// Regression: the failure detector ignores removed members, so after a power cut all writes waited for one until its
+/// layout retired.
 #[test]
 fn no_seat_waits_for_a_member_that_was_removed() {
     let waits = |control: &Control| {
@@ -197,7 +196,7 @@ fn no_seat_waits_for_a_member_that_was_removed() {
         |state| remember_two(state, Status::Lost, true),
         |control| assert!(!waits(control)),
     );
-    // Or it was believed up when it was removed.
+    // The same for a member that was considered up when it was removed.
     with_memory(
         |state| remember_two(state, Status::Member, true),
         |control| {
@@ -208,7 +207,7 @@ fn no_seat_waits_for_a_member_that_was_removed() {
     );
 }
 
-/// The machine that was to take everything over had died: who was to leave left, with the only copy.
+/// Regression: the replacement node had died, but the leaving node still left with the only copy.
 #[test]
 fn a_layout_whose_members_are_all_removed_is_taken_back() {
     with_control(|control| {
@@ -231,7 +230,7 @@ fn a_layout_whose_members_are_all_removed_is_taken_back() {
         let newest = control.layouts.newest().expect("a layout");
         assert_eq!(newest.number(), 3);
         assert!(newest.member(control.node.id).is_some());
-        // No write waits for who is gone, nor does the seat.
+        // Neither writes nor seats wait for the removed members.
         let view = control.node.view.load();
         let copies = |route: &Route| match &route.shares {
             Some(shares) => shares.iter().map(|share| share.n.min(view.w)).max(),
@@ -243,7 +242,7 @@ fn a_layout_whose_members_are_all_removed_is_taken_back() {
     });
 }
 
-/// Its heir had died in the first seconds, and it would have ended with the only copy.
+/// Regression: the successor died within seconds, and this node would have left with the only copy.
 #[test]
 fn who_has_given_all_away_stays_while_nobody_answers_who_has_it() {
     with_memory(
@@ -260,18 +259,18 @@ fn who_has_given_all_away_stays_while_nobody_answers_who_has_it() {
     );
 }
 
-/// Its file system had become read-only: nobody heard so, and all that it coordinated was refused.
+/// Regression: a node with a read-only file system could not announce it, and refused every write that it coordinated.
 #[test]
 fn a_node_whose_disk_takes_nothing_says_that_it_takes_no_writes() {
     with_control(|control| {
         let (me, peer) = (control.node.id, NodeId(2));
-        // Nothing can be kept below a file.
+        // Saving fails, because this path is not a directory.
         control.memory = Memory::new(Some(Path::new("/dev/null")), control.node.cluster, me);
         let (name, value) = refuses_fact(me, true);
         control.set_fact((name.clone(), value));
         assert!(control.memory.lags());
         let (back, mut heard) = mpsc::channel(8);
-        // What is asked here is all that it lacks.
+        // This summary would normally start a full gossip round.
         control.hear_all([Event::Frame {
             from: peer,
             kind: FrameKind::GOSSIP,
@@ -287,7 +286,7 @@ fn a_node_whose_disk_takes_nothing_says_that_it_takes_no_writes() {
     });
 }
 
-/// It could not remember what it had said, and would have stayed the last whom anybody turns to.
+/// The node could not save its "refuses writes" fact, and would otherwise rank last for seats forever.
 #[test]
 fn who_takes_writes_again_says_so_whatever_it_remembers() {
     with_control(|control| {
@@ -301,7 +300,7 @@ fn who_takes_writes_again_says_so_whatever_it_remembers() {
     });
 }
 
-/// Layouts come into effect without it: it would have committed an old number over one that it had missed.
+/// Layouts take effect without this node, so it could reuse the number of one that it has missed.
 #[test]
 fn who_owns_nothing_commits_nothing_and_names_one_that_may() {
     with_control(|control| {

@@ -1,7 +1,7 @@
 //! Defers seat claims while the cache warms up.
 //!
-//! A node that has started coordinates only what nobody else can until it has its data at hand: those who have it
-//! answer faster. It says so to all, as one that is drained does, and takes its seats back then.
+//! Owners with warm caches answer faster, so a restarted node coordinates only the partitions that no other owner can.
+//! It gossips this state, as a drained node does, and reclaims its seats when it is warm.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,7 +9,7 @@ use super::Control;
 use crate::membership::{Drained, drained, drained_fact};
 
 impl Control {
-    /// Looks whether this node has its data at hand, and says so if that has changed.
+    /// Gossips whether the cache is warming, if that has changed.
     pub(super) fn look_at_warmth(&mut self) {
         let warms = self.node.warms() && !self.memory.is_alone();
         if self.warms.replace(warms) != Some(warms) {
@@ -17,7 +17,7 @@ impl Control {
         }
     }
 
-    /// The same, whatever was said before: the cluster may remember this node as it was when it stopped.
+    /// Corrects this node's gossiped drain state, which may be left over from its last shutdown.
     pub(super) fn say_warmth(&mut self) {
         let all = drained(self.gossip.state().facts());
         let said = all.get(&self.node.id).copied().unwrap_or(Drained::No);
@@ -25,7 +25,7 @@ impl Control {
             Some(true) => Drained::Warms,
             _ => Drained::No,
         };
-        // What an operator wants stands, and so does a stop under way.
+        // Do not override an operator's drain, or a shutdown in progress.
         if said != present && said != Drained::Yes && !self.node.draining.load(Relaxed) {
             self.set_fact(drained_fact(self.node.id, present));
         }

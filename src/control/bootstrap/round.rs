@@ -61,7 +61,7 @@ pub(super) async fn run(
     }
     let mut failures = BTreeMap::new();
     while let Some(joined) = replies.join_next().await {
-        // A task ends otherwise only with its runtime.
+        // The task is cancelled only when the runtime shuts down.
         let Ok((address, reply)) = joined else {
             continue;
         };

@@ -1,9 +1,8 @@
 //! Orders the effects of the seat machine.
 //!
-//! The seat machine and the order in which its effects are done. A yield must not leave before what was
-//! minted under the old seat has reached the claimant, and that takes the node's workers a moment: what
-//! follows a handover waits for it, in order, for a bounded time. Late is safe, only less tidy: the
-//! writes on their way are then acknowledged with a notice.
+//! A yield must not be sent before the old seat's writes have reached the claimant. So the effects after a handover
+//! wait for the workers, in order and for a bounded time. A timeout is safe: the remaining writes are then acknowledged
+//! with a notice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,8 +10,8 @@ use std::sync::Arc;
 use crate::protocol::seat::{Effect, Input, Partitions, SeatMap, Seats, decode, encode};
 use crate::types::{Hlc, MonoMs, NodeId};
 
-/// What follows a handover waits no longer for it: a claimant that takes in nothing for so long is
-/// nearly given up. Half of what a detector needs.
+/// The longest wait for a handover, half of the failure detector's timeout. A claimant that is silent for this long is
+/// about to be marked down.
 const HANDOVER_MS: u64 = 200;
 
 /// What the driver does.
@@ -22,7 +21,7 @@ pub enum Act {
     Publish,
     /// Send a seat frame with this body; it may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// The message.
         body: Vec<u8>,
@@ -33,31 +32,31 @@ pub enum Act {
     HandOver {
         /// For [`Seating::handed_over`].
         ticket: u64,
-        /// Of which.
+        /// The partitions to hand over.
         partitions: Partitions,
         /// The claimant.
         to: NodeId,
     },
-    /// Exchange these with each of `with`: begun now, repeated while they are believed up.
+    /// Sync these partitions with each node in `with`. Retry while that node is considered up.
     Exchange {
         /// For [`Input::Exchanged`].
         claim: Hlc,
-        /// What.
+        /// The partitions to sync.
         partitions: Partitions,
-        /// With whom.
+        /// The peers to sync with.
         with: Vec<NodeId>,
     },
-    /// This node is the seat of these now.
+    /// This node is now the seat of these partitions.
     Seated(Partitions),
-    /// This node was the seat of these and is no longer; the name of who is.
+    /// This node has lost these seats to the given node.
     Unseated(Partitions, NodeId),
 }
 
-/// See the module's head.
+/// The seat state machine, with a queue that orders its effects around handovers.
 #[derive(Debug)]
 pub struct Seating {
     seats: Seats,
-    /// Behind the handover that is under way.
+    /// Effects that wait for the current handover.
     waiting: VecDeque<Effect>,
     handing: Option<(u64, MonoMs)>,
     tickets: u64,
@@ -74,7 +73,7 @@ impl Seating {
         }
     }
 
-    /// What workers route by.
+    /// The seat map for the routing table.
     pub fn map(&self) -> Arc<SeatMap> {
         self.seats.map()
     }
@@ -90,7 +89,7 @@ impl Seating {
         let mut effects = Vec::new();
         self.seats.step(now, hlc, input, &mut effects);
         for effect in effects {
-            // Whatever waits, workers stop at once.
+            // A publish skips the queue, so that workers stop coordinating at once.
             if effect == Effect::Publish {
                 acts.push(Act::Publish);
             } else {
@@ -100,7 +99,7 @@ impl Seating {
         self.go_on(now, acts);
     }
 
-    /// A frame of another node arrived; one that does not parse is passed over.
+    /// Handles a seat frame. A malformed one is logged and ignored.
     pub fn received(
         &mut self,
         now: MonoMs,
@@ -114,7 +113,7 @@ impl Seating {
         }
     }
 
-    /// Time has passed.
+    /// Handles expired deadlines.
     pub fn ticked(&mut self, now: MonoMs, hlc: Hlc, acts: &mut Vec<Act>) {
         if self.handing.is_some_and(|(_, until)| until <= now) {
             self.handing = None;
@@ -125,7 +124,7 @@ impl Seating {
         }
     }
 
-    /// A handover is done: what follows it may leave.
+    /// Completes a handover and releases the effects queued after it.
     pub fn handed_over(&mut self, now: MonoMs, ticket: u64, acts: &mut Vec<Act>) {
         if self.handing.is_some_and(|(number, _)| number == ticket) {
             self.handing = None;
@@ -184,7 +183,7 @@ mod tests {
         [PartitionId(0)].into_iter().collect()
     }
 
-    /// A node that is the seat of one partition with another owner behind it.
+    /// A node that is the seat of one partition with one other owner.
     fn seated() -> Seating {
         let mut seating = Seating::new(A);
         let mut acts = Vec::new();
@@ -222,7 +221,7 @@ mod tests {
         };
         assert_eq!(acts, [Act::Publish, Act::Unseated(all(), B), handing]);
         acts.clear();
-        // A second claim is answered behind the first.
+        // A second claim is answered after the first.
         seating.received(MonoMs(6), Hlc(31), (B, &claim(20)), &mut acts);
         seating.handed_over(MonoMs(7), 9, &mut acts);
         assert_eq!(acts, []);
