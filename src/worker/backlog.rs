@@ -1,9 +1,9 @@
 //! Buffers client input that arrives while a reply is pending.
 //!
-//! What a client has sent while replies wait for it, or one of its commands does. Many send all of a pipeline before
-//! they read the first reply: who did not read on meanwhile would wait for them as they wait for it, for ever.
+//! Many clients send a whole pipeline before they read a reply. If the server stopped reading meanwhile, both would
+//! block forever.
 //!
-//! It is kept in pieces, and run piece by piece, so that a pass is as long as ever.
+//! The input is stored and executed in chunks, so batches keep their usual size.
 
 use std::collections::VecDeque;
 
@@ -11,13 +11,13 @@ use crate::env::net::Stream;
 
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// As much as Redis holds of what it has not run (`client-query-buffer-limit`); then the client is closed.
+/// A client with a larger backlog is closed. This matches Redis's `client-query-buffer-limit`.
 pub(crate) const AHEAD_BYTES_MAX: usize = 1 << 30;
 
-/// See the module's head.
+/// The buffered input of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Ahead {
-    /// None of them empty.
+    /// No chunk is empty.
     pieces: VecDeque<Vec<u8>>,
     bytes: usize,
 }
@@ -31,7 +31,7 @@ impl Ahead {
         self.bytes
     }
 
-    /// Reads what is there, or would block.
+    /// Reads the available bytes without blocking.
     pub(crate) fn read(&mut self, stream: &Stream) -> std::io::Result<usize> {
         let has_room = |last: &mut Vec<u8>| last.len() < last.capacity();
         let last = self.pieces.pop_back_if(has_room);
@@ -44,7 +44,7 @@ impl Ahead {
         read
     }
 
-    /// Puts the next piece behind what is there of the input; its length.
+    /// Appends the next chunk to `input`, and returns its length.
     pub(crate) fn hand_on(&mut self, input: &mut Vec<u8>) -> Option<usize> {
         let piece = self.pieces.pop_front()?;
         let bytes = piece.len();

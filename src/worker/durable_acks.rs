@@ -1,7 +1,6 @@
 //! Acknowledges durable writes (DW) to peers after an fsync.
 //!
-//! Peers whose clients wait for this node's disk (DW) are told when it has what they wrote. One fsync serves all who
-//! wait when it begins, and nobody else's acknowledgements wait behind it.
+//! One fsync serves all peers that are waiting when it begins. Other acknowledgements do not wait for it.
 
 use std::rc::{Rc, Weak};
 
@@ -10,8 +9,8 @@ use super::net::shared_writer::Wire;
 use crate::env::task;
 use crate::replication::put_synced;
 
-/// Peers that wait, each with the operation up to which it does; `None`: nobody has for a while. A connection that is
-/// over is not held open for it.
+/// The waiting peers, each with its last operation number, or `None` if the fsync task is not running. Weak references
+/// let closed connections be freed.
 pub(crate) type Waiting = Option<Vec<(Weak<Wire>, u64)>>;
 
 /// Tells the peer once operations up to this number are fsynced.
@@ -34,7 +33,7 @@ async fn tell(worker: Rc<Worker>) {
                 return;
             }
         };
-        // After a failure nobody is told any more: whoever waits gives up in time.
+        // After a failed fsync nothing is acknowledged, so the writes time out.
         if worker.node.fsynced(None).await {
             for (wire, number) in due {
                 if let Some(wire) = wire.upgrade() {

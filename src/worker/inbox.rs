@@ -15,27 +15,27 @@ use crate::types::{Actor, Hlc, NodeId, PartitionId};
 /// A message in the inbox of a worker.
 #[derive(Debug)]
 pub(crate) enum WorkerMessage {
-    /// A client's, new or from another worker.
+    /// A client connection, new or from another worker.
     Client(Handed, Box<Luggage>),
-    /// A peer's, whose worker has dialled us.
+    /// An incoming connection from a peer's worker.
     Peer(Handed, NodeId, Actor),
-    /// Where the worker tells what becomes of its own connections to peers.
+    /// The channel on which the worker reports the state of its peer connections.
     Events(mpsc::Sender<Event>),
-    /// Whatever is on its way to a node goes; told once the node has it, or cannot be reached.
+    /// Send all pending writes to a node. Replies when the node has them or is unreachable.
     HandOver(NodeId, oneshot::Sender<()>),
-    /// The newest view is taken; told once what was written under older ones has ended.
+    /// Adopt the latest routing table. Replies when all writes under older tables have ended.
     Settle(oneshot::Sender<()>),
-    /// A partition changes its owners: it is to be exchanged with this node, to that end.
+    /// Sync a partition with this node, because its owners are changing.
     Move(Purpose, PartitionId, NodeId),
-    /// These are to be exchanged with a node, for the claim of this time.
+    /// Sync these partitions with a node, for the seat claim with this timestamp.
     Exchange(Hlc, Partitions, NodeId),
-    /// This node is the seat of these now.
+    /// This node is now the seat of these partitions.
     Seated(Partitions),
-    /// For the worker for large requests: a record to be sent; told whether the node has it.
+    /// Send a large record from the worker for large requests. Replies whether the recipient has it.
     Long(Long, oneshot::Sender<bool>),
 }
 
-/// All of a connection between two batches, but for its socket.
+/// The state of a connection that moves between workers, apart from its socket.
 #[derive(Debug)]
 pub(crate) struct Luggage {
     pub(crate) session: Session,
@@ -65,26 +65,26 @@ impl From<Session> for Luggage {
 pub(crate) enum Event {
     /// A frame on a control connection.
     Frame {
-        /// Who sent it; proved by the handshake.
+        /// The sender, authenticated by the handshake.
         from: NodeId,
         kind: FrameKind,
         body: Vec<u8>,
-        /// Frames for the same connection, for whoever has no other.
+        /// Sends frames back on the same connection.
         back: mpsc::Sender<Vec<u8>>,
     },
-    /// A connection of ours stands.
+    /// An outgoing control connection was established.
     Connected(NodeId),
     /// Connections to a peer should go through this relay, or directly.
     Path(NodeId, Option<NodeId>),
     /// A connection of a worker broke.
     Lost(NodeId),
-    /// The control connection broke: until it stands again, nothing that is heard speaks for the peer.
+    /// The control connection broke. Until it is restored, other traffic does not show that the peer is up.
     Unlinked(NodeId),
-    /// Nobody listens there.
+    /// The peer's address did not accept a connection.
     Refused(NodeId),
-    /// A handshake: this is the node's present life.
+    /// A handshake has shown the peer's current incarnation.
     Lives(NodeId, Actor),
-    /// Workers have sent what was minted before a handover.
+    /// The workers have sent all writes made before a handover.
     HandedOver(u64),
     /// Workers route by the view that was published for this ticket.
     Settled(u64),

@@ -1,7 +1,7 @@
 //! Sends large records over the bulk link.
 //!
-//! Records that are too long for the links that everybody's requests take, on their way to an owner that lacks
-//! them: repairs, exchanges, missed keys, hints. The worker for large requests sends them on links of its own
+//! Repairs, partition syncs, missed keys and hints can carry records that would delay other requests on the normal
+//! links. The worker for large requests sends them on its own links
 //! (`docs/internals/decisions/0021-large-requests.md`).
 
 use std::sync::Arc;
@@ -26,12 +26,12 @@ pub(crate) struct Long {
     token: Token,
     key: Bytes,
     record: Bytes,
-    /// What its history is to say, too.
+    /// A floor to add to the record's causal history.
     floor: Option<Arc<Floor>>,
 }
 
 impl Long {
-    /// This record for this node. It is shared, not copied.
+    /// Addresses a record to a node, without copying the record.
     pub(crate) fn new(to: NodeId, named: Named<'_>, record: Bytes) -> Self {
         Self {
             to,
@@ -44,7 +44,8 @@ impl Long {
         }
     }
 
-    /// With all that a floor says spelled out. That takes two copies, which the worker for such makes, under no lock.
+    /// Adds a floor to materialize in the record. That copies it twice, so the worker for large requests does it,
+    /// outside any lock.
     pub(crate) fn knowing(self, floor: Option<Arc<Floor>>) -> Self {
         let floor = floor.filter(|floor| !floor.is_empty());
         Self { floor, ..self }
@@ -64,7 +65,7 @@ impl Worker {
         record_bytes > AHEAD_BYTES && self.spread.large_beside(self.number).is_some()
     }
 
-    /// Has a record sent by the worker for such; true once the node has it.
+    /// Sends a record through the worker for large requests. Returns true once the recipient has it.
     pub(crate) async fn hand_on(&self, long: Long) -> bool {
         let Some(way) = self.spread.large_beside(self.number) else {
             return false;
@@ -74,7 +75,7 @@ impl Worker {
         sent.is_ok() && arrived.await.unwrap_or(false)
     }
 
-    /// Sends a record, and waits until the node has it. False: it may not.
+    /// Sends a record and waits for its acknowledgement. False means that it may not have arrived.
     pub(crate) async fn send_long(&self, long: Long) -> bool {
         let to = self.node.view.load().index_of(long.to);
         let Some((to, record)) = to.zip(long.spelled()) else {

@@ -1,10 +1,10 @@
 //! Parses pipelined requests ahead, for CPU cache prefetch.
 //!
-//! The requests that stand behind the present one are read before their turn comes, so that their keys can be
-//! looked at together ([`foresee`]). None of it is done again in their turn. Who sends one request at a time
-//! pays nothing.
+//! The requests after the current one are parsed early, so that their keys can be prefetched together ([`foresee`]).
+//! The results are reused when they run. A client that does not pipeline pays nothing.
 //!
-//! What is cut or wrong ends the look, and is read again in its turn: only then is there a verdict on it.
+//! An incomplete or malformed request ends the lookahead. Its error is reported only when it is parsed again in its
+//! turn.
 
 use std::ops::Range;
 
@@ -14,35 +14,35 @@ use crate::replication::Hook;
 use crate::resp::{Argv, Limits, Progress, Request, RequestReader};
 use crate::types::Database;
 
-/// Requests are read so far ahead, at most: where the present one has to wait all that is for nothing.
+/// The lookahead limit. The work is wasted if the current request has to wait.
 const AHEAD_BYTES: usize = 16 * 1024;
 
-/// A request whose turn it is.
+/// The next request to run.
 pub(crate) struct Due<'a> {
     pub(crate) argv: Argv<'a>,
     /// Its length in the input.
     pub(crate) consumed: usize,
-    /// Of its first key, if that was looked at.
+    /// The location of its first key, if that was prefetched.
     pub(crate) place: Option<Place>,
 }
 
-/// See the module's head. A worker has one, for the connection that it is at.
+/// The requests parsed ahead. Each worker has one, for the connection that it is serving.
 #[derive(Debug, Default)]
 pub(crate) struct Coming {
     /// Each with its length.
     requests: [(Request, usize); TOGETHER - 1],
-    /// Those whose turn is still to come.
+    /// The indexes of the requests that have not run yet.
     left: Range<usize>,
     places: Foreseen,
 }
 
 impl Coming {
-    /// None of what was read is taken any more.
+    /// Discards the parsed requests.
     pub(crate) fn forget(&mut self) {
         self.left = 0..0;
     }
 
-    /// The next request, which begins here, if it has been read.
+    /// Takes the request at the start of `pending`, if it was parsed ahead.
     #[inline]
     pub(crate) fn next<'a>(&'a mut self, pending: &'a [u8]) -> Option<Due<'a>> {
         let (request, consumed) = self.requests.get(self.left.next()?)?;
@@ -53,7 +53,7 @@ impl Coming {
         })
     }
 
-    /// Reads the requests that begin here.
+    /// Parses the requests at the start of `behind`.
     pub(crate) fn read(&mut self, behind: &[u8], limits: &Limits) {
         let mut rest = behind.get(..AHEAD_BYTES).unwrap_or(behind);
         self.forget();
@@ -67,7 +67,7 @@ impl Coming {
         }
     }
 
-    /// Looks at their keys, and at that of the present request: its place.
+    /// Prefetches the keys of the current and the parsed requests. Returns the location of the current request's key.
     pub(crate) fn look(
         &mut self,
         keyspace: &Keyspace,
@@ -96,7 +96,7 @@ mod tests {
 
     const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$1\r\nb\r\n";
 
-    /// How many requests are read ahead of these bytes.
+    /// The number of requests that the lookahead parses from these bytes.
     fn read(bytes: &[u8]) -> usize {
         let mut coming = Coming::default();
         coming.read(bytes, &Limits::unauthenticated());

@@ -1,8 +1,7 @@
 //! `Worker`: one worker thread and its group commit loop.
 //!
-//! One worker: a thread with its own runtime, its connections, its staged writes. Connections of a
-//! worker commit together: each, having run what it read, waits for the worker's group; the group
-//! is committed when every connection that was ready has run. So one `write` to the log serves all.
+//! A worker has its own runtime, connections and write batch. Each connection runs its requests and then waits for the
+//! worker's group, which commits once every ready connection has run. So one `write` to the commit log serves them all.
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
 //! - `replicate`, `durable_acks`, `large_records`, `peer_wait`: traffic with peers.
@@ -43,17 +42,15 @@ use pool::Spread;
 
 /// What the connections of one worker share. Never leaves its thread.
 pub(super) struct Worker {
-    /// The node.
     pub(super) node: Arc<Node>,
     /// This worker's number.
     pub(super) number: usize,
-    /// Which worker serves whom.
+    /// Assigns connections to workers.
     pub(super) spread: Arc<Spread>,
-    /// Counters.
     pub(super) stats: Arc<WorkerStats>,
     /// Writes since the last group.
     pub(super) stage: RefCell<Stage>,
-    /// What stands behind the request that is running.
+    /// The requests parsed ahead of the running one.
     pub(super) coming: RefCell<Coming>,
     /// The group now being filled; committed groups have smaller numbers.
     group: Cell<u64>,
@@ -67,19 +64,19 @@ pub(super) struct Worker {
     pub(crate) commit_us: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
     wanted: Notify,
-    /// Somebody waits for other nodes: the time is to be looked at.
+    /// Starts the ticker when a request waits for other nodes.
     waited_for: Notify,
-    /// How late this worker lately came to what was due: so long do requests wait before they are read.
+    /// How late the last tick was. It estimates how long requests wait before they are read.
     late_us: Cell<u64>,
-    /// When the first command ran of which nothing has gone to other nodes.
+    /// When the oldest command with unsent output for peers ran.
     unsent_since: Cell<Option<Instant>>,
-    /// Bytes of the present group that have gone in pieces.
+    /// The bytes of the current group that were sent early.
     in_pieces: Cell<usize>,
-    /// The other nodes, as this worker talks to them.
+    /// This worker's peer links.
     pub(super) plane: RefCell<Plane>,
-    /// Connections of other nodes to which something has come.
+    /// Blocked clients of other nodes that must be woken.
     invited: RefCell<Vec<Waiter>>,
-    /// Sockets to them, by node index.
+    /// The sockets of the peer links, by node index.
     wires: RefCell<Vec<Option<Rc<Wire>>>>,
     pub(super) disk_waiting: RefCell<durable_acks::Waiting>,
     /// Transactions across partitions that wait for the executor.
@@ -87,9 +84,8 @@ pub(super) struct Worker {
     buffers: RefCell<Vec<Vec<u8>>>,
 }
 
-/// Bytes on their way to one peer: operations that it has not acknowledged, or commands and reads that it
-/// has not answered. Beyond, what would add to them is refused (`-TRYAGAIN`): a worker must not grow with
-/// the slowness of a peer.
+/// The limit on unacknowledged operations or unanswered requests per peer, in bytes. Further requests get `-TRYAGAIN`,
+/// so that a slow peer cannot exhaust this node's memory.
 const ON_THEIR_WAY_MAX: usize = 32 << 20;
 
 /// The same for large requests: a few of them, or one of any length.
@@ -100,7 +96,6 @@ const BUFFERS_KEPT: usize = 64;
 const BUFFER_KEPT_BYTES: usize = 256 * 1024;
 
 impl Worker {
-    /// A worker of this node.
     pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<Self> {
         let stats = Arc::new(WorkerStats::new(Registry::get().len()));
         node.stats.add_worker(Arc::clone(&stats));
@@ -138,7 +133,7 @@ impl Worker {
         })
     }
 
-    /// What its connections to peers are for.
+    /// The class of this worker's peer connections.
     pub(super) fn class(&self) -> Class {
         if self.spread.is_large(self.number) {
             Class::Bulk
@@ -169,7 +164,7 @@ impl Worker {
         .await
     }
 
-    /// Makes visible to the node what one pass changed in its sums.
+    /// Adds a batch's memory usage to the node's totals, and wakes the clients that it has unblocked.
     pub(super) fn add_sums(&self, stage: &mut Stage) {
         let table_bytes = std::mem::take(&mut stage.table_bytes);
         self.node
@@ -181,7 +176,7 @@ impl Worker {
         }
     }
 
-    /// Tells those who wait for keys that something has come. No partition is locked.
+    /// Wakes the blocked clients whose keys have received data. The caller must hold no partition lock.
     pub(super) fn invite(&self, stage: &mut Stage, turn: &Turn) {
         for waiter in stage.invited.drain(..) {
             if waiter.node != self.node.id {
@@ -198,7 +193,7 @@ impl Worker {
         let mut spare = self.node.keyspace.stage(self.node.is_logged());
         loop {
             self.wanted.notified().await;
-            // Everyone who is ready now goes first: their writes join this group.
+            // Let all ready connections run first, so that their writes join this group.
             tokio::task::yield_now().await;
             self.fan_out();
             self.in_pieces.set(0);
@@ -206,10 +201,10 @@ impl Worker {
             self.group.set(group + 1);
             {
                 let stage = &mut *self.stage.borrow_mut();
-                // Also of what no pass has ended: a request made anew, an operation whose key was cold.
+                // This covers writes outside a batch: retries, and operations that waited for a load.
                 self.add_sums(stage);
                 std::mem::swap(stage, &mut spare);
-                // The operations' numbers go on from group to group.
+                // Operation numbers continue across groups.
                 std::mem::swap(&mut stage.fanout, &mut spare.fanout);
                 std::mem::swap(&mut stage.parts, &mut spare.parts);
             }
@@ -231,19 +226,19 @@ impl Worker {
         }
     }
 
-    /// Do operations wait for the next group? Also where no reply waits for them: W may be 1.
+    /// Whether writes are queued for replicas. With W = 1, no reply waits for them.
     pub(super) fn has_operations(&self) -> bool {
         let stage = self.stage.borrow();
         let fanout = stage.fanout.as_ref();
         fanout.is_some_and(|fanout| !fanout.filled.is_empty())
     }
 
-    /// Somebody waits, or an acknowledgement that is held: both are looked at every few milliseconds.
+    /// Starts the ticker, which checks waiting requests and held acknowledgements.
     pub(super) fn look_again(&self) {
         self.waited_for.notify_one();
     }
 
-    /// There is something for other nodes.
+    /// Requests a group commit, which sends everything queued for peers.
     pub(super) fn want_fan_out(&self) {
         self.wanted.notify_one();
     }
@@ -272,8 +267,8 @@ impl Worker {
         .await;
     }
 
-    /// A batch of requests that was read then is answered. Counted in clusters only: elsewhere there is no
-    /// background work that would have to know. One look at the clock a batch.
+    /// Records the latency of a batch that was read at `asked`, with one clock reading. Only a cluster needs this, to
+    /// throttle its background work.
     pub(super) fn answered(&self, asked: Instant) {
         if self.plane.borrow().view.alone || self.spread.is_special(self.number) {
             return;
@@ -283,10 +278,10 @@ impl Worker {
         self.stats.answered(took + self.late_us.get());
     }
 
-    /// Looks at the time for those who wait: one timer for all of them.
+    /// Runs the one timer that all waiting requests share.
     pub(super) async fn ticker(self: Rc<Self>) {
         const STEP: Duration = Duration::from_millis(10);
-        // Timers go off at whole milliseconds.
+        // Allows for timers being rounded up to whole milliseconds.
         const ON_TIME: Duration = Duration::from_millis(12);
         loop {
             if !self.plane.borrow().is_waited_for() {
@@ -308,7 +303,7 @@ impl Worker {
         }
     }
 
-    /// A buffer, perhaps a used one.
+    /// Takes a buffer from the pool, or a new one.
     pub(super) fn take_buffer(&self) -> Vec<u8> {
         self.buffers.borrow_mut().pop().unwrap_or_default()
     }
@@ -328,14 +323,14 @@ impl Worker {
 
 #[cfg(test)]
 impl Worker {
-    /// One of a node without a disk that is its whole cluster.
+    /// A worker of a standalone node with the memory engine.
     pub(super) fn alone() -> Rc<Self> {
         let mut config = crate::config::Config::default();
         config.storage.engine = crate::config::Engine::Memory;
         Self::of(config)
     }
 
-    /// The same with these settings.
+    /// A worker of a standalone node with this configuration.
     pub(super) fn of(config: crate::config::Config) -> Rc<Self> {
         let node = Node::open(config, crate::env::Clock::System);
         let (arrivals, _) = tokio::sync::mpsc::channel(1);

@@ -13,18 +13,18 @@ use crate::types::NodeId;
 /// link is detected sooner.
 pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that says nothing for so long has failed; beyond the time that bytes may take on a slow network.
+/// How long to wait for an acknowledgement, in addition to the transfer time on a slow network.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Worker {
-    /// The plane with the newest view: where there is no traffic nobody else takes it on.
+    /// Borrows the data plane and updates its routing table, which may be stale on an idle worker.
     pub(crate) fn refreshed(&self) -> RefMut<'_, Plane> {
         let mut plane = self.plane.borrow_mut();
         plane.refresh(&mut self.stage.borrow_mut());
         plane
     }
 
-    /// Asks a peer something that is no client's command; its answer, a bulk string.
+    /// Sends an internal request, and returns the bulk string of its answer.
     pub(crate) async fn ask_inner(&self, to: NodeId, words: &[&[u8]]) -> Option<Vec<u8>> {
         let to = self.node.view.load().index_of(to)?;
         let mut pass = Pass::default();
@@ -42,8 +42,8 @@ impl Worker {
         rpc::bulk(&reply).map(<[u8]>::to_vec)
     }
 
-    /// Waits for a peer's word on what it was sent: so many bytes, behind all that is on its way. False: it is down, or
-    /// takes too long.
+    /// Waits until `has_said` holds. The timeout allows for `bytes` plus the data in flight. Returns false if the peer
+    /// is down or too slow.
     pub(crate) async fn hears(
         &self,
         from: NodeIndex,

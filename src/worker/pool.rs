@@ -1,19 +1,16 @@
 //! The worker pool: assigns connections to workers.
 //!
-//! As many workers as there is work. A thread that is woken for each single request pays more for the
-//! waking than for the request, and commits groups of one: so the first worker serves all clients until
-//! it is busy, then two do, and so on, as long as the machine has processors for them.
+//! The number of active workers follows the load. A thread that wakes for each request spends more on waking than on
+//! the request, and commits groups of one. So one worker serves all clients until it is busy, then two, and so on while
+//! CPUs are free. The number shrinks if workers contend for one partition.
 //!
-//! Which worker a connection belongs to follows from its id and from how many serve. One that finds itself
-//! at another moves between two batches. Where they are in each other's way, since most of what clients ask for is in
-//! one partition, fewer serve.
+//! A connection's ID and the number of active workers determine its worker. Connections move between batches.
 //!
-//! One worker more has no part in that: whoever sends a large request moves there until it is done, and
-//! large requests between nodes have links of their own, between these workers. A hundred megabytes are
-//! copied, checksummed and sent for hundreds of milliseconds; on their own thread and links they hold up
-//! nobody (`docs/internals/decisions/0021-large-requests.md`).
+//! One extra worker serves large requests, and has its own peer links. A connection moves there for such a request.
+//! Copying, checksumming and sending 100 MB takes hundreds of milliseconds, which must not delay other clients
+//! (`docs/internals/decisions/0021-large-requests.md`).
 //!
-//! A few *script workers* do the same for scripts that may run for long (`docs/internals/decisions/0026-scripts.md`).
+//! A few *script workers* do the same for long scripts (`docs/internals/decisions/0026-scripts.md`).
 
 mod autoscale;
 
@@ -32,28 +29,28 @@ use crate::peer::Class;
 use crate::worker::inbox::WorkerMessage;
 use autoscale::{Balance, Done};
 
-/// A request longer than this is large: it takes a worker and its links a millisecond and more, many times
-/// what it costs to move.
+/// A request above this size is large. It occupies a worker and its links for over a millisecond, far more than moving
+/// the connection costs.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 1 << 20;
 
 /// Script workers tell their peers numbers from here on, so that their links end at the peers' script workers.
 const SCRIPT_NUMBERS: u16 = 1 << 15;
 
-/// How often the workers' load is looked at.
+/// How often the load is sampled.
 const STEP: Duration = Duration::from_millis(100);
 
-/// The way to each worker; they live as long as there is one.
+/// The inboxes of all workers. A worker runs as long as a sender for it exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Workers {
     pub(crate) in_turn: Vec<Sender<WorkerMessage>>,
-    /// The one for large requests; `None`: one worker does everything, as in a simulated node.
+    /// The worker for large requests. A simulated node has none.
     pub(crate) large: Option<Sender<WorkerMessage>>,
-    /// Those for long scripts. A simulated node has none.
+    /// The workers for long scripts. A simulated node has none.
     pub(crate) scripts: Vec<Sender<WorkerMessage>>,
 }
 
 impl Workers {
-    /// Who serves a peer's worker of this number, on a connection of this class.
+    /// The local worker that serves a connection of this class from the peer's worker `number`.
     pub(crate) fn of_peer(&self, class: Class, number: u16) -> Option<&Sender<WorkerMessage>> {
         if let Some(index) = number.checked_sub(SCRIPT_NUMBERS)
             && let Some(index) = usize::from(index).checked_rem(self.scripts.len())
@@ -65,31 +62,30 @@ impl Workers {
         large.or_else(|| self.in_turn.get(turn))
     }
 
-    /// All of them.
     pub(crate) fn all(&self) -> Vec<Sender<WorkerMessage>> {
         let all = self.in_turn.iter().chain(&self.large).chain(&self.scripts);
         all.cloned().collect()
     }
 }
 
-/// See the module's head. Shared by all workers.
+/// Assigns connections to workers. All workers share it.
 #[derive(Debug)]
 pub(crate) struct Spread {
-    /// Weak: workers end with the server, not with each other.
+    /// Weak, so that workers do not keep each other alive after the server ends.
     workers: Vec<WeakSender<WorkerMessage>>,
-    /// Its number is behind theirs.
+    /// Numbered after the regular workers.
     large: Option<WeakSender<WorkerMessage>>,
     /// Their numbers come last.
     scripts: Vec<WeakSender<WorkerMessage>>,
     /// Script workers are chosen in turn.
     script_turn: AtomicUsize,
     serving: AtomicUsize,
-    /// `None` inside: this system does not tell.
+    /// Each worker's CPU clock, or `None` if the system provides none.
     times: Vec<OnceLock<Option<ProcessorTime>>>,
 }
 
 impl Spread {
-    /// Over these workers. `fixed`: all of them serve, always.
+    /// Creates a pool of these workers. With `fixed`, all are always active.
     pub(crate) fn over(workers: &[Sender<WorkerMessage>], fixed: bool) -> Self {
         Self {
             workers: workers.iter().map(Sender::downgrade).collect(),
@@ -101,13 +97,13 @@ impl Spread {
         }
     }
 
-    /// And one for large requests.
+    /// Adds the worker for large requests.
     pub(crate) fn with_large(mut self, large: &Sender<WorkerMessage>) -> Self {
         self.large = Some(large.downgrade());
         self
     }
 
-    /// And these for long scripts.
+    /// Adds the script workers.
     pub(crate) fn with_scripts(mut self, scripts: &[Sender<WorkerMessage>]) -> Self {
         self.scripts = scripts.iter().map(Sender::downgrade).collect();
         self
@@ -162,20 +158,20 @@ impl Spread {
         number == self.workers.len()
     }
 
-    /// The way to the worker for large requests, for any other.
+    /// The inbox of the worker for large requests, unless that is worker `number` itself.
     pub(crate) fn large_beside(&self, number: usize) -> Option<Sender<WorkerMessage>> {
         let large = self.large.as_ref().filter(|_| !self.is_large(number));
         large?.upgrade()
     }
 
-    /// The calling thread is the worker of this number.
+    /// Registers the calling thread as worker `number`.
     pub(crate) fn begin(&self, number: usize) {
         if let Some(time) = self.times.get(number) {
             time.get_or_init(ProcessorTime::of_this_thread);
         }
     }
 
-    /// The worker that serves a connection now whose next request, as far as it is known, is so long.
+    /// The worker for a connection whose next request has at least `request_bytes`.
     #[inline]
     pub(crate) fn worker_for(&self, connection: u64, request_bytes: usize) -> usize {
         if request_bytes > LARGE_REQUEST_BYTES && self.large.is_some() {
@@ -185,7 +181,7 @@ impl Spread {
         }
     }
 
-    /// The same for a small one.
+    /// The worker for a connection's ordinary requests.
     #[inline]
     pub(crate) fn worker_of(&self, connection: u64) -> usize {
         let serving = self.serving.load(Ordering::Relaxed).max(1);
@@ -197,27 +193,27 @@ impl Spread {
         }
     }
 
-    /// Does the number of those who serve follow the load?
+    /// Whether some workers are inactive. At startup, this means that the pool scales with the load.
     pub(crate) fn follows_load(&self) -> bool {
         self.serving.load(Ordering::Relaxed) < self.workers.len()
     }
 
-    /// The way to a worker, unless it is gone.
+    /// A worker's inbox, unless it has stopped.
     pub(crate) fn to(&self, worker: usize) -> Option<Sender<WorkerMessage>> {
         self.ways().nth(worker)?.upgrade()
     }
 
-    /// In the order of the workers' numbers.
+    /// All inboxes, by worker number.
     fn ways(&self) -> impl Iterator<Item = &WeakSender<WorkerMessage>> {
         self.workers.iter().chain(&self.large).chain(&self.scripts)
     }
 
-    /// The way to each of them that is not gone.
+    /// The inboxes of all running workers.
     pub(crate) fn all(&self) -> Vec<Sender<WorkerMessage>> {
         self.ways().filter_map(WeakSender::upgrade).collect()
     }
 
-    /// Looks at the load for as long as the worker lives that does it for all.
+    /// Samples the load and adjusts the number of active workers. One worker runs this for the pool.
     pub(crate) async fn watch(&self, node: &Node) {
         let mut balance = Balance::new(self.workers.len());
         let machine = IdleTime::of_this_machine();
@@ -228,7 +224,7 @@ impl Spread {
             sleep(STEP).await;
             let (now, total) = (node.clock.now(), done(node));
             let (Some(then), Some(spent)) = (&spent_before, self.spent(balance.serving())) else {
-                // Nothing to judge by: everybody serves.
+                // Without CPU times, activate all workers.
                 return self.serve_with(self.workers.len(), node);
             };
             let passed = (now - at).as_nanos().max(1) as u64;
@@ -256,14 +252,14 @@ impl Spread {
         }
     }
 
-    /// Tells operators how many serve.
+    /// Publishes the number of active workers as a metric.
     pub(crate) fn show(&self, node: &Node) {
         let serving = self.serving.load(Ordering::Relaxed) as u64;
         let shown = &node.stats.serving_workers;
         shown.store(serving, Ordering::Relaxed);
     }
 
-    /// Nanoseconds that each of the first workers has been on a processor.
+    /// The CPU time of each of the first `workers` workers, in nanoseconds.
     fn spent(&self, workers: usize) -> Option<Vec<u64>> {
         let times = self.times.iter().take(workers);
         times
@@ -272,7 +268,7 @@ impl Spread {
     }
 }
 
-/// What all workers have done since the node began.
+/// The totals of all workers since the node started.
 fn done(node: &Node) -> Done {
     Done {
         commands: node.stats.sum(|worker| &worker.ran_reads)

@@ -1,7 +1,7 @@
 //! Sends a worker's write batch to the replicas.
 //!
-//! What a worker has for other nodes, on its way out. It leaves with its group, and a long group in pieces: were nothing
-//! sent before its end, the others would wait for all of it and then this node for them, each with nothing to do meanwhile
+//! Writes are sent when their group commits. A long group is sent early, in pieces. Otherwise the replicas would sit
+//! idle until its end, and this node would then sit idle waiting for them
 //! (`docs/internals/decisions/0017-early-replication.md`).
 
 use std::rc::Rc;
@@ -14,15 +14,15 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::types::NodeId;
 use crate::worker::net::shared_writer::Wire;
 
-/// So long commands run before what they have for other nodes leaves: ten times what it costs to send it.
+/// How long commands run before a piece is sent: ten times the cost of sending it.
 const PIECE: Duration = Duration::from_micros(150);
 
-/// Of one group no more leaves in pieces. No acknowledgement is read before its end: a healthy peer would seem far
-/// behind.
+/// The most that one group sends early. No acknowledgement is read until the group ends, so more would make a healthy
+/// peer seem far behind.
 const PIECES_BYTES: usize = 1 << 20;
 
 impl Worker {
-    /// Commands are about to run. Have others run for long enough, of which nothing has left?
+    /// Whether to send a piece before running more commands. Starts the timer for the next piece if necessary.
     #[inline]
     pub(crate) fn is_piece_due(&self, stage: &Stage, now: Instant) -> bool {
         let since = self.unsent_since.get().unwrap_or(now);
@@ -30,20 +30,19 @@ impl Worker {
         now >= since + PIECE && self.in_pieces.get() + stage.waiting_bytes() <= PIECES_BYTES
     }
 
-    /// Sends what there is of a group that goes on.
+    /// Sends the queued part of an unfinished group.
     pub(crate) fn send_piece(&self, now: Instant) {
         let bytes = self.stage.borrow().waiting_bytes();
         self.in_pieces.set(self.in_pieces.get() + bytes);
         self.fan_out();
         self.unsent_since.set(Some(now));
-        // Who has missed something may have been noted, and no reply waits for that.
+        // The flush may have logged missed keys, and no reply will trigger their commit.
         if !self.stage.borrow().is_empty() {
             self.want_fan_out();
         }
     }
 
-    /// Sends what the group has for other nodes, before it is committed here: their logs are written
-    /// while ours is.
+    /// Sends the group to the replicas before the local commit, so that all logs are written in parallel.
     pub(super) fn fan_out(&self) {
         self.unsent_since.set(None);
         let mut plane = self.plane.borrow_mut();
@@ -61,10 +60,10 @@ impl Worker {
         });
     }
 
-    /// Sends what there is for a node, and waits until it has acknowledged all of it.
+    /// Sends the queued writes, and waits about 200 ms at most for `to` to acknowledge them.
     pub(crate) async fn hand_over(&self, to: NodeId) {
         const STEP: Duration = Duration::from_millis(1);
-        // What is refused is never acknowledged; nobody waits longer than this anyway.
+        // Refused writes are never acknowledged, and the control task waits no longer anyway.
         const STEPS: usize = 200;
         let Some(to) = self.node.view.load().index_of(to) else {
             return;
@@ -82,12 +81,11 @@ impl Worker {
         }
     }
 
-    /// Takes the newest view, and waits until nothing that was written under older ones can be acknowledged
-    /// any more: each peer has it, or it was given up. There is no hurry, and no shortcut: whoever waits for
-    /// this rests on it.
+    /// Adopts the latest routing table, and waits until every write under older tables is acknowledged or abandoned.
+    /// There is no timeout, because callers rely on this guarantee.
     pub(crate) async fn end_writes(&self) {
         self.end_sent().await;
-        // What was refused is noted as missed, and what was hidden is minted again, with the next group.
+        // The next group records refused writes as missed, and restamps shadowed ones.
         self.commit(self.group()).await;
         self.end_sent().await;
     }
@@ -115,14 +113,14 @@ impl Worker {
         }
     }
 
-    /// Is nothing up to this operation on its way to a peer any more?
+    /// Whether no operation up to `last` is still in flight to the peer.
     fn has_all(&self, to: NodeIndex, last: u64) -> bool {
         let plane = self.plane.borrow();
         let idle = plane.unacknowledged_bytes(to) == 0;
         idle || !plane.is_up(to) || plane.has(to, last, false)
     }
 
-    /// A connection to a peer stands, or has gone.
+    /// Sets or clears the socket of a peer link.
     pub(crate) fn set_wire(&self, to: NodeIndex, wire: Option<Rc<Wire>>) {
         let mut wires = self.wires.borrow_mut();
         let place = usize::from(to.0);
@@ -152,11 +150,11 @@ mod tests {
         worker.send_piece(at(1.5));
         assert_eq!([2.0, 3.0].map(due), [false, true]);
         worker.fan_out();
-        // However long it had nothing to do.
+        // Idle time does not count.
         assert_eq!([9.0, 9.5, 10.5].map(due), [false, false, true]);
     }
 
-    /// Long values went piece by piece until the links were full, and the rest of the group was refused.
+    /// Regression: large values were sent early until the links were full, and the rest of the group was refused.
     #[test]
     fn of_a_heavy_group_the_rest_waits_for_its_end() {
         let worker = Worker::alone();

@@ -49,7 +49,7 @@ impl Queued {
     }
 }
 
-/// See the module's head.
+/// One worker's queued and running transactions.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionQueue {
     pub(crate) batches: RefCell<Batches<Queued, Quorums>>,

@@ -62,7 +62,7 @@ pub(crate) fn is_reachable(node: &Node, id: NodeId) -> bool {
     look_up(node, id, |known| known.reachable)
 }
 
-/// Waits until the routing table says this of a peer.
+/// Waits until `holds` is true of the peer's entry in the routing table.
 pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&Known) -> bool) {
     loop {
         // Made before the check, so that no newer table is missed.

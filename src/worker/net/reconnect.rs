@@ -1,8 +1,8 @@
 //! The reconnect policy of peer links.
 //!
-//! When the connection to a silent peer is given up for a new one, and the wait before a peer is dialled again: cut
-//! short as soon as the peer shows that it lives, by dialling us in a new life or by answering whoever asks. Else a
-//! node that is back is asked for seats, and asked for its own, while half of its links still wait.
+//! Decides when to close the connection to a silent peer, and when to redial. The backoff ends as soon as the peer
+//! restarts or becomes reachable. Otherwise seats would move to and from a recovered node while half of its links were
+//! still down.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::{Actor, NodeId};
 
-/// How soon a sign of life is noticed.
+/// How often the peer's state is polled during a backoff.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// What there was to be seen of a peer.
+/// The observed state of a peer.
 #[derive(PartialEq, Eq)]
 struct Sign {
     reachable: bool,
@@ -35,14 +35,14 @@ fn sign(node: &Node, id: NodeId) -> Sign {
     }
 }
 
-/// Ends once a peer has been believed down for some seconds. Its connection may stand for ever: where a process is
-/// frozen its system still takes what is sent. What is not acknowledged by now is for the missed lists.
+/// Waits until a peer has been considered down for five seconds. The connection may never break by itself, because the
+/// kernel of a frozen process still accepts data. The unacknowledged writes then go to the missed lists.
 pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
     const LOOK: Duration = Duration::from_secs(1);
     const LOOKS: u32 = 5;
     let mut down = 0;
     loop {
-        // Made before the look: no newer view is missed.
+        // Subscribe before the check, so that no update is missed.
         let viewed = node.viewed.notified();
         if node.view.load().is_reachable(peer) {
             down = 0;
@@ -56,11 +56,11 @@ pub(crate) async fn silent(node: &Node, peer: NodeIndex) {
     }
 }
 
-/// Ends once such a peer answers again, or is not to be dialled any more. Where only its disk stands still it takes
-/// each connection, and lets go of none: with a new one every few seconds it would run out of descriptors.
+/// Waits until a silent peer is reachable or no longer needed. A peer with a stalled disk accepts connections but never
+/// closes them, so redialling would exhaust its file descriptors.
 pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
     loop {
-        // Made before the look: no newer view is missed.
+        // Subscribe before the check, so that no update is missed.
         let viewed = node.viewed.notified();
         let is_silent = node
             .view
@@ -74,7 +74,7 @@ pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
     }
 }
 
-/// Waits, or less.
+/// Waits for `wait_ms`, or until the peer restarts, becomes reachable or gets another path.
 pub(crate) async fn rest(node: &Node, id: NodeId, wait_ms: u64) {
     let until: Instant = node.clock.now() + Duration::from_millis(wait_ms);
     let mut before = sign(node, id);
@@ -100,7 +100,7 @@ mod tests {
     use crate::env::Clock;
     use crate::node::replication::routing_table::{Known, View};
 
-    /// A peer whose disk stood still had a new connection every few seconds, and could let go of none.
+    /// Regression: a peer with a stalled disk got a new connection every few seconds, and could close none.
     #[test]
     fn a_silent_peer_is_dialled_once_it_answers() {
         let mut config = Config::default();

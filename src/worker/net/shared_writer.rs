@@ -1,7 +1,6 @@
 //! A socket writer that several tasks share.
 //!
-//! A socket that several tasks of one worker write to: whoever has bytes tries at once, without waking
-//! anybody; what the socket does not take is finished by the task that owns it.
+//! Each task of the worker writes directly, without waking another. The task that owns the socket sends any remainder.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -10,20 +9,20 @@ use tokio::sync::Notify;
 
 use crate::env::net::Stream;
 
-/// Bytes that have gone are cut off once they are so many, and half of all.
+/// Written bytes are removed from the buffer once they exceed both this size and half of it.
 const COMPACT_BYTES: usize = 1 << 20;
 
-/// So much may wait behind what is leaving, which may be one value of any length.
+/// The limit on bytes queued after the first write, which may be one value of any size.
 const BEHIND_MAX: usize = 32 << 20;
 
-/// See the module's head.
+/// A socket and its unwritten output.
 pub(crate) struct Wire {
     pub(crate) stream: Stream,
     left: RefCell<Left>,
-    /// How much that is, for whoever would add to it.
+    /// The number of unwritten bytes, shared for back-pressure.
     pub(crate) left_bytes: Rc<Cell<usize>>,
     stuck: Notify,
-    /// Nothing is written until told otherwise.
+    /// Output is held back, for fault injection.
     muted: Cell<bool>,
 }
 
@@ -31,9 +30,9 @@ pub(crate) struct Wire {
 #[derive(Default)]
 struct Left {
     bytes: Vec<u8>,
-    /// So many of them have gone.
+    /// The number of bytes already written.
     gone: usize,
-    /// Where that ends which came first.
+    /// The end offset of the first queued write.
     first: usize,
 }
 
@@ -46,15 +45,15 @@ impl Left {
         self.length() == 0
     }
 
-    /// How much stands behind what came first.
+    /// The number of unwritten bytes after the first queued write.
     fn behind(&self) -> usize {
         self.bytes.len() - self.first.max(self.gone)
     }
 
-    /// Puts bytes behind what is there; `bytes` is empty afterwards.
+    /// Appends `bytes` and leaves it empty.
     fn add(&mut self, bytes: &mut Vec<u8>) {
         if self.is_empty() {
-            // Nothing is copied, however much it is.
+            // Take the buffer instead of copying it.
             (self.bytes, self.gone) = (std::mem::take(bytes), 0);
             self.first = self.bytes.len();
             return;
@@ -101,7 +100,7 @@ impl Wire {
             let rest = bytes.get(from..).unwrap_or_default();
             match self.stream.try_write(rest) {
                 Ok(some) => from += some,
-                // A broken socket is found by whoever reads from it.
+                // The reading task detects a broken socket.
                 Err(_) => break,
             }
         }
@@ -114,18 +113,18 @@ impl Wire {
         bytes.clear();
     }
 
-    /// Has the other side so much to take that nothing more is to be made for it?
+    /// Whether so much is queued that no more output should be produced.
     pub(crate) fn is_full(&self) -> bool {
         self.left.borrow().behind() > BEHIND_MAX
     }
 
-    /// Holds back what is sent from now on, or lets it go.
+    /// Holds back or releases the output.
     pub(crate) fn mute(&self, muted: bool) {
         self.muted.set(muted);
         self.stuck.notify_one();
     }
 
-    /// Finishes what got stuck, for as long as the socket lives.
+    /// Writes the queued output, for as long as the socket lives.
     pub(crate) async fn drain(&self) -> std::io::Result<()> {
         loop {
             self.stuck.notified().await;
@@ -134,7 +133,7 @@ impl Wire {
                 let written = self.left.borrow_mut().write(&self.stream);
                 self.left_bytes.set(self.left.borrow().length());
                 match written {
-                    // Others of this thread have their turn between two buffers full.
+                    // Let the worker's other tasks run between writes.
                     Ok(()) if !self.left.borrow().is_empty() => tokio::task::yield_now().await,
                     Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => {
                         return Err(error);
@@ -148,7 +147,7 @@ impl Wire {
 
 #[cfg(test)]
 impl Wire {
-    /// One in a network of its own, and the other end.
+    /// A connected pair in a new simulated network.
     pub(crate) async fn alone() -> (Self, crate::env::net::simulated::End) {
         use crate::env::net::simulated::{Delay, connect, install, listen};
         let at_once = Delay {
@@ -170,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// All that was asked beside it would wait until most of it had gone.
+    /// Otherwise all other requests would wait until most of the value was sent.
     #[test]
     fn one_long_value_fills_no_wire() {
         let mut left = Left::default();

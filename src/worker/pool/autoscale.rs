@@ -1,19 +1,18 @@
-//! Decides how many workers serve clients, from what they did in each step.
+//! Chooses the number of active workers from periodic load samples (*steps*).
 
-/// What was done in a step.
+/// The load during one step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Done {
-    /// By those who serve: thousandths of a processor, all together.
+    /// The total CPU use of the active workers, in thousandths of a CPU.
     pub(super) busy: usize,
-    /// What nobody on the machine has used, in the same measure; `None`: it does not tell.
+    /// The machine's idle CPU in the same unit, if known.
     pub(super) spare: Option<usize>,
-    /// Commands.
     pub(super) commands: u64,
-    /// Times that one found the partition locked by another.
+    /// How often a worker found a partition locked.
     pub(super) collisions: u64,
 }
 
-/// Steps, and the commands in them.
+/// Throughput over several steps.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rate {
     steps: u32,
@@ -26,7 +25,7 @@ impl Rate {
         self.commands += commands;
     }
 
-    /// In a step nine tenths of another's, or more?
+    /// Whether this rate is at least 90 % of the other.
     fn is_about(&self, other: &Self) -> bool {
         let (ours, theirs) = (
             self.commands.saturating_mul(u64::from(other.steps)),
@@ -36,50 +35,50 @@ impl Rate {
     }
 }
 
-/// Half as many serve, to see whether they do as much; or up to twice as many, to see whether they do more.
+/// An experiment with half as many workers, or up to twice as many, to compare throughput.
 #[derive(Debug)]
 struct Trial {
-    /// So many did before,
+    /// The number of active workers before the trial.
     from: usize,
-    /// so much.
+    /// Their throughput.
     before: Rate,
-    /// What has been done since; `None`: connections are moving.
+    /// The throughput during the trial. `None` in the first step, while connections move.
     since: Option<Rate>,
 }
 
-/// See the module's head.
+/// The autoscaler's state.
 #[derive(Debug)]
 pub(super) struct Balance {
     most: usize,
     serving: usize,
-    /// Steps in a row in which all who serve were busy, and more might have.
+    /// Consecutive steps in which all active workers were busy and the pool could grow.
     full: Rate,
-    /// Steps in a row in which fewer would have done.
+    /// Consecutive steps in which fewer workers would have been enough.
     idle: u32,
-    /// Steps in a row in which they were in each other's way.
+    /// Consecutive steps with high lock contention.
     crowded: Rate,
     trial: Option<Trial>,
-    /// Steps until more may serve again: fewer have done as much.
+    /// Steps until the pool may grow again, after fewer workers proved enough.
     enough: u32,
-    /// Steps until fewer are tried again: they have done less.
+    /// Steps until fewer workers are tried again, after they proved slower.
     needed: u32,
 }
 
 impl Balance {
-    /// Who is on a processor for longer has no time left to speak of.
+    /// The CPU use at which a worker is saturated.
     const BUSY: usize = 900;
-    /// What a worker may have to do and still answer at once.
+    /// The CPU use up to which a worker still answers promptly.
     const ENOUGH: usize = 800;
     const FULL_STEPS: u32 = 2;
-    /// Long, so that a pause between two bursts moves nobody.
+    /// Long enough that a pause between bursts moves no connection.
     const IDLE_STEPS: u32 = 20;
-    /// Where more collide of a thousand commands they may be in each other's way: so many,
+    /// The base threshold for contention, in lock collisions per 1,000 commands.
     const CROWDED: u64 = 15;
-    /// and for each who serves so many, as where everything is spread evenly over some hundred partitions.
+    /// Added per active worker: the collisions expected from an even load on a few hundred partitions.
     const CROWDED_EACH: u64 = 4;
     const CROWDED_STEPS: u32 = 2;
     const TRIAL_STEPS: u32 = 3;
-    /// What clients ask for may have changed since a trial.
+    /// A trial's result expires after this many steps, because the workload may change.
     const DOUBTED_STEPS: u32 = 100;
 
     pub(super) fn new(most: usize) -> Self {
@@ -99,13 +98,13 @@ impl Balance {
         self.serving
     }
 
-    /// How many serve from now on.
+    /// Takes a sample, and returns the new number of active workers.
     pub(super) fn step(&mut self, done: &Done) -> usize {
         self.enough = self.enough.saturating_sub(1);
         self.needed = self.needed.saturating_sub(1);
         let serving = self.serving;
         let is_void = |trial: &mut Trial| {
-            // The clients have paused: that says nothing of those who serve them.
+            // The clients have paused, so the trial proves nothing.
             serving > trial.from && done.busy * 2 < trial.from * Self::BUSY
         };
         if let Some(trial) = self.trial.take_if(is_void) {
@@ -119,10 +118,10 @@ impl Balance {
         self.serving
     }
 
-    /// As many as there is work for.
+    /// Matches the number of workers to their CPU use.
     fn follow(&mut self, done: &Done) {
         let wanted = done.busy.div_ceil(Self::ENOUGH).max(1);
-        // Who has no processor of its own waits for one, for milliseconds, and its clients with it.
+        // A worker without a free CPU waits milliseconds for one, and so do its clients.
         let free = done.spare.map_or(self.most, |spare| spare / Self::ENOUGH);
         let may_grow = self.enough == 0 && self.serving < self.most && free > 0;
         if may_grow && done.busy >= self.serving * Self::BUSY {
@@ -136,7 +135,7 @@ impl Balance {
             0
         };
         if self.full.steps >= Self::FULL_STEPS {
-            // How much more there is to do cannot be seen while everybody is busy.
+            // Saturated workers hide the real demand, so run a trial.
             self.try_with(self.serving + free.min(self.serving), self.full);
         } else if self.idle >= Self::IDLE_STEPS {
             self.serve(wanted);
@@ -157,7 +156,7 @@ impl Balance {
         self.serve(serving);
     }
 
-    /// Are they in each other's way, for long enough to try it with half as many?
+    /// Starts a trial with half the workers after sustained contention. Returns whether it did.
     fn try_fewer(&mut self, done: &Done) -> bool {
         let usual = Self::CROWDED + Self::CROWDED_EACH * self.serving as u64;
         let collide = done.collisions.saturating_mul(1_000) > done.commands.saturating_mul(usual);
@@ -173,7 +172,7 @@ impl Balance {
         true
     }
 
-    /// Do fewer do about as much? Then they do it for less.
+    /// Ends a finished trial. The smaller pool wins if its throughput is about the same, because it uses less CPU.
     fn judge(&mut self) {
         let over = self.trial.take_if(|trial| {
             let since = trial.since.unwrap_or_default();
@@ -215,7 +214,7 @@ impl Trial {
 mod tests {
     use super::*;
 
-    /// How many serve after so many steps of a load that needs so much, given enough workers.
+    /// The number of active workers after `steps` steps of a demand for `load` thousandths of a CPU.
     fn after(balance: &mut Balance, steps: usize, load: usize) -> usize {
         for _ in 0..steps {
             let busy = load.min(balance.serving * 1_000);
@@ -253,7 +252,7 @@ mod tests {
         }
     }
 
-    /// Where each request wakes whoever serves it, two need more time for the same.
+    /// If every request wakes its worker, two workers use more CPU for the same work.
     #[test]
     fn who_does_not_do_more_does_not_serve() {
         let mut balance = Balance::new(2);
@@ -270,7 +269,7 @@ mod tests {
         assert!((1..30).contains(&steps_of_two), "{steps_of_two}");
     }
 
-    /// With the client on the other of two processors each trial took some requests five times as long.
+    /// Regression: with the client on the second of two CPUs, each trial made some requests five times slower.
     #[test]
     fn no_more_are_tried_than_the_machine_has_processors_for() {
         let most = |others: usize| {
@@ -289,7 +288,7 @@ mod tests {
         assert_eq!([0, 3_000, 6_400].map(most), [8, 5, 1].map(Some));
     }
 
-    /// A trial in which the load ended kept more from serving for ten seconds.
+    /// Regression: if the load ended during a trial, the pool could not grow for ten seconds.
     #[test]
     fn a_pause_in_a_trial_decides_nothing() {
         let mut balance = Balance::new(8);
@@ -298,7 +297,8 @@ mod tests {
         assert_eq!(after(&mut balance, 20, 5_000), 8);
     }
 
-    /// The mean number of those who serve, over a minute, where all are busy with one partition and so many do so much.
+    /// The mean number of active workers over a minute of contention for one partition. `commands` maps workers to
+    /// throughput.
     fn crowded(commands: impl Fn(usize) -> u64) -> f64 {
         let mut balance = Balance::new(8);
         let mut sum = 0;
