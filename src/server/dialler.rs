@@ -21,13 +21,13 @@ use crate::worker::net::reconnect;
 pub(super) async fn dial_all(worker: Rc<Worker>, events: mpsc::Sender<Event>) {
     let mut dialling: BTreeMap<NodeIndex, JoinHandle<()>> = BTreeMap::new();
     loop {
-        // Made before the look: no newer view is missed.
+        // Subscribe before the check, so that no update is missed.
         let viewed = worker.node.viewed.notified();
         let view = worker.node.view.load_full();
         dialling.retain(|_, link| !link.is_finished());
         for (place, known) in view.nodes.iter().enumerate().skip(1) {
             let index = NodeIndex(place as u16);
-            // One that is not wanted any more ends by itself.
+            // The task of an unneeded link ends by itself.
             if !known.linked || known.peer_address.is_empty() {
                 continue;
             }
@@ -79,14 +79,14 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
                     continue;
                 }
                 if matches!(broken, Broken::Needless) {
-                    // The newest view may want it again: who looks for new members takes it for dialled.
+                    // A newer routing table may need the link again, and `dial_all` will not restart a running task.
                     continue;
                 }
                 if matches!(broken, Broken::Silent) {
                     reconnect::answering(&worker.node, to).await;
                     continue;
                 }
-                // A full queue: the detector finds out by itself.
+                // If the queue is full, the failure detector notices the loss by itself.
                 let _ = events.try_send(Event::Lost(id));
             }
             Ok(_) => {

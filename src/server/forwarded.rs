@@ -1,7 +1,7 @@
 //! Runs the commands that a peer has forwarded.
 //!
-//! Commands that a peer has forwarded, run as a client's are: one pass over all that came together, one
-//! group, one quorum to wait for; then each has its answer.
+//! They run like a client's pipeline. Commands that arrive together share one batch, one commit group and one quorum
+//! wait.
 
 mod await_quorum;
 mod backpressure;
@@ -33,7 +33,7 @@ use crate::worker::net::shared_writer::Wire;
 use backpressure::Serving;
 use deadline::is_too_late;
 
-/// See the module's head.
+/// Runs the forwarded commands of one peer connection.
 pub(crate) struct Forwarded {
     worker: Rc<Worker>,
     repair: Rc<Repair>,
@@ -44,15 +44,15 @@ pub(crate) struct Forwarded {
     is_over: Cell<bool>,
 }
 
-/// What commands share that run one after the other.
+/// The state that consecutive commands share.
 struct Tools<'a> {
     session: &'a mut Session,
     stage: &'a mut Stage,
     plane: &'a mut Plane,
     now: WallMs,
-    /// When the last one ended.
+    /// When the previous command ended.
     instant: Instant,
-    /// When the first one began, in microseconds.
+    /// When the first command began.
     began_us: u64,
 }
 
@@ -75,12 +75,12 @@ impl Forwarded {
         })
     }
 
-    /// The connection has ended, and nobody hears what becomes of the rest: nothing more is begun.
+    /// Marks the connection as ended. No further command begins, because its reply could not be delivered.
     pub(crate) fn end(&self) {
         self.is_over.set(true);
     }
 
-    /// Runs them, in order; answers come when they come.
+    /// Starts the commands in order. Their answers may be sent in any order.
     pub(crate) fn run(self: &Rc<Self>, mut asks: Vec<Ask>) {
         let asked = self.worker.node.clock.now();
         // A step of a transaction must not wait behind a command, which may wait for that transaction's locks.
@@ -98,7 +98,7 @@ impl Forwarded {
         self.begin(batch, left, asked);
     }
 
-    /// Answers a batch once it is settled, and goes on with what is left.
+    /// Spawns a task that settles and answers the batch, then runs the remaining commands.
     fn begin(self: &Rc<Self>, batch: Batch, left: VecDeque<Ask>, asked: Instant) {
         let serving = Serving::begin(&self.worker.node);
         let finish = Rc::clone(self).finish(batch, left, asked);
@@ -127,7 +127,7 @@ impl Forwarded {
                 None if left.is_empty() => return,
                 Some(Ended::Again) => {}
                 Some(_) => self.worker.node.hold().await,
-                // As long as nothing is waited for the others of this worker have their turn between two batches.
+                // Let the worker's other tasks run between batches.
                 None => tokio::task::yield_now().await,
             }
             batch = batch.successor(left.len());
@@ -159,7 +159,7 @@ impl Forwarded {
         batch
     }
 
-    /// Runs what is left, as far as it goes.
+    /// Runs commands until one must wait or the batch is full.
     fn execute(self: &Rc<Self>, left: &mut VecDeque<Ask>, mut batch: Batch) -> Batch {
         while self.with_tools(|tools| self.run_piece(left, &mut batch, tools)) {
             self.worker.send_piece(self.worker.node.clock.now());
@@ -167,7 +167,7 @@ impl Forwarded {
         batch
     }
 
-    /// True: more is to run, once other nodes have been sent what there is.
+    /// Returns true if it stopped in order to send a piece to the replicas.
     fn run_piece(
         self: &Rc<Self>,
         left: &mut VecDeque<Ask>,
@@ -236,7 +236,7 @@ impl Forwarded {
         false
     }
 
-    /// Looks at the keys of the next commands together.
+    /// Prefetches the keys of the next commands.
     fn foresee<'a>(&self, next: impl Iterator<Item = &'a Ask>) -> Foreseen {
         let commands = next.map(|ask| (ask.database, ask.words.argv()));
         foresee(&self.worker.node.keyspace, commands, |_, _| true)
@@ -334,7 +334,7 @@ impl Forwarded {
         }
     }
 
-    /// A question of the peer itself; what it has brought is committed before it is answered.
+    /// Serves an internal request. Its writes are committed before it is answered.
     fn inner(&self, ask: &Ask, stage: &mut Stage, output: &mut Vec<u8>) -> Ran {
         let entries = stage.entries;
         let mut reply = Reply::new(output, protocol_of(ask));

@@ -1,7 +1,7 @@
 //! Periodic tasks of the node.
 //!
-//! What one worker does for the node between commands: the clock of uses, expiry, eviction, forgetting, the
-//! floor. Its writes go through the worker's stage like any other.
+//! One worker advances the LRU clock, expires and evicts keys, collects tombstones and raises the floors. Its writes go
+//! through the worker's write batch like any others.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -17,41 +17,42 @@ use crate::repair::gc::{PERIODS, period_ms};
 use crate::types::{Hlc, NodeId, PartitionId, WallMs};
 use crate::worker::Worker;
 
-/// How often.
+/// The interval between steps.
 const STEP: Duration = Duration::from_millis(100);
 
-/// Keys reaped, and records forgotten, in one piece: well under a millisecond.
+/// The keys expired or tombstones collected per chunk, which takes well under a millisecond.
 const BUDGET: usize = 500;
 
-/// Pieces in one step while there is more to do. What expires or is deleted faster than they go piles up in memory: they
-/// may take a third of the worker's time.
+/// The maximum chunks per step, about a third of the worker's time. Keys that expire or are deleted faster pile up in
+/// memory.
 const PIECES_MAX: usize = 50;
 
-/// How far the node's own writes are in its log is said every so many steps.
+/// Steps between logging the watermark of this node's own writes.
 const OWN_STEPS: u64 = 10;
 
-/// Whether partitions or dead records can go is looked at every so many steps, and in each while some go.
+/// Steps between checks for partitions to release and tombstones to collect. While there are some, every step checks.
 const LOOK_STEPS: u64 = 10;
 
-/// The floor of a one-member cluster follows by so many of these: ten seconds.
+/// A single node's floor lags by this many watermarks: ten seconds.
 const ALONE_AFTER: usize = 10;
 
-/// Nothing has changed in the cluster for so long, as far as this node sees it: then what others own may go.
-/// A node that stood in for owners has given them what it took by then, or knows that it has not.
+/// How long the cluster must be stable before this node releases partitions that it does not own. By then a fallback
+/// has delivered its writes to the owners, or knows that it has not.
 const CALM: Duration = Duration::from_secs(10);
 
-/// For so long before collections end at once, and before it is forgotten which increments were deleted: whoever was
-/// away has heard by then that a deadline was moved, or what was deleted, or the others from it.
+/// How long the cluster must be stable before collections expire without a grace period, and deleted increments are
+/// collected. By then a recovered node has exchanged its TTL changes and deletes with the others.
 const CALM_TO_END: Duration = Duration::from_mins(1);
 
-/// Since when the view has been the same.
+/// Tracks how long the routing table has been unchanged.
 struct Calm {
     number: u64,
     since: Instant,
 }
 
 impl Calm {
-    /// Has nothing changed for so long, and is everybody there?
+    /// Whether the routing table has been unchanged for `long`, with all members reachable and no layout change in
+    /// progress.
     fn is_for(&mut self, long: Duration, node: &Node) -> bool {
         let view = node.view.load();
         let now = node.clock.now();
@@ -67,13 +68,13 @@ impl Calm {
             && linked.all(|known| known.reachable)
     }
 
-    /// Has everybody been there for long enough to have heard of what had been deleted before? Not while something is kept
-    /// for somebody: after a long cut that can take longer.
+    /// Whether all nodes must have seen the earlier deletes by now. False while hints or missed keys remain, which can
+    /// take longer after a long outage.
     fn have_all_heard(&mut self, node: &Node) -> bool {
         self.is_for(CALM_TO_END, node) && node.keyspace.handoff.is_empty()
     }
 
-    /// Lets go of one partition that other nodes own, if all is calm. True: there was one.
+    /// Releases one partition that this node does not own, if the cluster is stable. Returns whether it did.
     fn let_go(&mut self, node: &Node) -> bool {
         if !self.is_for(CALM, node) {
             return false;
@@ -88,7 +89,7 @@ impl Calm {
                 .keepers()
                 .any(|owner| owner == NodeIndex::ME)
         };
-        // By a newer view what has just come may be this node's to keep: as an owner, or for one that is away.
+        // Under a newer routing table, this node may have just accepted a write as an owner or a fallback.
         let is_calm = || node.view.load().number == self.number;
         for id in node.keyspace.partition_ids().filter(|id| !mine(id)) {
             match node.keyspace.let_go(id, node.durable.as_deref(), is_calm) {
@@ -101,11 +102,11 @@ impl Calm {
     }
 }
 
-/// What this node has written itself, second by second.
+/// The watermarks of this node's own writes, one per second.
 #[derive(Default)]
 struct Own {
     moments: VecDeque<Moment>,
-    /// Groups of which the log says that it has them.
+    /// The group count of the last watermark that was logged.
     told: u64,
 }
 
@@ -116,7 +117,7 @@ impl Own {
             return;
         };
         self.moments.push_back(moment);
-        // Whatever was there then was there later, too.
+        // The latest fully logged watermark covers all earlier ones.
         let last = self.moments.iter().rfind(|moment| moment.is_logged());
         if let Some(moment) = last.filter(|moment| moment.groups != self.told)
             && let Some(durable) = &node.durable
@@ -128,8 +129,7 @@ impl Own {
                 }
             }
         }
-        // Alone, everything is known after ten seconds. Among several, owners tell each other
-        // (`repair::gc`).
+        // A single node raises its floor after ten seconds. In a cluster, owners exchange floors (`repair::gc`).
         if self.moments.len() > ALONE_AFTER
             && let Some(moment) = self.moments.pop_front()
             && moment.is_logged()
@@ -137,30 +137,30 @@ impl Own {
         {
             node.keyspace.raise_own_floor(moment.at);
             if !node.view.load().alone {
-                // Somebody has joined in this very moment.
+                // Another node has just joined.
                 node.keyspace.floors.have_company();
             }
         }
     }
 }
 
-/// How old what is dead must be to be forgotten.
+/// Decides when tombstones are old enough to collect.
 #[derive(Default)]
 struct Age {
     /// The present period of the wall clock.
     period: u64,
-    /// Hybrid time at the beginning of the last ones.
+    /// The hybrid time at the start of each recent period.
     stood: VecDeque<Hlc>,
-    /// Hybrid time before all of these.
+    /// The hybrid time at the start of the period before those.
     past: Hlc,
 }
 
 impl Age {
-    /// What was written after this is not forgotten yet. Hybrid time is nearly the same on all nodes, so owners
-    /// forget the same records at the same moments, and their hash trees stay equal.
+    /// Returns the time up to which tombstones may be collected. Hybrid time is nearly equal on all nodes, so owners
+    /// collect the same records at the same moment, and their Merkle trees stay equal.
     ///
-    /// Where a clock was ahead hybrid time stands still until the others have caught up with it. Then what it was some
-    /// periods ago counts, which is nearly the same on all nodes, too; as a rule that is the earlier of the two.
+    /// After a clock was ahead, hybrid time stalls until the wall clocks catch up. The hybrid time of a few periods ago
+    /// then applies, which is also nearly equal on all nodes. Normally it is the earlier of the two bounds.
     fn forget_until(&mut self, node: &Node) -> Hlc {
         if node.view.load().alone {
             return Hlc(u64::MAX);
@@ -181,8 +181,8 @@ impl Age {
     }
 }
 
-/// Deadlines up to here are past by all clocks. A period later than what [`Age`] says where hybrid time is right: there
-/// that decides, and owners forget at the same moments though their clocks differ.
+/// Returns a time that has passed on all clocks, for expiry. It is normally one period later than the bound from
+/// [`Age`]. So that bound decides, and owners collect at the same moment although their clocks differ.
 fn ended(node: &Node) -> u64 {
     if node.view.load().alone {
         return u64::MAX;
@@ -204,7 +204,7 @@ fn remove_unreachable_waiters(node: &Node, known: &mut Vec<NodeId>, now: WallMs)
     }
 }
 
-/// Every so many steps whoever waits and has not been heard of is forgotten.
+/// Steps between removals of blocked clients that have not renewed their places.
 const SILENT_STEPS: u64 = 100;
 
 /// Runs as long as the worker lives.
@@ -251,14 +251,14 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         floors.ended.store(ended(&node), Ordering::Relaxed);
         let until = age.forget_until(&node);
         let before = floors.until.swap(until.0, Ordering::Relaxed);
-        // Owners forget at the same moments: when a period is over.
+        // Always collect at the end of a period, so that all owners do it at the same moment.
         let looks = looks || before != until.0;
         forgets = tidy(&worker, now, forgets || looks).await;
     }
 }
 
-/// Reaps, evicts and, if it `looks`, forgets what is dead, piece by piece: between two others have their turn. True: some
-/// of the dead were old enough to be looked at, and more may be soon.
+/// Expires and evicts keys, and collects tombstones if `looks` is set. Yields between chunks. Returns whether it found
+/// tombstones old enough to check, so that more may follow.
 async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     let node = &worker.node;
     let (mut reaps, mut forgets) = (!node.is_paused(), looks);
@@ -271,7 +271,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
                 looked = forget(&node.keyspace, stage, now, BUDGET);
                 forgets = looked >= BUDGET;
             }
-            // A bound that was lowered is kept though nobody writes.
+            // Enforce a lowered memory limit even if no client writes.
             let grows = node.make_room(stage) == Room::Growing;
             worker.add_sums(stage);
             grows
@@ -287,7 +287,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     if looks {
         count_dead(&node.keyspace);
     }
-    // No reply rests on any of it: one group has it all, however many pieces there were.
+    // No reply depends on these writes, so one group commits all chunks.
     let is_staged = !worker.stage.borrow().is_empty();
     if is_staged {
         worker.commit(worker.group()).await;
@@ -295,14 +295,14 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     looked > 0
 }
 
-/// Reaps one piece of what is past its deadline; how much was there?
+/// Removes one chunk of expired keys, and returns how many items it handled.
 fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
     let reaped = reap_due(keyspace, stage, now, BUDGET, &mut overdue);
     let mut ended = 0;
     if !overdue.is_empty() {
-        // The very first view is that of a node on its own, whatever it is a part of.
+        // Routing table 0 describes a single node even if the node belongs to a cluster.
         let view = worker.node.view.load();
         let all_there =
             view.alone && view.number > 0 || keyspace.floors.all_there.load(Ordering::Relaxed);
@@ -327,8 +327,8 @@ mod tests {
     use crate::node::{Deadline, Locked};
     use crate::types::{Database, NodeId};
 
-    /// Deleted increments were forgotten before the other side of a long cut was told of them, and it went on with its old
-    /// sum.
+    /// Regression: deleted increments were collected before the other side of a long network partition saw the delete,
+    /// so it kept its old sum.
     #[test]
     fn who_is_owed_something_has_not_heard_of_all() {
         let worker = Worker::alone();
@@ -345,7 +345,7 @@ mod tests {
         assert!(!calm.have_all_heard(node));
     }
 
-    /// It waited a minute after its start, as if others could have moved the deadline.
+    /// Regression: a single node waited a minute after startup, as if a peer could have changed the TTL.
     #[test]
     fn who_is_alone_ends_a_collection_at_once() {
         let worker = Worker::alone();
@@ -366,7 +366,8 @@ mod tests {
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
-    /// Its owners were taken for dead while partitions were let go of, and what this node had just taken for them went.
+    /// Regression: the owners were marked down during a release, which dropped the writes that this node had just
+    /// accepted for them.
     #[test]
     fn a_partition_is_let_go_of_by_the_newest_view() {
         let node = Arc::clone(&Worker::alone().node);
@@ -395,7 +396,7 @@ mod tests {
             let partition = node.keyspace.lock(node.keyspace.place(b"k").partition);
             let collided = collisions();
             let letting_go = scope.spawn(|| before.let_go(&node));
-            // Until it waits for the partition.
+            // Wait until the thread blocks on the partition lock.
             while collisions() == collided && !letting_go.is_finished() {
                 std::thread::yield_now();
             }
@@ -409,7 +410,7 @@ mod tests {
         assert_eq!(node.keyspace.count(Database(0)), 0);
     }
 
-    /// One node had been an hour ahead. For an hour nothing more was forgotten, and all that was deleted piled up.
+    /// Regression: after one node's clock was an hour ahead, no tombstone was collected for an hour.
     #[test]
     fn what_dies_while_hybrid_time_stands_still_is_forgotten_as_soon() {
         let mut config = Config::default();
@@ -433,7 +434,7 @@ mod tests {
         assert_eq!(periods, Some(PERIODS + 2));
     }
 
-    /// Half of them stayed. Where as many came in each step memory grew without end.
+    /// Regression: only half of them were removed, so memory grew without bound at this expiry rate.
     #[test]
     fn twenty_thousand_keys_that_end_at_once_are_gone_after_one_step() {
         let worker = Worker::alone();

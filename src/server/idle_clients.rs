@@ -11,10 +11,10 @@ use crate::session::{ClientHandle, ClientKind};
 use crate::types::WallMs;
 use crate::worker::Worker;
 
-/// A connection that has not authenticated by then is closed, whatever it trickles.
+/// A connection that has not authenticated within this time is closed, even if it keeps sending.
 const UNAUTHENTICATED_MS: u64 = 10_000;
 
-/// So many are looked at in one go, in well under a millisecond.
+/// Clients checked between yields, which takes well under a millisecond.
 const TOGETHER: usize = 500;
 
 /// Closes connections that have not authenticated in time, and those idle for `timeout`.
@@ -32,7 +32,6 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
                 judge(&handle, now, timeout_ms);
             }
             if number.is_multiple_of(TOGETHER) {
-                // Whoever else this worker serves has its turn.
                 yield_now().await;
             }
         }
@@ -65,7 +64,7 @@ mod tests {
     use crate::server::publish_state;
     use crate::session::Session;
 
-    /// All were looked at in one go, and nobody whom this worker serves had an answer meanwhile.
+    /// Regression: the check never yielded, which stalled the worker's clients.
     #[test]
     fn others_have_their_turn_while_many_are_looked_at() {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -100,7 +99,7 @@ mod tests {
         });
     }
 
-    /// Its connection was older than ten seconds, and closed at once.
+    /// Regression: RESET on a connection older than ten seconds got it closed at once.
     #[test]
     fn whoever_resets_has_as_long_for_its_password_as_whoever_comes() {
         let nowhere = "127.0.0.1:1".parse().expect("an address");

@@ -34,10 +34,10 @@ use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::{Spread, Workers};
 
-/// Connections that the system holds for us until we accept them: Redis's default.
+/// The listen backlog, Redis's default.
 const BACKLOG: i32 = 511;
 
-/// Connections on their way to a worker.
+/// The capacity of a worker's inbox.
 const HANDOVER: usize = 1_024;
 
 /// Each script worker has a link to every peer.
@@ -46,8 +46,8 @@ const SCRIPT_WORKERS_MAX: usize = 4;
 /// Redis's `tcp-keepalive`.
 const KEEPALIVE: Duration = Duration::from_mins(5);
 
-/// A node that starts takes no clients before it knows who owns what and its workers have reached the other nodes,
-/// or so long: the first requests would not find their quorum.
+/// The longest wait for the layout and the peer links before accepting clients. Without them, the first requests would
+/// miss their quorums.
 const LINKED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The listening side of a node.
@@ -56,7 +56,7 @@ pub struct Server {
     listeners: Vec<std::net::TcpListener>,
     tls_listeners: Vec<std::net::TcpListener>,
     unix: Option<unix::UnixSocket>,
-    /// Workers live as long as this: longer than anybody is accepted.
+    /// Keeps the workers alive, even after the server stops accepting.
     shared: Rc<Shared>,
 }
 
@@ -102,7 +102,7 @@ impl Server {
         })
     }
 
-    /// Listens, once this node knows the layout, and has reached those that it can reach.
+    /// Starts listening once this node knows the layout and has linked to its reachable peers, or after one second.
     pub async fn listen(&mut self) -> Result<(), ListenError> {
         let node = &self.shared.node;
         let (workers, begun) = (self.shared.workers.all().len(), node.clock.now());
@@ -129,12 +129,12 @@ impl Server {
         Ok(())
     }
 
-    /// Where connections of peers go.
+    /// The workers' inboxes, for handing over peer connections.
     pub(crate) fn workers(&self) -> Workers {
         self.shared.workers.clone()
     }
 
-    /// Accepts until the future is dropped; then nobody listens any more, and connections go on.
+    /// Accepts clients until the future is dropped. That closes the listeners, but not the existing connections.
     pub async fn accept(&mut self) -> std::io::Result<()> {
         let mut accepting = Accepting(Vec::new());
         for listener in self.listeners.drain(..) {
@@ -155,7 +155,7 @@ impl Server {
     }
 }
 
-/// The tasks that accept, ended with the server.
+/// The accept tasks, which are aborted on drop.
 struct Accepting(Vec<tokio::task::JoinHandle<()>>);
 
 impl Drop for Accepting {
@@ -279,7 +279,7 @@ fn start_worker(
     task::thread(&format!("worker-{number}"), run).map(drop)
 }
 
-/// A worker with the tasks that it always has.
+/// Creates a worker and starts its permanent tasks.
 pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<Worker> {
     let worker = Worker::new(node, number, spread);
     task::local("committer", Rc::clone(&worker).committer());
@@ -342,7 +342,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                         // The node may be stopping.
                         let _ = done.send(());
                     }
-                    // Nobody waits any more.
+                    // The caller has stopped waiting.
                     () = done.closed() => {}
                 }
             });
@@ -350,7 +350,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
         WorkerMessage::Long(long, done) => {
             let worker = Rc::clone(worker);
             task::local("long record", async move {
-                // Whoever asked may have given up.
+                // The caller may have stopped waiting.
                 let _ = done.send(worker.send_long(long).await);
             });
         }
@@ -358,17 +358,17 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
             let worker = Rc::clone(worker);
             task::local("handover", async move {
                 worker.hand_over(to).await;
-                // Whoever asked may have given up.
+                // The caller may have stopped waiting.
                 let _ = done.send(());
             });
         }
         WorkerMessage::Events(events) => {
             task::local("ticker", Rc::clone(worker).ticker());
             if worker.number == 0 {
-                // Also where nobody is left to repair from.
+                // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();
                 task::local("handoff", give_back(Rc::clone(repair)));
-                // Only what is in memory alone is ever evicted.
+                // Only the memory engine evicts keys.
                 if !worker.node.is_logged() {
                     task::local("reached", follow(Rc::clone(worker)));
                     task::local("eviction", super::eviction::evict(Rc::clone(worker)));

@@ -40,7 +40,7 @@ use crate::node::Node;
 use crate::session::{ClientHandle, Session};
 use crate::types::WallMs;
 
-/// A client that has just connected.
+/// Creates the session of a new client.
 fn welcome(node: &Node, handle: Arc<ClientHandle>) -> Session {
     let open = node.is_open();
     if open {
@@ -62,7 +62,7 @@ async fn goodbye(node: &Node, session: &mut Session) {
 
 /// Ends some subscriptions of a client that leaves. False: it has none left.
 fn unsubscribe_some(node: &Node, session: &mut Session) -> bool {
-    /// So many take about a millisecond.
+    /// This many take about a millisecond.
     const AT_A_TIME: usize = 1_000;
     let id = session.handle.id;
     for _ in 0..AT_A_TIME {

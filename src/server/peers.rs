@@ -1,5 +1,7 @@
-//! The socket loops of peer links. A worker's sockets to other nodes. It dials each peer for its own requests, and
-//! serves the peers that dial it, like clients of another protocol: what they send shares its groups with everybody.
+//! The socket loops of peer links.
+//!
+//! A worker dials each peer for its own requests, and serves the peers that dial it. Their writes share commit groups
+//! with those of clients.
 
 mod requests;
 
@@ -58,7 +60,7 @@ async fn more(reader: &mut FrameReader, stream: &Stream) -> Result<(), Broken> {
     }
 }
 
-/// Hands on every frame that is there. False: there was none.
+/// Passes each complete frame to `take`. Returns whether there was one.
 fn each(
     reader: &mut FrameReader,
     mut take: impl FnMut(&Parsed<'_>) -> Result<(), Malformed>,
@@ -71,7 +73,7 @@ fn each(
     Ok(any)
 }
 
-/// Our own connection to a peer, from the handshake until it breaks.
+/// Runs an outgoing connection from the end of its handshake until it breaks.
 pub(crate) async fn talk(
     worker: &Rc<Worker>,
     (to, id, path): (NodeIndex, NodeId, Path),
@@ -86,9 +88,9 @@ pub(crate) async fn talk(
         wire.send(&mut link.out);
     }
     worker.set_wire(to, Some(Rc::clone(&wire)));
-    // What the peer has missed to hear, flushes above all, goes at once: there may be no traffic to go with.
+    // Send what the peer has missed now, above all flush markers, because there may be no other traffic.
     worker.want_fan_out();
-    // A node that was away has lost its lines.
+    // A peer that was down has lost its wait queues.
     worker.node.clients.lines_moved();
     let broken = tokio::select! {
         biased;
@@ -102,7 +104,7 @@ pub(crate) async fn talk(
     let is_replaced = matches!(broken, Broken::Replaced(_));
     if matches!(broken, Broken::Silent) || is_replaced && !worker.node.view.load().is_reachable(to)
     {
-        // The system would go on trying, and old commands would come behind those of the next connection.
+        // Otherwise the kernel keeps retransmitting, and old commands could arrive after those of the next connection.
         let _ = forget_unsent(&wire.stream);
     }
     worker.set_wire(to, None);
@@ -114,12 +116,12 @@ pub(crate) async fn talk(
     broken
 }
 
-/// Ends once nothing is written to the peer any more, and all that it was asked is answered.
+/// Waits until the peer is in no layout and has answered all requests.
 async fn needless(worker: &Worker, to: NodeIndex) {
-    /// Between two looks whether what it was asked is answered.
+    /// How often to check for unanswered requests.
     const LOOK: Duration = Duration::from_millis(50);
     loop {
-        // Made before the look: no newer view is missed.
+        // Subscribe before the check, so that no update is missed.
         let viewed = worker.node.viewed.notified();
         let view = worker.node.view.load_full();
         if worker.plane.borrow().is_needless(&view, to) {
@@ -161,13 +163,13 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
         if plane.is_waited_for() {
             worker.look_again();
         }
-        // What was merged or is to be repaired goes with the next group.
+        // The next group commits the merged records and sends the repairs.
         worker.want_fan_out();
     }
     Ok(())
 }
 
-/// A peer that has dialled us.
+/// Serves an incoming connection until it breaks.
 pub(crate) async fn serve(
     repair: &Rc<Repair>,
     stream: Stream,
@@ -193,8 +195,8 @@ pub(crate) async fn serve(
     broken
 }
 
-/// Once this node runs nothing more for others: answers what it is at, says farewell, and waits for the peer to hang
-/// up. Were the connection closed on what the peer sends meanwhile, it would not hear the last of it.
+/// At shutdown, waits for the running commands, sends a farewell, and lets the peer close the connection. Closing with
+/// unread input could make the peer lose the last answers.
 async fn part(worker: &Worker, wire: &Wire) {
     let node = &worker.node;
     let mut parting = node.parting.subscribe();
@@ -209,7 +211,7 @@ async fn part(worker: &Worker, wire: &Wire) {
     std::future::pending::<()>().await;
 }
 
-/// Holds back answers to a node that nothing may be sent to.
+/// Holds back the answers to a peer while fault injection cuts the link.
 async fn mute(worker: &Worker, peer: NodeId, wire: &Wire) {
     loop {
         not_sent(&worker.node, peer).await;

@@ -1,7 +1,7 @@
 //! Starts a node in the simulator.
 //!
-//! A whole node on a simulated machine: what `cli` starts, with one worker in the same thread and ports
-//! in the thread's network. The drivers are those of the server; only what they stand on differs.
+//! The node uses the server's real drivers. It has one worker, which runs on the simulator's thread and uses the
+//! simulated network.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ use crate::session::ClientHandle;
 use crate::worker::Worker;
 use crate::worker::pool::{Spread, Workers};
 
-/// Arrivals that may wait: more than a small cluster makes at once.
+/// The capacity of the worker's inbox, more than a small cluster needs.
 const ARRIVALS: usize = 1_024;
 
 /// How a node starts on its machine.
@@ -45,8 +45,8 @@ pub struct Starting<F> {
     pub storage: F,
 }
 
-/// Runs a node until it stops by itself, or its task set is dropped; `opened` is told once its data is there. The error
-/// is why it does not start.
+/// Runs a node until it stops or its task set is dropped. Calls `opened` once its data is open. Returns an error if it
+/// cannot start.
 pub async fn run<F>(starting: Starting<F>, opened: impl FnOnce(&Arc<Node>)) -> Result<(), String>
 where
     F: FnOnce(&Path) -> Result<Storage, OpenError>,
@@ -61,11 +61,11 @@ where
     let peer_address = config.peer.advertise.clone();
     let entered = match enter(&config, &clock, found).await {
         Ok(entered) => entered,
-        // It has left, and was killed between its last word and its end.
+        // The node had left the cluster, and was killed before it exited.
         Err(error) if error.to_string() == Refusal::Removed.text() => return Ok(()),
         Err(error) => return Err(error.to_string()),
     };
-    // No disk here is damaged but by the power that it loses: one that does not open is a fault of ours, and is to be seen.
+    // Simulated disks suffer only power loss. A failure to open one is a bug, and a rebuild must not hide it.
     let whole = Part {
         has_copies: false,
         ..entered.part
@@ -107,7 +107,7 @@ where
     }
 }
 
-/// Serves whoever connects.
+/// Accepts and serves clients.
 async fn accept(worker: Rc<Worker>, address: String) {
     let port = listen(&address);
     loop {

@@ -1,6 +1,6 @@
 //! Joins the cluster and starts the peer listener and the control task.
 //!
-//! A node among others: its way in, its peer port, its control task. What `cli` calls in this order.
+//! `cli` first joins the cluster, then opens the data, then starts the control task.
 
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::path::Path;
@@ -23,25 +23,25 @@ use crate::peer::{Class, Door};
 use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::Workers;
 
-/// Peers that have proved themselves and wait to be handed on.
+/// The capacity of the queue of authenticated peer connections.
 const PROVEN: usize = 256;
 
-/// Why a node does not get into its cluster. Nothing was changed.
+/// Why a node cannot join its cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct EnterError(#[from] JoinError);
 
 /// A node that knows its cluster, and has not opened its data yet.
 pub struct Entered {
-    /// Who it is.
+    /// The node's identity.
     pub identity: Identity,
-    /// Its part in it.
+    /// The node's role in the cluster.
     pub part: Part,
     joined: Joined,
 }
 
 impl Entered {
-    /// Does anybody else belong to its cluster?
+    /// Whether the cluster has other members.
     pub fn has_others(&self) -> bool {
         let members = self.joined.memory.state().members();
         members.present().any(|one| one.id != self.identity.node)
@@ -103,7 +103,7 @@ pub async fn take_part(
     let workers = server.workers();
     let (started, events) = oneshot::channel();
     let (its_node, its_workers) = (Arc::clone(node), workers.clone());
-    // A thread of its own: it writes down what the cluster agrees upon, and a slow disk holds up nobody else.
+    // The control task has its own thread, so that saving the cluster state to a slow disk blocks nothing else.
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -114,7 +114,7 @@ pub async fn take_part(
                 mut control,
                 events,
             } = start(&its_node, &its_workers, entered.joined);
-            // Whoever starts the node waits for this.
+            // `take_part` waits for this.
             let _ = started.send((control.events(), control.fetch_users()));
             control.run(events).await;
         });
@@ -126,7 +126,7 @@ pub async fn take_part(
     has_users.await.map_err(std::io::Error::other)
 }
 
-/// The same in this thread.
+/// Like `take_part`, but on the current thread.
 #[cfg(feature = "simulation")]
 pub(crate) fn part(
     node: &Arc<Node>,
@@ -140,18 +140,18 @@ pub(crate) fn part(
     hear(node, workers, sender, listener);
 }
 
-/// The control task, ready to run. Workers know where to tell it something.
+/// Creates the control task, and gives each worker its event channel.
 fn start(node: &Arc<Node>, workers: &Workers, joined: Joined) -> Started {
     enable_merge_functions(node);
     let started = Control::start(Arc::clone(node), joined, workers.all());
     for worker in workers.all() {
-        // A worker's queue is empty before anybody is accepted.
+        // The inbox is empty, because no connection has been accepted yet.
         let _ = worker.try_send(WorkerMessage::Events(started.control.events()));
     }
     started
 }
 
-/// Opens the peer port, if there is to be one.
+/// Starts accepting peers, if the node has a peer port.
 fn hear(
     node: &Arc<Node>,
     workers: Workers,
@@ -179,7 +179,7 @@ fn hear(
     task::local("peers", deal(Arc::clone(node), peers, workers, events));
 }
 
-/// Hands on peers that have proved themselves.
+/// Dispatches authenticated peer connections to the control task, a relay or a worker.
 async fn deal(
     node: Arc<Node>,
     mut peers: mpsc::Receiver<(Stream, crate::peer::Established)>,

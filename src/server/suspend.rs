@@ -15,20 +15,19 @@ use crate::resp::Reply;
 use crate::session::Session;
 use crate::types::Database;
 
-/// A client that has shut its sending half looks like one that has gone, and may read on: for so long what it asked for is
-/// looked for all the same.
+/// A half-closed client looks disconnected but may still read, so its scan continues for this long.
 const HALF_SHUT: Duration = Duration::from_secs(10);
 
-/// What it is answered, should it still read.
+/// The error for such a client, in case it still reads.
 pub(super) const DESERTED: &str = "ERR the client has disconnected or closed its sending side";
 
-/// Does nobody want any more what a client has waited for so long?
+/// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_deserted(session: &Session, stream: &Stream, waited: Duration) -> bool {
     session.handle.killed.load(Ordering::Acquire) || waited > HALF_SHUT && has_ended(stream)
 }
 
-/// Waits, then writes the command's reply. `copies`: how many others have what the connection wrote, where the
-/// command asks for that.
+/// Waits, then writes the command's reply. For WAIT and WAITAOF, `copies` is the number of other nodes that have the
+/// client's writes.
 pub(crate) async fn wait(
     node: &Arc<Node>,
     (session, stream): (&Session, &Stream),
@@ -49,7 +48,7 @@ pub(crate) async fn wait(
                 reply.integer(copies as i64);
             }
         }
-        // The connection stands in line for these, and does not come here.
+        // Not reached: the connection handles blocking commands itself.
         Wait::Keys(nothing) => nothing.write(reply),
         Wait::Drain => match node.drain().await {
             Ok(()) => reply.ok(),
@@ -93,14 +92,14 @@ pub(crate) async fn wait(
             Ok(page) => write_page(reply, &page),
             Err(error) => reply.error(&error),
         },
-        // A client's connection sends it, and does not come here.
+        // Not reached for a client, whose connection sends the snapshot itself.
         Wait::Snapshot => reply.error("ERR SYNC cannot be forwarded"),
         Wait::Shutdown { no_save } => node.shut_down(no_save),
     }
 }
 
-/// SCAN, KEYS and RANDOMKEY over keys that may be in the tree only. Each step is a job of its own: whoever waits for a
-/// cold key has its turn between two, and nothing more is looked for once nobody wants it.
+/// Runs SCAN, KEYS or RANDOMKEY over keys that may be only in the LSM tree. Each step is a separate job, so that cold
+/// reads can run in between, and the scan stops when its client leaves.
 pub(super) async fn walk_off_thread(
     node: &Arc<Node>,
     (mut walk, database): (Walk, Database),

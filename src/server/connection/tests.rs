@@ -1,6 +1,6 @@
 //! Tests of a client connection.
 //!
-//! One connection to a node without a disk, its client at the other end of a network in memory.
+//! The node uses the memory engine, and the client connects over a simulated network.
 
 use std::path::Path;
 use std::pin::pin;
@@ -30,7 +30,7 @@ use crate::types::Database;
 
 const MIB: usize = 1 << 20;
 
-/// Runs a test on a clock that stands still unless all wait.
+/// Runs a test on a clock that advances only when all tasks are idle.
 pub(crate) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -298,7 +298,7 @@ fn a_pass_ends_once_short_commands_have_made_much() {
         ));
         let keys = node.keyspace.count(Database(0));
         assert!((10..50).contains(&keys), "{keys} keys");
-        // What takes the place of as much adds to the log alone.
+        // Overwriting a value of the same size grows only the log.
         let copy = request(&[b"COPY", b"k0", b"copy", b"REPLACE"]);
         (connection.pipeline.input, connection.pipeline.executed) = (copy.repeat(100), 0);
         assert!(matches!(

@@ -15,11 +15,11 @@ impl Forwarded {
     /// Waits for the log and for other nodes; afterwards the output holds every reply as it is to be sent.
     pub(super) async fn settle(&self, batch: &mut Batch) {
         let worker = &self.worker;
-        // All of a batch wait together: as long as the most patient of them.
+        // The batch waits together, so the longest timeout applies.
         let shipped = worker.plane.borrow().view.request_timeout_ms;
         let asked = batch.asks.iter().map(|ask| ask.quorum.timeout_ms);
         let patience = asked.map(|ms| ms.unwrap_or(shipped)).max();
-        // Whoever asked waits no longer than that, and is to hear how it came out.
+        // Finish before the sender's timeout, so that it learns the outcome.
         let mut patience = patience.unwrap_or(shipped) * 9 / 10;
         patience += travel_ms(batch.output.len()) + work_ms(batch.pass.len());
         if worker.spread.is_large(worker.number) {

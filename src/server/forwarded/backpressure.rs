@@ -8,7 +8,7 @@ use super::Forwarded;
 use crate::env::clock::sleep;
 use crate::node::Node;
 
-/// Commands that are not answered yet: a node that stops waits for them.
+/// A guard that counts an unanswered batch. A stopping node waits for these.
 pub(super) struct Serving(Arc<Node>);
 
 impl Serving {
@@ -25,8 +25,8 @@ impl Drop for Serving {
 }
 
 impl Forwarded {
-    /// Waits until the peer has taken most of what it was answered. Nothing more of it is read or run before: requests are
-    /// short, and what they ask for may be long, so that this node would run out of memory by the slowness of another.
+    /// Waits until the peer has read most of its replies, before more of its requests are read or run. Small requests
+    /// can have large replies, so a slow peer could otherwise exhaust this node's memory.
     pub(in crate::server) async fn until_taken(&self) {
         const LOOK: Duration = Duration::from_millis(5);
         while self.wire.is_full() && !self.is_over.get() {

@@ -8,11 +8,10 @@ use crate::node::{LOG_FAILED, Stage};
 use crate::replication::{Ask, Consulted, Pass, Plane};
 use crate::resp::{Reply, reply_length};
 
-/// Answers beyond this leave before more commands run: many clients' commands come together, and share one
-/// output.
+/// Replies beyond this size are sent before more commands run, because many clients share the buffer.
 const ANSWER_EARLY_BYTES: usize = 1 << 20;
 
-/// What became of a command.
+/// The result of running a command.
 pub(super) struct Ran {
     pub(super) ended: Ended,
     pub(super) wrote: bool,
@@ -20,7 +19,7 @@ pub(super) struct Ran {
     pub(super) refused: bool,
 }
 
-/// One pass.
+/// Commands that are committed and answered together.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) asks: Vec<Ask>,
@@ -29,20 +28,21 @@ pub(super) struct Batch {
     pub(super) wrote: bool,
     /// The commands that have written since the last commit.
     pub(super) writes: usize,
-    /// A command was passed on. The rest leaves with it, in one frame: the next node keeps the order of no more.
+    /// A command was passed on. The rest must go in the same frame, because the next node preserves order only within a
+    /// frame.
     pub(super) has_sent: bool,
     /// The log has failed, and the outcome of the commands that were passed on was not awaited.
     pub(super) has_abandoned: bool,
     /// What the next command must wait for.
     pub(super) stopped: Option<Ended>,
-    /// What has been read for the command that is to run again.
+    /// The quorum reads made for the command that will run again.
     pub(super) consulted: Consulted,
     /// Which of `asks` were not run, since this node is not their seat.
     refused: BTreeSet<usize>,
 }
 
 impl Batch {
-    /// For so many commands.
+    /// Creates a batch with room for this many commands.
     pub(super) fn of(commands: usize) -> Self {
         /// As long as `+OK`, with some room.
         const REPLY_BYTES: usize = 8;
@@ -53,7 +53,7 @@ impl Batch {
         }
     }
 
-    /// For as many as are left of those that came with these.
+    /// Creates the batch for the remaining commands that arrived with this one.
     pub(super) fn successor(&mut self, commands: usize) -> Self {
         Self {
             consulted: std::mem::take(&mut self.consulted),
@@ -62,12 +62,12 @@ impl Batch {
         }
     }
 
-    /// Is it to be settled and answered before more commands run?
+    /// Whether the batch must be answered before more commands run.
     pub(super) fn is_long(&self, stage: &Stage) -> bool {
         self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && stage.is_long()
     }
 
-    /// The command at this place has run, as far as it goes.
+    /// Records the result of the command at index `place`.
     pub(super) fn ran(&mut self, place: usize, ran: Ran) -> Ended {
         self.wrote |= ran.wrote;
         self.writes += usize::from(ran.wrote);
@@ -78,7 +78,7 @@ impl Batch {
         ran.ended
     }
 
-    /// The last command by itself, its reply from here on, if others are told what it has published.
+    /// If the last command published to other nodes, moves it to its own batch. Its reply starts at offset `from`.
     pub(super) fn part_told(&mut self, from: usize) -> Option<Self> {
         let pass = self.pass.part_told(self.asks.len().checked_sub(1)?)?;
         Some(Self {
@@ -109,7 +109,7 @@ impl Batch {
         answers.collect()
     }
 
-    /// Nothing of the pass is acknowledged.
+    /// Replaces all replies with errors, because the commit log has failed.
     pub(super) fn log_failed(&mut self, plane: &mut Plane) {
         self.output.clear();
         for ask in &self.asks {

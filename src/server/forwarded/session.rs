@@ -13,18 +13,18 @@ pub(super) fn protocol_of(ask: &Ask) -> Protocol {
     }
 }
 
-/// Makes it so.
+/// Resets the session to the state that the command came with.
 pub(super) fn prepare(session: &mut Session, ask: &Ask) {
     session.protocol = protocol_of(ask);
     session.database = ask.database;
     session.quorum = ask.quorum;
     session.queue = None;
-    // Many clients' commands run in this session: none leaves anything behind.
+    // Many clients share this session, so no state may carry over.
     session.reply_mode = ReplyMode::On;
     session.no_touch = false;
     session.writer = ask.writer;
     session.is_reported = true;
-    // Whoever has the client waits; here its command finds what there is.
+    // A forwarded command never blocks. The client's node does the waiting.
     session.in_exec = true;
     session.watched.clear();
     if ask.unit {

@@ -16,7 +16,7 @@ use crate::server::suspend::walk_off_thread;
 use crate::server::{eviction, transaction};
 
 impl Forwarded {
-    /// A page of an exchange: answered by itself, once what the peer lacks has reached it.
+    /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
     pub(super) async fn exchange(self: Rc<Self>, ask: Ask) {
         let body = ask.words.argv().get(1).unwrap_or_default();
         let how = ask.words.argv().get(2).unwrap_or_default();
@@ -61,7 +61,7 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
-    /// How far what was written here has come.
+    /// Serves the replication barrier.
     pub(super) async fn reached(self: Rc<Self>, ask: Ask) {
         let what = ask.words.argv().get(1).unwrap_or_default();
         let shipped = self.worker.node.view.load().request_timeout_ms;
@@ -72,8 +72,8 @@ impl Forwarded {
         self.send(ask.number, &out);
     }
 
-    /// The last command of a batch, whose reply begins at `from`, if others are told what it has published: it waits
-    /// for the slowest node of all. The commands beside it do not; there may be one among them that such a node waits for.
+    /// Answers the batch's last command separately if it published to other nodes. It waits for the slowest node, which
+    /// may itself be waiting for another command of the batch. Its reply starts at offset `from`.
     pub(super) fn part_told(self: &Rc<Self>, batch: &mut Batch, from: usize, asked: Instant) {
         if let Some(apart) = batch.part_told(from) {
             self.begin(apart, VecDeque::new(), asked);
@@ -87,7 +87,7 @@ impl Forwarded {
         self.wire.send(&mut frame);
     }
 
-    /// A walk that reads the tree: answered by itself, so that it holds up nobody.
+    /// Serves a scan that reads the LSM tree.
     pub(super) async fn walk(self: Rc<Self>, ask: Ask, walk: Walk) {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, protocol_of(&ask));

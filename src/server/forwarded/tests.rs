@@ -10,7 +10,7 @@ use crate::env::clock::sleep;
 use crate::session::Quorum;
 use crate::types::Database;
 
-/// It came when this node began.
+/// A command that arrived when this node started.
 fn ask(words: &[&str]) -> Ask {
     Ask {
         number: 1,
@@ -39,7 +39,7 @@ fn a_write_begins_within_three_quarters_of_its_time() {
     assert_eq!(is_late(&["GET", "k"]), [false, false]);
 }
 
-/// Reads are short, and what they ask for is long: a node ran out of memory where a peer took its answers slowly.
+/// Regression: small reads with large replies exhausted a node's memory when the peer read slowly.
 #[test]
 fn no_more_is_run_for_a_peer_than_it_takes() {
     const MIB: usize = 1 << 20;
@@ -55,7 +55,7 @@ fn no_more_is_run_for_a_peer_than_it_takes() {
         let serving = || worker.node.stats.peers.serving.load(Ordering::Relaxed);
         wire.mute(true);
         let set = Ask {
-            // However busy this machine is, it has just come.
+            // Never past its deadline, however slow the test machine is.
             since_us: u64::MAX,
             ..ask(&["SET", "k", &"x".repeat(MIB)])
         };
@@ -64,7 +64,7 @@ fn no_more_is_run_for_a_peer_than_it_takes() {
         sleep(a_while).await;
         assert!((32..34).contains(&(wire.left_bytes.get() / MIB)));
         assert_eq!(serving(), 1);
-        // Once it takes them it has the others, too.
+        // The remaining commands run once the peer reads.
         wire.mute(false);
         let drained = tokio::time::timeout(a_while, wire.drain()).await;
         assert!(drained.is_err(), "the wire stands");
@@ -91,7 +91,7 @@ fn all_of_a_batch_runs_in_however_many_pieces() {
     LocalSet::new().block_on(&runtime.expect("a runtime"), long);
 }
 
-/// Whoever had sent it had told the client at once that the outcome was unknown, and the client had written anew.
+/// Regression: the write ran after its client had got an unknown outcome and had written again.
 #[test]
 fn what_has_not_begun_when_its_connection_ends_never_does() {
     for ends in [false, true] {
@@ -106,7 +106,7 @@ fn what_has_not_begun_when_its_connection_ends_never_does() {
             let node = &worker.node;
             node.paused_until.store(u64::MAX, Ordering::Relaxed);
             let set = Ask {
-                // However busy this machine is, it has just come.
+                // Never past its deadline, however slow the test machine is.
                 since_us: u64::MAX,
                 ..ask(&["SET", "k", "v"])
             };
@@ -122,7 +122,7 @@ fn what_has_not_begun_when_its_connection_ends_never_does() {
     }
 }
 
-/// The second piece of a pipeline that was passed on overtook the first, where that waited for a disk.
+/// Regression: the second piece of a passed-on pipeline overtook the first, which was waiting for a load.
 #[test]
 fn what_is_passed_on_leaves_in_one_piece() {
     let runtime = tokio::runtime::Builder::new_current_thread()

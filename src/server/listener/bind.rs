@@ -23,7 +23,7 @@ pub enum ListenError {
     Bind {
         /// What was configured.
         address: SocketAddr,
-        /// The system's word.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// A thread could not be started.
@@ -31,8 +31,8 @@ pub enum ListenError {
     Thread(std::io::Error),
 }
 
-/// The client port's addresses, taken but not listened on yet: a second node is refused before it
-/// touches any data, and clients are not kept waiting while the log is replayed.
+/// The client addresses, bound but not yet listening. A second node fails before it touches any data, and clients are
+/// refused instead of waiting while the log is replayed.
 #[derive(Debug)]
 pub struct Bound(
     pub(super) Vec<(SocketAddr, Socket)>,
@@ -40,7 +40,7 @@ pub struct Bound(
 );
 
 impl Bound {
-    /// Takes all configured addresses.
+    /// Binds all configured addresses.
     pub fn take(config: &ClientConfig) -> Result<Self, ListenError> {
         let mut bound: Vec<(SocketAddr, Socket)> = Vec::new();
         let mut skipped = None;
@@ -80,7 +80,7 @@ impl Bound {
     }
 }
 
-/// The addresses that a configured one stands for; without IPv6 on the machine its own are left out.
+/// Expands a configured address, and marks each result as required or not. The implied IPv6 addresses are optional.
 fn meant(name: &str) -> Result<Vec<(IpAddr, bool)>, ListenError> {
     let both = |v4: Ipv4Addr, v6: Ipv6Addr| vec![(v4.into(), true), (v6.into(), false)];
     match name {

@@ -87,7 +87,7 @@ impl Target {
     }
 }
 
-/// What a MIGRATE has come to so far.
+/// The progress of a MIGRATE.
 #[derive(Default)]
 struct Progress {
     /// `None` until a key was found.

@@ -47,9 +47,9 @@ struct OwnerPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Joined {
     cursor: u64,
-    /// All of them have these.
+    /// The keys that all owners listed.
     keys: Vec<Vec<u8>>,
-    /// Some of them have these.
+    /// The keys that only some listed.
     doubtful: Vec<Vec<u8>>,
 }
 
@@ -387,7 +387,7 @@ mod tests {
         assert_eq!(found.doubtful, keys(&[2, 7]));
     }
 
-    /// One has gone on to 9, the other to 6: what the first has behind that comes with the next step.
+    /// One owner reached cursor 9 and the other 6. The keys from 6 on belong to the next step.
     #[test]
     fn a_step_ends_where_the_slowest_owner_stands() {
         let found = joined(

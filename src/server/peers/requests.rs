@@ -111,7 +111,7 @@ impl<'a> Requests<'a> {
             );
             self.wire.send(&mut served.out);
             if hold.is_none() && !served.unread().is_empty() {
-                // They left the table before they were looked at.
+                // The keys were evicted before they could be read, so pin the cache.
                 hold = worker.node.hold_cache().await;
             }
         }

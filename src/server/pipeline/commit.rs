@@ -179,7 +179,7 @@ impl Pipeline {
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
         let mut left = swap_state(session, later);
         if span.asked_to == self.executed {
-            // Nothing has run since: what an EXEC chooses stays.
+            // No later request has run, so a SELECT in this EXEC takes effect.
             session.database = left.database;
         }
         session.reply_mode = mode;

@@ -11,7 +11,7 @@ use crate::types::Database;
 /// A command that loads more keys than this pins the cache. Few commands do, and any cache holds far more.
 const LOADS_UNHELD: usize = 100;
 
-/// The search for cold keys ends this far behind the waiting request.
+/// The search for cold keys ends this far after the waiting request.
 const AHEAD_BYTES: usize = 256 << 10;
 
 impl Pipeline {

@@ -38,7 +38,7 @@ const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
 
-/// See the module's head.
+/// One attempt to run and commit a batch.
 pub(super) struct Attempt {
     worker: Rc<Worker>,
     terms: Terms,

@@ -21,10 +21,10 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, MonoMs, PartitionId};
 use crate::worker::Worker;
 
-/// Between two sweeps, unless a request waits for an orphan.
+/// The interval between sweeps, unless a request waits for an orphan.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// And at least this long.
+/// The minimum interval between sweeps.
 const SWEEP_URGENT: Duration = Duration::from_millis(20);
 
 /// Locks that nothing has asked for are dropped this long after their lease.

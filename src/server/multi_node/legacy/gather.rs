@@ -28,7 +28,7 @@ const CONTENDED: &str =
 /// A fingerprint that never matches, for a key that changed while it was read.
 const CHANGED: u64 = u64::MAX;
 
-/// Keys that are read together while nothing is known of how large they are.
+/// The size of the first batch of reads, when the keys' sizes are unknown.
 const KEYS_AT_FIRST: usize = 16;
 
 /// Later batches aim at this size, beyond which a pipeline pauses anyway.
@@ -43,7 +43,7 @@ struct Wanted {
     value: Extent,
 }
 
-/// How much of what a key holds is read.
+/// How much of a key's value to read.
 enum Extent {
     /// Nothing, because the command replaces it.
     Replaced,
@@ -53,7 +53,7 @@ enum Extent {
 }
 
 impl Wanted {
-    /// Reads all of it at one moment: its value, its deadline, its context.
+    /// Reads the key's value, expiry time and context atomically.
     fn transaction(&self) -> SubTransaction {
         let value = match &self.value {
             Extent::Replaced => request(&[b"EXISTS", &self.key]),
@@ -129,14 +129,14 @@ impl From<Value> for Failed {
     }
 }
 
-/// A key as it was read, among copies in the order of their names.
+/// Finds a key among copies that are sorted by name.
 fn copy_of<'c>(copies: &'c [Copied], database: Database, key: &[u8]) -> Option<&'c Copied> {
     let place = copies
         .binary_search_by(|Copied { held, .. }| (held.database, &*held.key).cmp(&(database, key)));
     copies.get(place.ok()?)
 }
 
-/// How many keys are read together after these, which may be as large.
+/// The size of the next batch of reads, assuming keys as large as these.
 fn next_at_once(copies: &[Copied]) -> usize {
     if copies.is_empty() {
         return KEYS_AT_FIRST;
@@ -211,7 +211,7 @@ async fn on_copies(
         published,
     } = made;
     touched.sort_by_key(|one| matches!(one, Touched::Gone { .. }));
-    // Once the first is written the others have to be: scripts may run for seconds.
+    // A script may run for seconds, so check the other keys before the first write, after which they must follow.
     let later = touched.get(1..).unwrap_or_default();
     check_unchanged(sub, later, &copies).await?;
     let mut has_written = false;
@@ -265,7 +265,7 @@ async fn read_keys(
     }
 }
 
-/// Reads these, and begins all of them before it waits for any.
+/// Reads these keys concurrently.
 async fn read_together(
     sub: &mut Subrequests<'_>,
     wanted: Vec<Wanted>,
@@ -294,7 +294,7 @@ async fn read_together(
     Ok(copies)
 }
 
-/// May these keys still be written? One that is replaced may in any case.
+/// Checks that these keys are unchanged since they were read. Keys that the command replaces always pass.
 async fn check_unchanged(
     sub: &mut Subrequests<'_>,
     touched: &[Touched],

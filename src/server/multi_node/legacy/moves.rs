@@ -6,7 +6,7 @@
 use super::{Subrequests, error};
 use crate::resp::{Argv, ErrorCode, Value};
 
-/// Tries of an LMOVE whose element others take first.
+/// The maximum attempts of an LMOVE that loses its element to other clients.
 const TRIES_MAX: usize = 100;
 
 /// The element could be removed from neither the source nor the destination.
@@ -107,7 +107,7 @@ async fn move_element(
             Value::Integer(0) => {}
             Value::Integer(_) => return Value::Bulk(element),
             Value::Error(reply) if ErrorCode::of(reply).wrote_nothing() => {}
-            // It may be gone: the copy stays.
+            // The removal may have succeeded, so keep the copy.
             _ => return removed,
         }
         match (run(&[b"LREM", to, into.first, &element]).await, &removed) {
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(moved(&[""]), (Value::Bulk(b"x".to_vec()), [0, 1]));
         for refusal in ["TRYAGAIN later", "CLUSTERDOWN nobody", "WRONGTYPE no list"] {
             assert_eq!(moved(&[refusal, ""]), (error(refusal), [1, 0]));
-            // It is not to be tried again by itself.
+            // This error must not cause an automatic retry.
             assert_eq!(moved(&[refusal, refusal]), (error(IN_BOTH), [1, 1]));
             assert_eq!(moved(&[refusal, "0"]).0, error(IN_BOTH));
         }

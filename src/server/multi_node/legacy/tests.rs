@@ -50,7 +50,7 @@ fn a_collected_tombstone_is_no_change() {
         sub.session.watched.push(Watched {
             database: Database(0),
             key: b"k"[..].into(),
-            // Of a key that was deleted: neither 0 nor odd.
+            // A tombstone's fingerprint is even and not 0.
             fingerprint: 2,
         });
         assert_eq!(exec::run(sub,).await, b"*0\r\n");
@@ -63,7 +63,7 @@ fn a_client_that_finds_nothing_to_move_keeps_its_place() {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();
         let worker = Rc::clone(&sub.worker);
-        // Who is invited by what is done with the key.
+        // Returns the clients that an action on the key wakes.
         let invited = |part: &dyn Fn(&mut Locked<'_>)| -> Vec<u64> {
             let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
             let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);

@@ -12,7 +12,7 @@ async fn ask(sub: &mut Subrequests<'_>, line: &str) -> Value {
     sub.call(&words).await
 }
 
-/// Reads keys that were so when they were watched.
+/// Reads keys under their earlier fingerprints.
 async fn read_watched(sub: &mut Subrequests<'_>, then: &[Watched]) -> Vec<Copied> {
     let wanted = then.iter().map(|one| Wanted {
         value: Extent::Whole,
