@@ -14,10 +14,10 @@ use super::tracker::Tracker;
 use super::turn::{Invitation, Turn};
 use crate::acl::DEFAULT;
 
-/// What CLIENT LIST TYPE and CLIENT KILL TYPE tell apart.
+/// The client types of CLIENT LIST TYPE and CLIENT KILL TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
-    /// Neither of the below.
+    /// Has no subscriptions.
     Normal,
     /// Has subscriptions.
     Pubsub,
@@ -34,24 +34,24 @@ pub struct Names {
     pub lib_ver: Vec<u8>,
 }
 
-/// One connection, shared. Numbers are written by its own task at the end of each batch.
+/// The shared state of one connection. Its own task updates the counters after each batch.
 #[derive(Debug)]
 pub struct ClientHandle {
-    /// Unique, ever growing.
+    /// A unique, increasing ID.
     pub id: u64,
-    /// The other end.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Our end.
+    /// The server's address.
     pub local: SocketAddr,
     /// The descriptor, for CLIENT LIST.
     pub fd: i32,
-    /// Wall milliseconds.
+    /// The connection time, in wall-clock milliseconds.
     pub created_ms: u64,
     /// It has connected to `client.cluster_port`.
     pub(crate) is_cluster_client: bool,
     /// The path of the Unix socket to which it has connected.
     pub(crate) unix_socket: Option<Box<str>>,
-    /// Texts.
+    /// The client's name and library.
     pub names: Mutex<Names>,
     /// `None`: the default user.
     account: Mutex<Option<Arc<Account>>>,
@@ -61,7 +61,8 @@ pub struct ClientHandle {
     pub database: AtomicU8,
     /// 2 or 3.
     pub resp: AtomicU8,
-    /// Since when it may run no commands, in wall milliseconds: closed after 10 s. 0: it may.
+    /// When the client became unauthenticated, in wall-clock milliseconds, or 0 if it is authenticated. It is closed 10
+    /// s later.
     pub stranger_ms: AtomicU64,
     /// Number of the last command in the table; `u16::MAX`: none yet.
     pub last_command: AtomicU16,
@@ -95,7 +96,7 @@ pub struct ClientHandle {
     pub killed: AtomicBool,
     /// CLIENT UNBLOCK: 1 as by time-out, 2 with an error; 0: no.
     pub unblock: AtomicU8,
-    /// Whether it waits for a key, and has been told that something came.
+    /// Whether the client is blocked on a key, and whether it has been woken.
     invitation: Mutex<Invitation>,
     /// Frames pushed by others.
     pub mailbox: Mailbox,
@@ -211,24 +212,24 @@ impl ClientHandle {
         }
     }
 
-    /// From now on it waits for something to come into a key.
+    /// Marks the client as blocked on a key.
     pub fn await_invitation(&self) {
         *self.invitation.lock() = Invitation::Awaited;
     }
 
-    /// Something has come into its key: it is to look. Nothing happens if it does not wait any more.
+    /// Wakes the client to retry its command. Does nothing if it is no longer blocked.
     pub fn invite(&self, turn: &Turn) {
         if self.invitation.lock().bring(turn) {
             self.mailbox.nudge();
         }
     }
 
-    /// The invitation that has come, if one has; it goes on waiting for the next.
+    /// Takes the pending wake-up, if any. The client stays blocked.
     pub fn take_invitation(&self) -> Option<Turn> {
         self.invitation.lock().take()
     }
 
-    /// It waits no more. An invitation that it did not follow is for somebody else.
+    /// Ends the wait. Returns an unused wake-up, which the caller passes to the next client.
     pub fn decline(&self) -> Option<Turn> {
         let invitation = std::mem::take(&mut *self.invitation.lock());
         match invitation {

@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 
 use crate::types::WallMs;
 
-/// More than this never waits.
+/// The hard limit on queued bytes.
 pub const PUSH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// More than this does not wait for longer than [`BUSY_MS`].
+/// The soft limit, which may be exceeded for up to [`BUSY_MS`].
 const BUSY_BYTES_MAX: usize = 8 * 1024 * 1024;
 const BUSY_MS: u64 = 60_000;
 
-/// So much leaves the mailbox at a time: what it still holds is shared by all who are to have it.
+/// The bytes copied out per drain. Queued frames are shared between subscribers, so they cost less than copies.
 const DRAINED_BYTES: usize = 1 << 20;
 
-/// Once all have gone there is room for so many frames; a burst of short ones may have needed megabytes.
+/// The capacity that an empty mailbox keeps. A burst of small frames may have grown it to megabytes.
 const FRAMES_KEPT: usize = 512;
 
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl State {
         self.bytes = 0;
     }
 
-    /// The task is woken when something has changed.
+    /// Registers the task's waker.
     fn wake_with(&mut self, context: &Context<'_>) {
         let known = self.waker.as_ref();
         if !known.is_some_and(|waker| waker.will_wake(context.waker())) {
@@ -85,7 +85,7 @@ impl Mailbox {
         }
     }
 
-    /// Is there something to look at? Otherwise the task is woken when there is.
+    /// Whether there is a frame or a signal. If not, registers the task's waker.
     pub fn poll_ready(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.0.lock();
         if !state.frames.is_empty() || state.overflowed || std::mem::take(&mut state.nudged) {
@@ -95,7 +95,7 @@ impl Mailbox {
         false
     }
 
-    /// Wakes the task at the next frame or nudge, for one that is busy writing. False: frames are lost.
+    /// Registers the waker of a task that is busy writing. Returns false if the mailbox has overflowed.
     pub fn watch(&self, context: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         state.wake_with(context);
@@ -117,14 +117,14 @@ impl Mailbox {
         !state.overflowed
     }
 
-    /// Takes out all that waits: none of it comes by itself any more.
+    /// Removes and returns all queued frames.
     pub fn take(&self) -> VecDeque<Bytes> {
         let mut state = self.0.lock();
         state.bytes = 0;
         std::mem::take(&mut state.frames)
     }
 
-    /// Gives a reader up that has been too slow for too long. To be called every second or so.
+    /// Overflows the mailbox if it has exceeded the soft limit for too long. Call this about once a second.
     pub fn judge(&self, now: WallMs) {
         let mut state = self.0.lock();
         if state.bytes <= BUSY_BYTES_MAX {
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(got, 32 * MIB);
     }
 
-    /// Each subscriber held the room of its longest burst until it left.
+    /// Regression: each subscriber kept the capacity of its largest burst until it disconnected.
     #[test]
     fn the_room_of_a_burst_goes_with_it() {
         let mailbox = Mailbox::default();

@@ -1,5 +1,5 @@
-//! What a connection is between two commands: its own state ([`Session`]), what others may see and do
-//! of it ([`ClientHandle`]), and who listens to which channel ([`PubSub`]).
+//! The state of connections between commands: private state ([`Session`]), shared state ([`ClientHandle`]) and
+//! subscriptions ([`PubSub`]).
 
 mod handle;
 mod login;
@@ -33,14 +33,14 @@ use crate::types::{Database, NodeId};
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub(crate) const NAME_BYTES_SHOWN: usize = 1_024;
 
-/// Bytes that a connection may have a node keep for it: of commands that MULTI has queued, of keys under WATCH, of names that
-/// it listens to; of each so many. Redis bounds the first, by its query buffer limit.
+/// The memory limit per connection for each of: commands queued by MULTI, watched keys, and subscriptions. Redis bounds
+/// only the first, by its query buffer limit.
 pub const KEPT_BYTES_MAX: usize = 1 << 30;
 
-/// What a name takes beside itself, in the lists and sets in which it stands.
+/// The overhead of storing a name in lists and sets.
 const BESIDE_NAME_BYTES: usize = 256;
 
-/// What it takes to keep the name of a key or of a channel.
+/// The memory charged for storing a key or channel name.
 pub fn kept_bytes(name: &[u8]) -> usize {
     name.len() + BESIDE_NAME_BYTES
 }
@@ -77,7 +77,7 @@ pub struct Watched {
     pub database: Database,
     /// The key.
     pub key: Box<[u8]>,
-    /// What it was: see [`crate::node::Locked::fingerprint`].
+    /// The key's state at WATCH. See [`crate::node::Locked::fingerprint`].
     pub fingerprint: u64,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct SnapshotOptions {
 /// One connection's own state.
 #[derive(Debug)]
 pub struct Session {
-    /// What others see of it.
+    /// The state that other tasks can see.
     pub handle: Arc<ClientHandle>,
     /// RESP2 until HELLO 3.
     pub protocol: Protocol,
@@ -128,7 +128,7 @@ pub struct Session {
     pub patterns: BTreeSet<Bytes>,
     /// Shard channels subscribed to.
     pub(crate) shard_channels: BTreeSet<Bytes>,
-    /// What it takes to [keep](kept_bytes) all three.
+    /// The [memory charged](kept_bytes) for all three sets.
     pub subscribed_bytes: usize,
     /// CLIENT REPLY.
     pub reply_mode: ReplyMode,
@@ -146,13 +146,13 @@ pub struct Session {
     pub quorum: Quorum,
     /// QUORUM ONCE for the next command.
     pub quorum_once: Option<Quorum>,
-    /// The smallest W that it ever chose, by either: WAIT takes nothing that it wrote for safer.
+    /// The lowest W ever chosen with QUORUM or QUORUM ONCE. WAIT assumes no more copies than this.
     pub least_w: u8,
-    /// EXEC is running, or another node's command: nothing waits.
+    /// An EXEC or a forwarded command is running, so no command blocks.
     pub in_exec: bool,
-    /// The commands of an EXEC are running as one: none of them begins again.
+    /// The commands of an EXEC are running atomically, so none can be restarted.
     pub in_unit: bool,
-    /// A script runs, since this time, which is what it is told whenever it asks.
+    /// The start time of the running script. The script sees this time throughout.
     pub script_since_us: Option<u64>,
     /// Whether a script moves the connection to another worker.
     pub(crate) script_move: ScriptMove,
@@ -207,7 +207,7 @@ impl Session {
         }
     }
 
-    /// A command has been answered from `start` on: its reply stays or goes, as CLIENT REPLY says.
+    /// Keeps or discards the reply that begins at `start`, according to CLIENT REPLY.
     pub fn settle_reply(&mut self, start: usize, out: &mut Vec<u8>) {
         match self.reply_mode {
             ReplyMode::On => {}
@@ -220,22 +220,22 @@ impl Session {
         }
     }
 
-    /// Is the command that runs now not answered, as CLIENT REPLY says?
+    /// Whether CLIENT REPLY suppresses the current command's reply.
     pub fn is_muted(&self) -> bool {
         matches!(self.reply_mode, ReplyMode::Off | ReplyMode::Skipping)
     }
 
-    /// May a command wait for something to come into its keys?
+    /// Whether a command may block on its keys.
     pub fn may_wait(&self) -> bool {
         !self.in_exec && !self.again
     }
 
-    /// May the command that runs now end undone, to be run again? Not as a part of a script or of an EXEC.
+    /// Whether the current command may stop and be run again. It may not inside a script or an EXEC.
     pub fn may_begin_again(&self) -> bool {
         !self.in_unit && self.script_since_us.is_none()
     }
 
-    /// Those of some keys that are not under WATCH yet, each once. The error is the reply: they would be too many.
+    /// Returns the distinct keys that are not watched yet, or an error reply if they would exceed the limit.
     pub fn unwatched<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]> + Clone,

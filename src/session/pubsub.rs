@@ -1,4 +1,4 @@
-//! Channels and patterns of this node, and who listens to them.
+//! This node's subscriptions to channels and patterns.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -15,13 +15,13 @@ use crate::resp::{Argv, Protocol, Reply};
 
 type Listeners = BTreeMap<u64, Arc<ClientHandle>>;
 
-/// A published message, framed once per protocol however many listen.
+/// A published message, encoded once per protocol for all subscribers.
 pub struct Message {
     resp2: Option<Bytes>,
     resp3: Option<Bytes>,
 }
 
-/// Who listens to what.
+/// The subscribers of each channel and pattern.
 #[derive(Debug, Default)]
 pub struct PubSub {
     channels: RwLock<BTreeMap<Bytes, Listeners>>,
@@ -39,7 +39,7 @@ impl Message {
         }
     }
 
-    /// False: it is lost, for nobody reads there.
+    /// Returns false if the subscriber's mailbox has overflowed.
     fn deliver(&mut self, to: &ClientHandle, parts: &[&[u8]]) -> bool {
         let resp3 = to.resp.load(Ordering::Relaxed) == 3;
         let (kept, protocol) = if resp3 {
@@ -108,7 +108,8 @@ impl PubSub {
         }
     }
 
-    /// Delivers a message; to how many? Those who are closed because they do not read do not count.
+    /// Delivers a message and returns the number of receivers. Subscribers that are closed for not reading do not
+    /// count.
     pub fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
         if let Some(default) = self.default_account.get()
             && let Some(key) = notified_key(channel, Some(message))
@@ -125,7 +126,7 @@ impl PubSub {
         self.default_account.get_or_init(|| Arc::clone(default));
     }
 
-    /// The same to some of the subscribers.
+    /// Like `publish`, but only to the subscribers for which `is_for` holds.
     pub(crate) fn publish_if(
         &self,
         channel: &[u8],
@@ -187,7 +188,7 @@ impl PubSub {
             .map_or(0, BTreeMap::len)
     }
 
-    /// How many would hear a message.
+    /// The number of subscribers that a message would reach, including pattern subscribers.
     pub fn audience(&self, channel: &[u8]) -> usize {
         let patterns = self.patterns.read();
         let fits = |(pattern, _): &(&Bytes, &Listeners)| glob::matches(pattern, channel);

@@ -8,12 +8,12 @@ use dashmap::DashMap;
 use super::handle::ClientHandle;
 use super::turn::Turn;
 
-/// Who is connected.
+/// The registry of client connections.
 #[derive(Debug, Default)]
 pub struct Clients {
     by_id: DashMap<u64, Arc<ClientHandle>>,
     last_id: AtomicU64,
-    /// The lines of keys have moved, and who waits has not been told yet.
+    /// Wait queues have moved, and the blocked clients have not been woken yet.
     lines_moved: AtomicBool,
 }
 
@@ -23,26 +23,25 @@ impl Clients {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// A connection begins.
+    /// Registers a connection.
     pub fn add(&self, handle: Arc<ClientHandle>) {
         self.by_id.insert(handle.id, handle);
     }
 
-    /// A connection has ended.
+    /// Unregisters a connection.
     pub fn remove(&self, id: u64) {
         if let Some((_, handle)) = self.by_id.remove(&id) {
             handle.log_off();
         }
     }
 
-    /// Some lines of keys are elsewhere now, or gone: whoever waits is told [soon](Self::follow_lines).
+    /// Records that some wait queues have moved or were lost. Blocked clients are woken [soon](Self::follow_lines).
     pub fn lines_moved(&self) {
         self.lines_moved.store(true, Ordering::Release);
     }
 
-    /// Lets everybody who waits for a key look again, and take a place where its line is now, if lines have moved since
-    /// this was last called. When many nodes come back at once they do so hundreds of times, and all connections are
-    /// gone over for it.
+    /// If wait queues have moved since the last call, wakes all blocked clients so that they join them again. This
+    /// visits every connection, so it is batched: many recovering nodes cause hundreds of moves.
     pub fn follow_lines(&self) {
         if self.lines_moved.swap(false, Ordering::AcqRel) {
             let turn = Turn::unawaited();
@@ -50,31 +49,31 @@ impl Clients {
         }
     }
 
-    /// One of them.
+    /// Looks up a connection.
     pub fn get(&self, id: u64) -> Option<Arc<ClientHandle>> {
         self.by_id.get(&id).map(|found| Arc::clone(&found))
     }
 
-    /// All of them, oldest first.
+    /// All connections, oldest first.
     pub fn all(&self) -> Vec<Arc<ClientHandle>> {
         let mut all: Vec<_> = self.by_id.iter().map(|found| Arc::clone(&found)).collect();
         all.sort_unstable_by_key(|handle| handle.id);
         all
     }
 
-    /// The ids of all of them, in order: for whoever looks at some at a time.
+    /// All connection IDs in order, for callers that work in chunks.
     pub fn ids(&self) -> Vec<u64> {
         let mut ids: Vec<_> = self.by_id.iter().map(|found| *found.key()).collect();
         ids.sort_unstable();
         ids
     }
 
-    /// How many.
+    /// The number of connections.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Is nobody connected?
+    /// Whether there are no connections.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -84,7 +83,7 @@ impl Clients {
 mod tests {
     use super::*;
 
-    /// Each time that a line had moved everybody looked again.
+    /// Regression: every move of a wait queue woke all blocked clients.
     #[test]
     fn whoever_waits_looks_once_however_often_lines_have_moved() {
         let nowhere = "127.0.0.1:1".parse().expect("an address");

@@ -1,6 +1,6 @@
 //! A command that has been counted, and whose duration is not known yet.
 
-/// See the module's head.
+/// The statistics of a command that has not been answered yet.
 #[derive(Debug)]
 pub(crate) struct Timing {
     /// The command's number in the registry.
