@@ -59,6 +59,9 @@ async fn undone(cluster: Cluster, fault: Fault, after_ms: u64) -> Vec<Case> {
         let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
         cluster.ask_all(client, &commands).await
     };
+    // The default. A delete outranks a late apply only while its tombstone is kept.
+    let keep_tombstones = "CONFIG SET repair.forget_after_ms 60000";
+    assert_eq!(cluster.ask(client, keep_tombstones).await, "OK");
     cluster.wait_ms(3_000).await;
     send(column(0)).await;
     let begin = vec!["MULTI".to_owned(), format!("SET {other} old")];
