@@ -1,7 +1,6 @@
 //! The control task: membership, gossip, failure detection, seats and layout changes.
 //!
-//! The node's part in the cluster, apart from data: membership, failure detection, layouts, seats. One
-//! task drives the machines; whatever they decide reaches the workers as a new [`View`].
+//! One task drives all these state machines. Their decisions reach the workers as a new routing table, [`View`].
 //!
 //! ```text
 //!   accepted and dialled control connections ─► events ─► machines ─► effects ─► frames, files, view
