@@ -1,46 +1,47 @@
-//! Whose turn it is: a connection that waits for a key is told that something has come into it, and who has
-//! put it there goes on when that one has looked. So a client that pushes and then reads finds what Redis
-//! would show it, although the other connection runs on another thread.
+//! Orders a push before the blocked client that it wakes.
+//!
+//! The pushing client continues only after the woken client has retried its command. So a client that pushes and then
+//! reads sees what it would in Redis, although the other connection runs on another thread.
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-/// Held by whoever is invited until it has run its command, and handed on to whom it invites itself.
+/// A token that a woken client holds until it has run its command, and passes to any client that it wakes.
 #[derive(Clone, Debug)]
 pub struct Turn {
-    /// Closed with the last copy: that is all it says.
+    /// Dropping the last clone closes the channel, which ends the turn.
     _over: Arc<oneshot::Sender<()>>,
 }
 
 impl Turn {
-    /// A turn, and what resolves when it is over.
+    /// Creates a turn, and a receiver that completes when it ends.
     pub fn begin() -> (Self, oneshot::Receiver<()>) {
         let (sender, receiver) = oneshot::channel();
         let over = Arc::new(sender);
         (Self { _over: over }, receiver)
     }
 
-    /// One whose end nobody waits for.
+    /// Creates a turn that no client waits for.
     pub fn unawaited() -> Self {
         Self::begin().0
     }
 }
 
-/// What a connection knows of invitations.
+/// The wake-up state of a connection.
 #[derive(Debug, Default)]
 pub(super) enum Invitation {
-    /// It does not wait for a key.
+    /// Not blocked on a key.
     #[default]
     None,
-    /// It does.
+    /// Blocked on a key.
     Awaited,
-    /// Something has come.
+    /// Woken, but not retried yet.
     Come(Turn),
 }
 
 impl Invitation {
-    /// False: it is not awaited.
+    /// Stores a wake-up. Returns false if the client is not blocked.
     pub(super) fn bring(&mut self, turn: &Turn) -> bool {
         let awaited = !matches!(self, Self::None);
         if awaited {
