@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-/// Where each argument stands in its bytes. Offsets fit a `u32`: a request is at most 1 GiB.
+/// The byte range of each argument. Offsets fit a `u32`: a request is at most 1 GiB.
 pub(super) type Ranges = SmallVec<[(u32, u32); 8]>;
 
 /// The arguments of one request, borrowed. The first is the command's name.
@@ -74,8 +74,7 @@ impl<'a> Argv<'a> {
     }
 }
 
-/// A range that does not fit its bytes is an empty argument: that needs a caller that passed
-/// another buffer than the one read.
+/// An out-of-bounds range yields an empty argument. That happens only if the caller passes the wrong buffer.
 fn slice(bytes: &[u8], (start, end): (u32, u32)) -> &[u8] {
     let range = start as usize..end as usize;
     debug_assert!(
@@ -100,7 +99,7 @@ impl OwnedArgv {
         Argv::new(&self.bytes, &self.ranges, self.inline)
     }
 
-    /// Arguments from their words.
+    /// Copies a sequence of arguments.
     pub fn from_words<'k>(words: impl IntoIterator<Item = &'k [u8]>) -> Self {
         let (mut bytes, mut ranges) = (Vec::new(), Ranges::new());
         for word in words {
@@ -115,7 +114,7 @@ impl OwnedArgv {
         }
     }
 
-    /// Arguments that stand in these bytes, from here to there.
+    /// Creates arguments from a buffer and their byte ranges in it.
     pub fn from_ranges(bytes: Box<[u8]>, ranges: impl Iterator<Item = (u32, u32)>) -> Self {
         Self {
             bytes,
@@ -124,8 +123,8 @@ impl OwnedArgv {
         }
     }
 
-    /// Bytes held, for the limit of a queue: with its place there, which may have as much to spare, and the least that an
-    /// allocation takes.
+    /// The memory charged against a queue's limit. It includes the queue slot, as much again for spare capacity, and
+    /// allocator rounding.
     pub fn size(&self) -> usize {
         let ranges = self.ranges.len() * size_of::<(u32, u32)>();
         2 * size_of::<Self>() + self.bytes.len().next_multiple_of(16) + ranges
@@ -205,9 +204,11 @@ const HTTP_METHODS: [&[u8]; 9] = [
     b"CONNECT", b"DELETE", b"GET", b"HEAD", b"OPTIONS", b"PATCH", b"POST", b"PUT", b"TRACE",
 ];
 
-/// Whether a request is a web browser's, lured here by a page it shows: the connection must be
-/// closed, or the body that follows would be run as commands. As Redis we close on the names
-/// `POST` and `Host:`; we also close on an inline line of an HTTP method, a target and `HTTP/1.x`.
+/// Whether a request is HTTP, which a malicious page can make a browser send. The connection must be closed, or the
+/// body would run as commands.
+///
+/// Like Redis, it matches the names `POST` and `Host:`. It also matches an inline line with an HTTP method, a target
+/// and `HTTP/1.x`.
 pub fn looks_like_http(argv: Argv<'_>) -> bool {
     let Some(name) = argv.get(0) else {
         return false;

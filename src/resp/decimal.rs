@@ -1,35 +1,33 @@
 //! The arithmetic of `INCRBYFLOAT`, in exact decimals.
 //!
-//! Redis computes in C's `long double`, whose width differs between machines, and prints 17 digits
-//! behind the point without trailing zeros. Here a number is a whole multiple of 10^-17, so sums
-//! are exact: 10.50 + 0.1 is 10.6, and 10^15 + 0.3 is 1000000000000000.3 where Redis on x86 says
-//! 1000000000000000.29998779296875. Wherever `long double` shows its user what he meant, the two
-//! agree. An operand of more than 17 decimals is rounded, half to even.
+//! Redis computes in C's `long double`, whose width depends on the platform, and prints 17 decimal places without
+//! trailing zeros. Here a number is an integer multiple of 10^-17, so sums are exact: 10.50 + 0.1 is 10.6, and 10^15 +
+//! 0.3 is 1000000000000000.3, where Redis on x86 returns 1000000000000000.29998779296875. The two agree whenever Redis
+//! shows no rounding error. An operand with more than 17 decimal places is rounded half to even.
 
 use super::number::{Real, parse_exponent, split_exponent};
 
-/// Digits behind the point.
+/// The number of decimal places.
 const SCALE: usize = 17;
-/// Digits before the point: as far as an x86 `long double` goes, 10^4932.
+/// The maximum digits before the point. An x86 `long double` reaches 10^4932.
 const MAX_WHOLE_DIGITS: i64 = 4932;
-/// The least power of ten that is not refused as an underflow: that of the same `long double`.
+/// The smallest power of ten that does not underflow an x86 `long double`.
 const LEAST_EXPONENT: i64 = -4951;
 /// Longest text of a number: Redis's `MAX_LONG_DOUBLE_CHARS`.
 const MAX_TEXT_BYTES: usize = 5 * 1024;
 
-/// A decimal number with 17 digits behind the point, or an infinity, which Redis reads but refuses
-/// to store.
+/// A decimal number with 17 decimal places, or an infinity, which Redis reads but refuses to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
     negative: bool,
-    /// Multiples of 10^-17 in decimal digits, the least first, without zeros at the top: zero has
-    /// no digits. None: infinite.
+    /// The magnitude in units of 10^-17, as decimal digits, least significant first and without leading zeros. Zero has
+    /// no digits. `None` is infinity.
     units: Option<Vec<u8>>,
 }
 
 impl Decimal {
-    /// The sum; None when it is no finite number: the caller says `ERR increment would produce NaN
-    /// or Infinity`.
+    /// Returns the sum, or `None` if it is not finite. The caller then replies
+    /// `ERR increment would produce NaN or Infinity`.
     pub fn checked_add(&self, other: &Self) -> Option<Self> {
         let (ours, theirs) = (self.units.as_ref()?, other.units.as_ref()?);
         let (negative, units) = if self.negative == other.negative {
@@ -53,9 +51,9 @@ impl Decimal {
     }
 }
 
-/// A number as `INCRBYFLOAT` and `HINCRBYFLOAT` take it: what C's `strtold` reads to the end of
-/// the text, with infinities and hexadecimal (which has the precision of a double here); no blank,
-/// no NaN, nothing out of the range of a `long double`.
+/// Parses an operand of `INCRBYFLOAT` or `HINCRBYFLOAT` like C's `strtold`, which must consume the whole text. Accepts
+/// infinities, and hexadecimal with double precision. Rejects whitespace, NaN and values outside the range of a
+/// `long double`.
 pub fn parse_long_double(text: &[u8]) -> Option<Decimal> {
     if text.len() >= MAX_TEXT_BYTES {
         return None;
@@ -65,7 +63,7 @@ pub fn parse_long_double(text: &[u8]) -> Option<Decimal> {
             negative,
             units: None,
         }),
-        // A double is a sum of powers of two, so its decimals end and Rust prints them exactly.
+        // A double has a finite decimal expansion, which Rust formats exactly.
         Real::Hexadecimal { value } => parse_decimal(format!("{value:.SCALE$}").as_bytes()),
         Real::Decimal { digits_are_zero } if digits_are_zero => {
             Some(Decimal::finite(false, Vec::new()))
@@ -74,13 +72,13 @@ pub fn parse_long_double(text: &[u8]) -> Option<Decimal> {
     }
 }
 
-/// A text whose grammar has been checked.
+/// Parses a decimal whose syntax is already validated.
 fn parse_decimal(text: &[u8]) -> Option<Decimal> {
     let (mantissa, exponent) = split_exponent(text, b'e');
     let exponent = exponent.map_or(Some(0), parse_exponent)?;
     let point = mantissa.iter().position(|&byte| byte == b'.');
     let behind_point = point.map_or(0, |at| mantissa.len() - at - 1) as i64;
-    // The least digit first; the power of ten of that digit is `power`.
+    // The least significant digit comes first, and `power` is its power of ten.
     let mut digits: Vec<u8> = mantissa
         .iter()
         .rev()
@@ -142,7 +140,7 @@ fn sum(a: &[u8], b: &[u8]) -> Vec<u8> {
     digits
 }
 
-/// `a` less `b`, where `b` is not the greater.
+/// Computes `a - b`. Requires `a >= b`.
 fn difference(a: &[u8], b: &[u8]) -> Vec<u8> {
     let mut borrow = 0;
     a.iter()
@@ -155,7 +153,7 @@ fn difference(a: &[u8], b: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// Neither has zeros at the top.
+/// Compares magnitudes without leading zeros.
 fn is_less(a: &[u8], b: &[u8]) -> bool {
     a.len()
         .cmp(&b.len())
@@ -163,7 +161,7 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
         .is_lt()
 }
 
-/// The number as Redis stores it: no exponent, no zeros at the end, no point without digits.
+/// Formats a number as Redis stores it: without an exponent, trailing zeros or a trailing point.
 pub fn format_human(value: &Decimal) -> String {
     let Some(units) = &value.units else {
         return String::from(if value.negative { "-inf" } else { "inf" });

@@ -1,6 +1,6 @@
-//! Where a reply ends: for whoever passes replies on and does not look into them.
+//! Finds the end of an encoded reply without parsing its values.
 
-/// Bytes of the first reply: a value, or a collection with all that it holds.
+/// The length of the first reply, including any nested replies. `None` if it is incomplete.
 pub fn reply_length(bytes: &[u8]) -> Option<usize> {
     let mut open = 1u64;
     let mut left = bytes;
@@ -21,13 +21,13 @@ pub fn reply_length(bytes: &[u8]) -> Option<usize> {
     Some(bytes.len() - left.len())
 }
 
-/// The first line of a reply, without its end, and what follows it.
+/// Splits at the first CR LF, and drops it.
 pub fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     Some((bytes.get(..end)?, bytes.get(end + 2..)?))
 }
 
-/// The number behind the first byte of a line; 0: there is none.
+/// The number after a line's type byte, or 0 if there is none.
 pub fn line_number(line: &[u8]) -> i64 {
     let digits = line
         .get(1..)

@@ -1,14 +1,12 @@
-//! Inline commands: a line of words, as a person types it into a terminal, split as Redis splits
-//! it.
+//! Splits inline commands, as typed into a terminal, by Redis's quoting rules.
 
 use super::argv::Ranges;
 
-/// Splits `line` into words: the decoded bytes go to `words`, their places to `ranges`. Words hold
-/// never more bytes than the line. At most `limit` words.
+/// Splits `line` into at most `limit` arguments. Appends the decoded bytes to `words` and their positions to `ranges`.
+/// The output is never longer than the line.
 ///
-/// In double quotes `\n \r \t \b \a \xHH` are decoded and any other escaped byte stands for
-/// itself; in single quotes only `\'` is. A closing quote ends the word and must be followed by a
-/// blank.
+/// In double quotes, `\n \r \t \b \a \xHH` are decoded, and any other escaped byte is literal. In single quotes, only
+/// `\'` is decoded. A closing quote ends the argument, and must be followed by whitespace or the end of the line.
 pub(super) fn split(
     line: &[u8],
     limit: usize,
@@ -43,16 +41,16 @@ pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     words.map(|word| word.map(<[u8]>::to_vec)).collect()
 }
 
-/// Why a line has no words.
+/// Why a line cannot be split.
 #[derive(Debug)]
 pub(super) enum SplitError {
-    /// A quote without its end, or a closing quote with a word right behind it.
+    /// An unclosed quote, or text directly after a closing quote.
     UnbalancedQuotes,
     /// More words than the connection may send.
     TooManyWords,
 }
 
-/// Takes one word off the head of `rest` and gives what follows it.
+/// Decodes the first argument of `rest`, and returns the remainder.
 fn word<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Result<&'a [u8], SplitError> {
     while let Some((&byte, tail)) = rest.split_first() {
         match byte {
@@ -120,7 +118,7 @@ fn after_quote(rest: &[u8]) -> Result<&[u8], SplitError> {
     }
 }
 
-/// C's `isspace`, which knows the vertical tab that Rust's does not.
+/// C's `isspace`, which includes the vertical tab, unlike Rust's ASCII test.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r')
 }

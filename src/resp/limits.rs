@@ -1,22 +1,22 @@
-//! What a connection may ask for, and the words in which it is refused.
+//! Size limits of requests and replies, and protocol errors.
 
 use crate::types::MAX_BULK_BYTES;
 
-/// Most arguments of one request. Redis 6 refused more than this; later ones accept `INT_MAX`,
-/// which no client uses and no limit of memory bears.
+/// The maximum arguments per request, as in Redis 6. Later versions accept `INT_MAX`, which no client needs and which
+/// would exhaust memory.
 pub const MAX_ARGUMENTS: usize = 1024 * 1024;
-/// Longest inline command, and longest line that tells a length: Redis's `PROTO_INLINE_MAX_SIZE`.
+/// The maximum length of an inline command or a length line: Redis's `PROTO_INLINE_MAX_SIZE`.
 pub const MAX_INLINE_BYTES: usize = 64 * 1024;
-/// Longest request in all: Redis's `client-query-buffer-limit`. Ranges in 32 bits rest on it.
+/// The maximum size of a request: Redis's `client-query-buffer-limit`. The 32-bit argument ranges rely on it.
 pub const MAX_REQUEST_BYTES: usize = 1024 * 1024 * 1024;
-/// Most bytes of replies that a connection holds at once, those of an EXEC and of one command among them:
-/// two strings of the greatest length. Without it `MGET` of one large key, named often, takes all memory.
+/// The maximum buffered replies per connection, and so per command or EXEC: two strings of the maximum size. Without
+/// it, an `MGET` that repeats one large key could exhaust memory.
 pub const MAX_REPLY_BYTES: usize = 1024 * 1024 * 1024;
-/// What takes the place of a reply that is longer.
+/// The error that replaces a longer reply.
 pub const REPLY_TOO_LONG: &str =
     "ERR the reply exceeds 1 GB and was dropped; the command's writes remain";
 
-/// What a connection may ask for.
+/// The request limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Longest argument in bytes.
@@ -25,7 +25,7 @@ pub struct Limits {
     pub args: usize,
     /// Longest line in bytes: an inline command, or the digits of a length.
     pub inline: usize,
-    /// Decides only the words of a refusal.
+    /// Affects only the error message.
     authenticated: bool,
 }
 
@@ -40,8 +40,8 @@ impl Limits {
         }
     }
 
-    /// For a connection that must authenticate first: enough for `AUTH` and `HELLO`, and no more,
-    /// so that a stranger cannot fill the memory. Redis's figures.
+    /// Redis's limits before authentication. They suffice for `AUTH` and `HELLO`, and keep an unauthenticated client
+    /// from filling memory.
     pub fn unauthenticated() -> Self {
         Self {
             bulk: 16_384,
@@ -51,7 +51,7 @@ impl Limits {
         }
     }
 
-    /// The refusal of more arguments than are allowed.
+    /// The error for too many arguments.
     pub(super) fn too_many(&self) -> ProtocolError {
         if self.authenticated {
             ProtocolError::InvalidMultibulkLength
@@ -60,7 +60,7 @@ impl Limits {
         }
     }
 
-    /// The count of a request's arguments; zero for any count below one, as Redis has it.
+    /// Validates an argument count. As in Redis, a negative count means zero.
     pub(super) fn multibulk_length(&self, value: i64) -> Result<usize, ProtocolError> {
         let count = usize::try_from(value).unwrap_or(0);
         if count > MAX_ARGUMENTS {
@@ -72,7 +72,7 @@ impl Limits {
         }
     }
 
-    /// The length of an argument.
+    /// Validates an argument's length.
     pub(super) fn bulk_length(&self, value: i64) -> Result<usize, ProtocolError> {
         let Ok(length) = usize::try_from(value) else {
             return Err(ProtocolError::InvalidBulkLength);
@@ -87,29 +87,29 @@ impl Limits {
     }
 }
 
-/// A request that cannot be read. The connection is answered `-ERR Protocol error: ` and this
-/// text, and closed: where the next request begins is unknown.
+/// A request that cannot be parsed. The server replies `-ERR Protocol error: ` with this text, and closes the
+/// connection because it cannot find the next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// An argument does not begin with `$`.
     #[error("expected '$', got '{}'", char::from(*.0))]
     ExpectedBulk(u8),
-    /// The count of arguments is no number, or too great.
+    /// The argument count is not a number, or is too large.
     #[error("invalid multibulk length")]
     InvalidMultibulkLength,
-    /// The length of an argument is no number, negative, or too great.
+    /// An argument's length is not a number, is negative, or is too large.
     #[error("invalid bulk length")]
     InvalidBulkLength,
-    /// An inline line with a quote that has no end.
+    /// An inline command has unbalanced quotes.
     #[error("unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// The line with the count does not end.
+    /// The line with the argument count is too long.
     #[error("too big mbulk count string")]
     TooBigMultibulkCount,
-    /// The line with an argument's length does not end.
+    /// The line with an argument's length is too long.
     #[error("too big bulk count string")]
     TooBigBulkCount,
-    /// An inline line does not end.
+    /// An inline command is too long.
     #[error("too big inline request")]
     TooBigInline,
     /// More arguments than are allowed before authentication.
@@ -118,13 +118,13 @@ pub enum ProtocolError {
     /// A longer argument than is allowed before authentication.
     #[error("unauthenticated bulk length")]
     UnauthenticatedBulkLength,
-    /// An argument is not followed by CR LF: its length was a lie. Redis does not look.
+    /// An argument is not followed by CR LF, so its length was wrong. Redis does not check this.
     #[error("expected CRLF after bulk")]
     UnterminatedBulk,
     /// A zero byte in an inline line. Redis waits for 64 KiB of it and then calls it too big.
     #[error("zero byte in inline request")]
     ZeroInInline,
-    /// Longer in all than [`MAX_REQUEST_BYTES`]. Redis closes such a connection without a word.
+    /// The request exceeds [`MAX_REQUEST_BYTES`]. Redis closes such a connection without a reply.
     #[error("too big request")]
     TooBigRequest,
 }

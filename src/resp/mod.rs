@@ -1,8 +1,7 @@
-//! The Redis protocol: reading requests from strangers and writing replies in RESP2 and RESP3.
+//! The Redis protocol: parses untrusted requests, and writes replies in RESP2 and RESP3.
 //!
-//! Pure: bytes in, bytes out. A request is never copied while it is read; it is a list of ranges
-//! of the connection's buffer. Nothing is allocated on the word of a client: every length is
-//! checked against a limit first, and memory grows only with bytes that have arrived.
+//! The module does no I/O. A parsed request is a list of ranges of the connection's buffer, not a copy. Every length is
+//! checked against a limit, and memory grows only with the bytes received, never with a length that a client claims.
 
 mod argv;
 mod decimal;

@@ -1,12 +1,11 @@
 //! Numbers as Redis reads and writes them in commands, keys and replies.
 //!
-//! Redis leaves most of this to C's `strtod` and `printf`; Rust's own parser and formatter are
-//! correctly rounded as glibc's are, so here stand only the grammar and the layout.
+//! Redis mostly uses C's `strtod` and `printf`. Rust's parser and formatter round correctly, as glibc's do, so this
+//! module implements only the syntax and the layout.
 
 use std::fmt::{self, Write};
 
-/// A signed 64-bit decimal as Redis's `string2ll` demands it: no blank, no plus sign, no leading
-/// zero, no `-0`. It is the one text of its number.
+/// Parses a canonical 64-bit integer like Redis's `string2ll`: no whitespace, plus sign, leading zero or `-0`.
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         b"0" => return Some(0),
@@ -16,7 +15,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     if !matches!(digits.first(), Some(b'1'..=b'9')) {
         return None;
     }
-    // Counted downward, since the least number has no positive counterpart.
+    // Accumulate negatively, because `i64::MIN` has no positive counterpart.
     let mut value = 0i64;
     for byte in digits {
         let digit = byte.wrapping_sub(b'0');
@@ -32,8 +31,8 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// A double as Redis takes scores and increments: `strtod` over the whole text, with infinities
-/// and hexadecimal; no blank, no NaN, nothing too great, nothing but zero that rounds to zero.
+/// Parses a score or increment like `strtod`, which must consume the whole text. Accepts infinities and hexadecimal.
+/// Rejects whitespace, NaN, overflow and underflow to zero.
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     match Real::parse(text)? {
         Real::Infinite { negative: true } => Some(f64::NEG_INFINITY),
@@ -54,7 +53,7 @@ pub(super) enum Real {
 }
 
 impl Real {
-    /// Checks the grammar; no number is built but a hexadecimal one.
+    /// Validates the syntax. Only a hexadecimal number is also evaluated.
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let (negative, magnitude) = match text {
             [b'-', rest @ ..] => (true, rest),
@@ -89,14 +88,14 @@ impl Real {
     }
 }
 
-/// What stands before and behind the letter of the exponent, in either case.
+/// Splits a number at its exponent letter, ignoring case.
 pub(super) fn split_exponent(text: &[u8], letter: u8) -> (&[u8], Option<&[u8]>) {
     let mut parts = text.splitn(2, |byte| byte.eq_ignore_ascii_case(&letter));
     (parts.next().unwrap_or_default(), parts.next())
 }
 
-/// An exponent's digits with their sign. One too great for any number is held at a bound that is,
-/// too, so that what follows cannot overflow.
+/// Parses a signed exponent. A huge one saturates at a bound that is still out of range, so later arithmetic cannot
+/// overflow.
 pub(super) fn parse_exponent(text: &[u8]) -> Option<i64> {
     const BOUND: i64 = 1_000_000_000;
     let (sign, digits) = match text {
@@ -117,13 +116,13 @@ pub(super) fn parse_exponent(text: &[u8]) -> Option<i64> {
     Some(sign * value)
 }
 
-/// What follows `0x`: hexadecimal digits, perhaps a point, perhaps `p` and a power of two. Rounded
-/// once, to even, as C does; None when the grammar fails or the number is out of range.
+/// Parses the text after `0x`: hexadecimal digits, an optional point, and an optional `p` exponent. Rounds once, to
+/// even, as C does. Returns `None` if the text is invalid or out of range.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
     let (mantissa, power) = split_exponent(text, b'p');
     let mut power = power.map_or(Some(0), parse_exponent)?;
-    // The number is `bits` times two to the `power`; what does not fit leaves a trace in the
-    // lowest bit, below all that rounding looks at but for being there.
+    // The value is `bits * 2^power`. Digits that do not fit set the lowest bit, which acts as a sticky bit for
+    // rounding.
     let mut bits = 0u64;
     let mut digits = 0usize;
     let mut fraction = false;
@@ -175,7 +174,7 @@ fn scale(bits: u64, power: i64) -> Option<f64> {
         };
         f64::from_bits(kept + u64::from(up))
     } else {
-        // Exact: the one rounding is that of the integer; both factors are powers of two.
+        // Only the integer conversion rounds, because both factors are powers of two.
         let first = power / 2;
         bits as f64 * power_of_two(first) * power_of_two(power - first)
     };
@@ -195,7 +194,7 @@ pub struct NumberText {
 }
 
 impl NumberText {
-    /// The longest text is a sign, 17 digits, a point, six zeros behind it or an exponent.
+    /// Enough for a sign, 17 digits, a point, and either six zeros or an exponent.
     const CAPACITY: usize = 40;
 
     fn new() -> Self {
@@ -247,7 +246,7 @@ struct Scientific {
 }
 
 impl Scientific {
-    /// Takes apart what Rust writes as `-d.ddde-x`.
+    /// Parses Rust's `-d.ddde-x` format.
     fn parse(text: &str) -> Self {
         let (negative, magnitude) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -345,7 +344,7 @@ fn formatted(arguments: fmt::Arguments<'_>) -> Scientific {
 /// A double as Redis 7.2 and later write it in replies: the fewest digits that read back as the
 /// same number, an integer without a point, an exponent when it is far from one (`1e+21`, `1e-7`).
 pub fn format_double(value: f64) -> NumberText {
-    /// Half the greatest integer: up to here Redis writes integers as such.
+    /// Half of `i64::MAX`. Redis formats whole numbers up to this as integers.
     const INTEGERS: f64 = 4_611_686_018_427_387_904.0;
     if let Some(text) = special(value) {
         return text;

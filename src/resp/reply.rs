@@ -1,11 +1,10 @@
-//! The reply writer: Redis's bytes for each shape of reply, in the protocol the connection chose.
+//! Encodes replies in the connection's protocol, byte for byte as Redis does.
 //!
-//! A shape that RESP2 lacks is written as Redis degrades it: a map as an array of twice the
-//! length, a double as a bulk string, a boolean as an integer. An aggregate's elements follow its
-//! head; that there are as many as the head says is the caller's to keep.
+//! RESP2 gets Redis's substitutes for the types that it lacks: a flat array for a map, a bulk string for a double, and
+//! an integer for a boolean. After an aggregate's header, the caller must write exactly that many elements.
 //!
-//! What is always true: a reply that would take the output beyond [`MAX_REPLY_BYTES`] is left out, and an
-//! error stands in its place. Only errors are written whatever the length.
+//! An error replaces any reply that would take the output beyond [`MAX_REPLY_BYTES`]. Only errors are exempt from that
+//! limit.
 
 use std::convert::Infallible;
 
@@ -13,7 +12,7 @@ use super::Protocol;
 use super::limits::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use super::number::format_double;
 
-/// What surrounds a string at most: a mark, 19 digits, a verbatim string's kind, and CR LF twice.
+/// The maximum framing of a string: a type byte, 19 digits, a verbatim string's format, and two CR LFs.
 const HEAD_BYTES_MAX: usize = 28;
 
 /// [`Reply::measured`] writes this many bytes before it knows that the whole reply fits.
@@ -32,7 +31,7 @@ pub struct Reply<'a> {
 }
 
 impl<'a> Reply<'a> {
-    /// A writer behind what `out` holds already.
+    /// Creates a writer that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Self {
         let start = out.len();
         Self {
@@ -59,7 +58,7 @@ impl<'a> Reply<'a> {
         self.len() == 0
     }
 
-    /// Has something been left out, so that an error must take the place of the reply?
+    /// Whether the reply has exceeded the limit, so that an error must replace it.
     pub fn is_too_long(&self) -> bool {
         self.omitted > 0
     }
@@ -103,7 +102,7 @@ impl<'a> Reply<'a> {
         self.put(b"+OK\r\n");
     }
 
-    /// A count where there is one to tell, else `+OK`.
+    /// The count if there is one, else `+OK`.
     pub fn count_or_ok(&mut self, count: Option<i64>) {
         match count {
             Some(count) => self.integer(count),
@@ -116,18 +115,18 @@ impl<'a> Reply<'a> {
         self.simple_bytes(text.as_bytes());
     }
 
-    /// The same of whatever bytes a script gives.
+    /// A simple string of arbitrary bytes, such as a script returns.
     pub fn simple_bytes(&mut self, text: &[u8]) {
         self.line(b'+', text);
     }
 
-    /// An error: its whole text with the code that begins it, as in `ERR syntax error`. Line ends
-    /// at the end are dropped; others become spaces.
+    /// An error, including its code, as in `ERR syntax error`. Trailing line breaks are dropped, and others become
+    /// spaces.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// The same for a text that quotes what a client sent.
+    /// An error of arbitrary bytes, for quoting a client's input.
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.whole_line(b'-', without_line_ends(text));
     }
@@ -149,14 +148,14 @@ impl<'a> Reply<'a> {
             .unwrap_or_default()
     }
 
-    /// Forgets what this writer wrote beyond `len` bytes of its own: an error takes the place of half
-    /// a reply. What stood before it in the buffer stays.
+    /// Keeps only the first `len` bytes that this writer wrote, so that an error can replace a partial reply. Earlier
+    /// output is unaffected.
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(self.start.saturating_add(len));
         self.omitted = 0;
     }
 
-    /// Goes on in another protocol: HELLO answers in the one it chooses.
+    /// Switches the protocol. HELLO replies in the protocol that it selects.
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
     }
@@ -178,7 +177,7 @@ impl<'a> Reply<'a> {
         self.put(b"\r\n");
     }
 
-    /// Nothing, where a bulk string would be.
+    /// A null in place of a bulk string.
     pub fn null(&mut self) {
         self.put(match self.protocol {
             Protocol::Resp2 => b"$-1\r\n",
@@ -186,7 +185,7 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// Nothing, where an array would be.
+    /// A null in place of an array.
     pub fn null_array(&mut self) {
         self.put(match self.protocol {
             Protocol::Resp2 => b"*-1\r\n",
@@ -194,12 +193,12 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// The head of an array of `len` replies.
+    /// The header of an array of `len` replies.
     pub fn array(&mut self, len: usize) {
         self.head(b'*', len as i64);
     }
 
-    /// The head of a map of `pairs` keys, each followed by its value.
+    /// The header of a map of `pairs` keys, each followed by its value.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.head(b'*', (pairs * 2) as i64),
@@ -207,12 +206,12 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The head of a set of `len` replies.
+    /// The header of a set of `len` replies.
     pub fn set(&mut self, len: usize) {
         self.aggregate(b'~', len);
     }
 
-    /// The head of a push of `len` replies: it answers no request.
+    /// The header of an out-of-band push with `len` elements.
     pub fn push(&mut self, len: usize) {
         self.aggregate(b'>', len);
     }
@@ -244,7 +243,7 @@ impl<'a> Reply<'a> {
         self.number(b'(', digits.as_bytes());
     }
 
-    /// A number's text: a bulk string in RESP2, a line under its own mark in RESP3.
+    /// Writes a number's text as a bulk string in RESP2, or as a line with the type byte `mark` in RESP3.
     fn number(&mut self, mark: u8, text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
@@ -260,10 +259,10 @@ impl<'a> Reply<'a> {
         self.head(mark, len as i64);
     }
 
-    /// A mark, a number and CR LF.
+    /// Writes a type byte, a number and CR LF.
     #[inline]
     fn head(&mut self, mark: u8, value: i64) {
-        // Lengths of one digit or two are most of all, and one copy.
+        // Most lengths have one or two digits, and need only one copy.
         let digit = |value: i64| b'0' + value as u8;
         match value {
             0..=9 => self.put(&[mark, digit(value), b'\r', b'\n']),
@@ -282,7 +281,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A mark, a text made one line, and CR LF.
+    /// Writes a type byte, the text with spaces for its line breaks, and CR LF.
     fn line(&mut self, mark: u8, text: &[u8]) {
         if self.has_room(text.len() + 3) {
             self.whole_line(mark, text);

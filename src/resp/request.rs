@@ -1,11 +1,11 @@
-//! The request reader: an array of bulk strings, or an inline line, found in a connection's
-//! buffer.
+//! The incremental request parser, for arrays of bulk strings and inline commands.
 //!
-//! What faces strangers must hold three things. Work: a byte is looked at once, however the
-//! network cuts the stream, for the reader remembers the arguments it has seen. Memory: lengths
-//! are checked against [`Limits`] before anything grows, and what grows is bounded by the bytes
-//! received. Exactness: terminators are checked, lengths are decimal without ornament, and the
-//! words of an error are Redis's, since clients and tests match them.
+//! Its input is untrusted, so it guarantees three things:
+//!
+//! - Linear work. It keeps its position, so it scans each byte once however the stream is fragmented.
+//! - Bounded memory. Lengths are checked against [`Limits`] first, and allocations are bounded by the bytes received.
+//! - Strict syntax. It checks terminators and accepts only canonical lengths. Error messages are Redis's, because
+//!   clients and tests match them.
 
 use memchr::{memchr, memchr2};
 
@@ -14,28 +14,27 @@ use super::inline::{self, SplitError};
 use super::limits::{Limits, MAX_REQUEST_BYTES, ProtocolError};
 use super::number::parse_i64;
 
-/// How far the reader came.
+/// The result of a parse attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The request is whole; the caller drops so many bytes of the buffer when it is done with
-    /// them.
+    /// The request is complete. The caller drops `consumed` bytes from the buffer after using it.
     Complete {
         /// Length of the request in bytes.
         consumed: usize,
     },
     /// Call again with the same bytes and more.
     Incomplete {
-        /// At least so many more bytes are needed: a claim of the client's, within the limits.
-        /// Memory for them should grow with what arrives, not at once.
+        /// The minimum number of bytes still needed. It is the client's claim, within the limits, so allocate only as
+        /// the bytes arrive.
         missing: usize,
     },
 }
 
-/// The place for one request's arguments, used again for the next.
+/// Reusable storage for one request's arguments.
 #[derive(Debug, Default)]
 pub struct Request {
     ranges: Ranges,
-    /// Decoded words of an inline request, for which `ranges` then stand.
+    /// The decoded arguments of an inline request. `ranges` then points into this buffer.
     words: Vec<u8>,
     inline: bool,
 }
@@ -46,14 +45,14 @@ impl Request {
         Self::default()
     }
 
-    /// The arguments, of the same `buffer` that was read.
+    /// Returns the arguments. `buffer` must be the one that was parsed.
     pub fn argv<'a>(&'a self, buffer: &'a [u8]) -> Argv<'a> {
         let bytes = if self.inline { &self.words } else { buffer };
         Argv::new(bytes, &self.ranges, self.inline)
     }
 
-    /// Ready for the next request. Room for a common command is kept; what a rare great one needed
-    /// is given back, else ten thousand idle connections would hold it.
+    /// Resets for the next request. Frees the capacity of an unusually large one, which thousands of idle connections
+    /// would otherwise hold.
     fn clear(&mut self) {
         const KEPT: usize = 512;
         self.ranges.clear();
@@ -68,9 +67,8 @@ impl Request {
     }
 }
 
-/// Reads requests from a buffer that grows as bytes arrive. `buffer` always begins at the first
-/// byte of the request under way, and `request` is the same from call to call until it is
-/// complete. After an error the connection is closed and the reader with it.
+/// Parses requests from a growing buffer. `buffer` must begin at the current request, and `request` must stay the same
+/// until that is complete. Do not reuse the reader after an error.
 #[derive(Debug, Default)]
 pub struct RequestReader {
     /// Bytes of the request understood so far.
@@ -83,7 +81,7 @@ pub struct RequestReader {
     bulk: Option<usize>,
 }
 
-/// A line that tells a length.
+/// The result of parsing a length line.
 enum Line {
     Length {
         value: i64,
@@ -91,7 +89,7 @@ enum Line {
     },
     Malformed,
     Endless,
-    /// Not whole yet.
+    /// The line is incomplete.
     Open,
 }
 
@@ -101,7 +99,7 @@ impl RequestReader {
         Self::default()
     }
 
-    /// Reads on. An empty line, `*0` and a negative count are complete requests without arguments.
+    /// Continues parsing. An empty line, `*0` and a negative count are complete requests without arguments.
     pub fn next(
         &mut self,
         buffer: &[u8],
@@ -170,7 +168,7 @@ impl RequestReader {
         Ok(self.complete(self.position))
     }
 
-    /// Takes arguments as long as they are short and here whole, as nearly all are. True: there are no others.
+    /// The fast path for complete arguments under 100 bytes, which nearly all are. Returns true if no argument remains.
     #[inline]
     fn short_arguments(&mut self, buffer: &[u8], limits: &Limits, request: &mut Request) -> bool {
         let buffer = buffer.get(..MAX_REQUEST_BYTES).unwrap_or(buffer);
@@ -201,7 +199,7 @@ impl RequestReader {
         remaining == 0
     }
 
-    /// Reads `$length` at the position and steps behind it. None: not whole yet.
+    /// Consumes a `$length` line. Returns `None` if it is incomplete.
     #[inline]
     fn bulk_head(
         &mut self,
@@ -226,7 +224,7 @@ impl RequestReader {
         }
     }
 
-    /// The number between the mark at the position and the next CR LF.
+    /// Parses the number between the type byte and the next CR LF.
     #[inline]
     fn line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
         let digits = buffer.get(self.position + 1..).unwrap_or_default();
@@ -237,7 +235,7 @@ impl RequestReader {
         self.any_line(buffer, limits)
     }
 
-    /// The same for any line: cut short, endless, signed, long or wrong.
+    /// The slow path of `line`, for incomplete, overlong, signed, large or invalid numbers.
     #[cold]
     fn any_line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
         let line = buffer.get(self.position..).unwrap_or_default();
@@ -307,8 +305,7 @@ impl RequestReader {
     }
 }
 
-/// The number that begins `line` and the length of both it and its CR LF, when it has at most four
-/// digits and is here whole, as nearly every length is; `any_line` reads the others.
+/// The fast path for a complete line of up to four digits. Returns the number, and the line's length including CR LF.
 #[inline]
 fn short_line(line: &[u8]) -> Option<(i64, usize)> {
     let digit = |byte: &u8| i64::from(byte - b'0');
@@ -319,7 +316,7 @@ fn short_line(line: &[u8]) -> Option<(i64, usize)> {
     }
 }
 
-/// The same of three digits or four.
+/// The part of `short_line` for three or four digits.
 #[inline(never)]
 fn longer_line(line: &[u8]) -> Option<(i64, usize)> {
     let digits = match line {

@@ -1,4 +1,4 @@
-//! `INCRBYFLOAT` as Redis's users meet it, with sums taken from a running Redis.
+//! Tests of `INCRBYFLOAT` arithmetic, with sums taken from a running Redis.
 
 use proptest::prelude::*;
 
@@ -34,7 +34,7 @@ fn sums_are_those_of_redis() {
         ("99.9", "0.1", "100"),
         ("-100", "0.01", "-99.99"),
         ("0.1", "0.2", "0.3"),
-        // Where an x86 long double runs out of digits, decimals go on.
+        // These stay exact beyond the precision of an x86 long double.
         ("1e15", "0.3", "1000000000000000.3"),
         ("100000000000000000000", "0.1", "100000000000000000000.1"),
     ] {

@@ -224,7 +224,7 @@ proptest! {
 
     #[test]
     fn hexadecimal_has_the_bits_it_names(bits in 1u64..1 << 53, power in -1130i64..1000) {
-        // Rust has no hexadecimal parser; the exact decimal of bits and a power of two judges.
+        // Rust has no hexadecimal float parser, so compute the expected value from powers of two.
         let text = format!("0x{bits:x}p{power}");
         let exact = (bits as f64) * 2f64.powi((power / 2) as i32)
             * 2f64.powi((power - power / 2) as i32);

@@ -1,4 +1,4 @@
-//! Golden bytes in both protocols, and an independent decoder as the judge.
+//! Tests of the reply writer against golden bytes and an independent decoder.
 
 use proptest::prelude::*;
 
@@ -190,7 +190,7 @@ fn shape() -> impl Strategy<Value = Shape> {
     let nested = leaf.clone().prop_recursive(3, 24, 6, |inner| {
         prop::collection::vec(inner, 0..6).prop_map(Shape::Array)
     });
-    // A push stands only at the top.
+    // A push occurs only at the top level.
     prop_oneof![
         4 => nested,
         1 => prop::collection::vec(leaf, 1..6).prop_map(Shape::Push),
@@ -235,7 +235,7 @@ fn an_independent_decoder_reads_maps_and_sets() {
     assert_eq!((data.len(), length), (2, out.len()));
 }
 
-/// What stands before it is given as zeros that the system never has to find memory for.
+/// The earlier output is untouched zeros, so it needs no physical memory.
 #[test]
 fn a_reply_beyond_the_limit_gives_way_to_an_error() {
     let held = MAX_REPLY_BYTES - 100;

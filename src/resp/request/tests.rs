@@ -1,4 +1,4 @@
-//! Requests as Redis reads them, refusals in its words, and the bounds.
+//! Tests of request parsing, error messages and limits against Redis's behaviour.
 
 mod laws;
 
@@ -106,7 +106,7 @@ fn the_caller_is_told_what_to_drop_and_what_is_missing() {
 
 #[test]
 fn an_argument_seen_is_not_read_again() {
-    // The head of the second argument is spoilt after the reader has passed it: it does not look.
+    // Corrupting the bytes that the reader has passed must have no effect.
     let mut reader = RequestReader::new();
     let mut request = Request::new();
     let mut stream = b"*2\r\n$4\r\nECHO\r\n$5\r\nhello\r\n".to_vec();
@@ -121,8 +121,7 @@ fn an_argument_seen_is_not_read_again() {
 
 #[test]
 fn a_count_cut_in_two_hides_nothing_of_the_next_line() {
-    // What is known of the count's line said nothing of the argument's: it was once carried over,
-    // so that the end of a short line was not seen.
+    // Regression: the scan offset of the count line carried over to the next line, and skipped its end.
     let stream = b"*1000\r\n$a\r\n";
     for cut in 1..stream.len() {
         let (_, error) = read_in_pieces(stream, &[cut], &trusted());
@@ -189,7 +188,7 @@ fn lines_without_end_are_refused_at_64_kib() {
     ] {
         let digits = |count| format!("{head}{}", "1".repeat(count)).into_bytes();
         assert_eq!(refusal(&digits(MAX_INLINE_BYTES + 1), &limits), text);
-        // The end makes no difference to a line that is too long already, however it is cut.
+        // An overlong line is refused even with a terminator, however it is fragmented.
         let mut ended = digits(MAX_INLINE_BYTES + 1);
         ended.extend_from_slice(b"\r\n");
         assert_eq!(refusal(&ended, &limits), text);
@@ -234,7 +233,7 @@ fn strangers_may_send_little() {
 
 #[test]
 fn a_request_of_more_than_a_gibibyte_is_refused_before_it_is_sent() {
-    // A reader that stands near the bound; the bytes before it are never looked at again.
+    // Start in the middle of a request. The reader never revisits earlier bytes.
     let mut reader = RequestReader {
         position: 8,
         remaining: 1,

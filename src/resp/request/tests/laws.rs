@@ -1,11 +1,11 @@
-//! Laws of the reader: cutting the stream changes nothing, and no bytes make it panic or take
-//! more memory than they are worth.
+//! Property tests of the request parser: fragmentation changes nothing, and no input causes a panic or excessive
+//! allocation.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Bytes that are often protocol.
+/// Random bytes that often resemble RESP.
 fn protocol_bytes() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
         Just(b"*".to_vec()),
@@ -58,7 +58,7 @@ proptest! {
         let mut reader = RequestReader::new();
         let mut request = Request::new();
         let _ = reader.next(&stream, &trusted(), &mut request);
-        // An argument of a line costs a byte and a blank; vectors grow to twice what they hold.
+        // An inline argument needs at least two bytes, and a vector's capacity can be twice its length.
         prop_assert!(request.ranges.capacity() <= 8 + 2 * stream.len());
         prop_assert!(request.words.capacity() <= 8 + 2 * stream.len());
     }
