@@ -17,7 +17,8 @@ use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::env::net::simulated::Host;
 
-/// A node orders its writes to two connections, but the network can swap them by its jitter. This is more.
+/// A node orders its writes to two connections, but the network can swap them by its jitter. This delay exceeds that
+/// jitter.
 const JITTER: Duration = Duration::from_millis(3);
 
 #[derive(Default)]
@@ -43,7 +44,7 @@ impl Cache {
         (cache.ask(&[&on]).await == ["OK"]).then_some(cache)
     }
 
-    /// Hears of all keys from `node`, and reads through `reads_from` without tracking.
+    /// Receives invalidations of all keys from `node`, and reads through `reads_from` without tracking.
     pub async fn broadcast(node: Host, reads_from: Host) -> Option<Self> {
         Self::listening(node, reads_from, |id| Some(tracking_on(id, "BCAST"))).await
     }

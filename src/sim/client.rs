@@ -1,5 +1,4 @@
-//! Clients: each a connection to some node, asking one thing after the other, and writing down what it
-//! asked and what it was told.
+//! Simulated clients. Each sends random requests to a node, one at a time, and records them with their outcomes.
 
 mod again;
 mod bursts;
@@ -20,38 +19,38 @@ use super::reply::{Reply, versions, words};
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::rng::Sampler;
 
-/// What all clients write into.
+/// The history that all clients share.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub(super) events: Vec<Event>,
-    /// Answers that no node should give, and requests that none was given to.
+    /// Invalid replies, and requests that never got a reply.
     pub(super) strange: Vec<String>,
     /// Requests sent.
     pub(super) asked: u64,
-    /// Values and deletes are numbered.
+    /// The counter that gives each value and delete a unique name.
     pub(super) names: u64,
-    /// What was ever put into each set and list.
+    /// Every element ever added to each set and list.
     pub(super) members: BTreeMap<String, BTreeSet<String>>,
-    /// What the operator has done, and how often.
+    /// The operator's actions. `changes` counts them by kind.
     pub(super) log: Vec<String>,
     pub(super) changes: BTreeMap<&'static str, u64>,
 }
 
-/// See the module's head.
+/// One simulated client.
 pub(super) struct Client {
     pub(super) id: u8,
-    /// Nodes that it knows of.
+    /// The number of nodes that it may connect to.
     machines: u8,
     pub(super) link: Link,
     pub(super) chance: Sampler,
     pub(super) notes: Rc<RefCell<Notes>>,
-    /// By key: the last context, and what it has seen.
+    /// For each key, the last context and the writes that it covers.
     contexts: BTreeMap<String, (String, BTreeSet<String>)>,
-    /// By collection: how many fields of its own it has left.
+    /// For each collection, how many of its own fields the client has abandoned.
     fields: BTreeMap<String, u32>,
 }
 
-/// Keys of each kind: few, so that clients meet.
+/// The number of keys of each kind. It is small, so that clients conflict.
 const KEYS: usize = 4;
 
 impl Client {
@@ -67,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Asks until the time is up.
+    /// Sends random requests until `until_ms`.
     pub(super) async fn run(mut self, until_ms: u64, machines: u8) {
         self.machines = machines;
         while simulated_ms() < until_ms {
@@ -111,7 +110,7 @@ impl Client {
         format!("v{}", notes.names)
     }
 
-    /// Asks, and notes what must not be.
+    /// Sends requests, and records invalid or missing replies.
     async fn ask(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, Silence> {
         self.notes.borrow_mut().asked += 1;
         let replies = self.link.ask(requests).await;
@@ -153,7 +152,7 @@ impl Client {
         }
     }
 
-    /// A write once more, with one copy. That is promised nothing: its outcome counts as unknown.
+    /// Retries a write with W = 1. That guarantees nothing, so even success counts as an unknown outcome.
     async fn alone(&mut self, write: Vec<String>) -> Result<Reply, Silence> {
         match self.ask(&[words("QUORUM ONCE W 1"), write]).await?.pop() {
             Some(error @ Reply::Error(_)) => Ok(error),
@@ -253,7 +252,7 @@ impl Client {
         }
     }
 
-    /// What was just written, from another node.
+    /// Reads a key through a random node.
     async fn get_elsewhere(&mut self, key: &str) {
         let other = self.chance.below(usize::from(self.machines)) as u8;
         let home = std::mem::replace(&mut self.link, Link::to(other));
@@ -297,7 +296,7 @@ impl Client {
         let (from, name) = (simulated_ms(), self.name());
         let reply = self.command(&["DEL", key]).await;
         let ended = match &reply {
-            // Nothing was there: nothing was written.
+            // A DEL that finds nothing writes nothing.
             Ok(Reply::Integer(0)) => return,
             other => ended(other),
         };
@@ -352,7 +351,7 @@ impl Client {
         }
     }
 
-    /// A write in the database that is emptied now and then.
+    /// Runs a write in database 1, which clients flush from time to time.
     async fn in_second(&mut self, write: &str) -> Ended {
         let replies = self.ask(&["SELECT 1", write, "SELECT 0"].map(words)).await;
         ended(&replies.and_then(|replies| replies.get(1).cloned().ok_or(Silence::Broken)))

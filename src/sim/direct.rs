@@ -1,5 +1,4 @@
-//! One run from its first moment to the verdict: the cluster forms, clients work, faults strike, all is
-//! healed, and what is there in the end is held against what was promised.
+//! Directs one random run: forms the cluster, runs clients, injects faults, heals, and checks the guarantees.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,35 +20,35 @@ use crate::env::rng::Sampler;
 use crate::node::Node;
 use crate::types::planted::{Wrong, plant};
 
-/// A cluster that has not formed by then never will.
+/// The time limit for forming the cluster.
 const FORMED_WITHIN: Duration = Duration::from_mins(1);
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// What was broken.
+    /// The violated invariants.
     pub violations: Vec<Violation>,
-    /// Requests of the clients that act by chance.
+    /// The number of requests that clients sent.
     pub requests: u64,
-    /// What the oracle was told of as acknowledged: one for each key or element of a request, and the judge's own reads too.
+    /// The number of acknowledged events: one per key or element of a request, including the final check's reads.
     pub acknowledged: u64,
     /// Faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Milliseconds of the simulation.
     pub simulated_ms: u64,
-    /// One hash of all that was delivered, when, and of all that was answered.
+    /// A hash of all deliveries, their times and all replies.
     pub trace: u64,
     /// Messages delivered.
     pub delivered: u64,
-    /// What happened, for people: faults with their times.
+    /// A readable log of the faults and their times.
     pub log: Vec<String>,
     /// What clients did.
     pub events: Vec<Event>,
 }
 
-/// Runs a seed; with a wrong rule planted, if one is given.
+/// Runs a seed, with an injected bug if one is given.
 pub fn simulate(seed: u64, wrong: Option<Wrong>) -> Outcome {
     plant(wrong);
     let plan = Plan::of(seed);
@@ -77,7 +76,7 @@ pub(super) struct Director {
     pub(super) plan: Plan,
     pub(super) machines: Machines,
     pub(super) notes: Rc<RefCell<Notes>>,
-    /// Who may have been told to leave.
+    /// The nodes that the operator may have asked to leave.
     pub(super) leaving: Rc<RefCell<BTreeSet<Host>>>,
     pub(super) outcome: Outcome,
 }
@@ -155,7 +154,7 @@ impl Director {
         self.outcome.violations.push(Violation { invariant, text });
     }
 
-    /// The nodes find each other. False: they do not.
+    /// Starts the nodes, and returns whether they form a cluster in time.
     async fn form(&mut self) -> bool {
         for (host, skew) in self.plan.skews_ms.clone().into_iter().enumerate() {
             self.machine(host as Host, |machine| {
@@ -179,7 +178,7 @@ impl Director {
         }
     }
 
-    /// Clients work, first in peace, then while faults strike.
+    /// Runs the clients, first without faults and then with them.
     async fn work(&mut self) {
         let began = simulated_ms();
         let until = began + (QUIET + BROKEN).as_millis() as u64;
@@ -231,7 +230,7 @@ impl Director {
             self.strike(&Fault::Split(lost.side), " to the end");
         }
         for client in clients {
-            // A client does not panic; if it does the run fails with it.
+            // The panic hook counts a client's panic, which fails the run.
             let _ = client.await;
         }
         for mended in until_all {
@@ -241,7 +240,7 @@ impl Director {
         self.end_faults();
     }
 
-    /// Where faults came too late, or found nobody, connections break instead: no run has fewer than it should.
+    /// Adds connection resets up to `LEAST_FAULTS`, in case planned faults came too late or hit no member.
     fn make_up(&mut self) {
         let struck: u64 = self.outcome.faults.values().sum();
         let there = present(&self.machines);
@@ -251,7 +250,7 @@ impl Director {
         }
     }
 
-    /// Lets a fault strike, and writes it down; it counts if it is about somebody.
+    /// Injects and logs a fault. It counts only if it hits a member.
     pub(super) fn strike(&mut self, fault: &Fault, how_long: &str) {
         let at = simulated_ms();
         let is_found = strike(&self.machines, fault);
@@ -263,7 +262,7 @@ impl Director {
         self.outcome.log.push(line);
     }
 
-    /// The faults are over, and some runs lose data in that moment.
+    /// Ends the fault phase. Some runs wipe a node at this point.
     fn end_faults(&mut self) {
         let lost = self.plan.lost.clone();
         if lost.as_ref().is_some_and(|lost| lost.kills) {
@@ -277,7 +276,7 @@ impl Director {
         self.heal();
     }
 
-    /// Everything is as it should be, at once.
+    /// Heals all links and restarts all stopped or failed nodes.
     pub(super) fn heal(&mut self) {
         self.outcome
             .log
@@ -301,7 +300,7 @@ impl Director {
                 if failed || machine.log_breaks {
                     machine.kill();
                 }
-                // An old copy whose time had not come yet: the run has no other loss of data.
+                // Complete a pending disk rollback. It is the run's only data loss.
                 machine.put_back();
                 machine.restart();
             });
@@ -309,7 +308,7 @@ impl Director {
     }
 }
 
-/// Has every node every other in its layout, and believes it up?
+/// Whether every node has all others in its layout and considers them up.
 pub(super) fn formed(machines: &Machines) -> bool {
     let machines = machines.borrow();
     let members: Vec<&Machine> = machines.iter().filter(|one| one.belongs()).collect();

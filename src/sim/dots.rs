@@ -1,10 +1,11 @@
-//! The oracle of dots, which looks after every step of a machine: no dot is covered anywhere unless it is live there or
-//! a write has superseded it. Whoever covers another has lost that write for all, since its copy kills it in every merge;
-//! clients may see that much later, or never.
+//! The dot oracle, which runs after every step of a machine.
 //!
-//! It keeps books of its own. A write supersedes what its context names; without one, what its node held and holds no
-//! longer. What the write says of itself in its history counts for nothing. Deadlines and flushes end values as well.
-//! Having the copies in hand, it also sees whether a collection counts as many elements as it has, and that no dot is minted twice.
+//! A copy's causal history may cover a dot only if the dot is live there or a write has superseded it. Otherwise every
+//! merge with that copy deletes the write, which clients may notice much later or never.
+//!
+//! The oracle tracks writes itself and does not trust their causal histories. A write supersedes what its context names
+//! or, without a context, what it replaced on its node. Expiry and flushes also end values. The oracle also checks each
+//! collection's element count, and that no dot is assigned twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -19,37 +20,37 @@ use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
 type Key = (Database, Box<[u8]>);
 
-/// What is known of one key.
+/// The oracle's state for one key.
 #[derive(Debug, Default)]
 struct Book {
-    /// Values that nothing has superseded, each with its deadline.
+    /// The values that no write has superseded, with their expiry times.
     owed: BTreeMap<Name, Option<WallMs>>,
-    /// Those that the node held which is writing it.
+    /// The values that the writing node held before the write.
     held: Vec<Name>,
     /// What the context of that write names, if it has one.
     seen: Option<Vec<Stretch>>,
 }
 
-/// See the module's head.
+/// The state of the dot oracle.
 #[derive(Debug, Default)]
 pub(super) struct Dots {
     books: BTreeMap<Key, Book>,
-    /// The key of each value that is owed, in the order in which floors rise over them.
+    /// The key of each unsuperseded value, sorted by partition and dot to find those that a rising floor covers.
     keys: BTreeMap<(PartitionId, Name), Key>,
-    /// All that were ever minted.
+    /// Every dot assigned so far.
     minted: BTreeSet<Name>,
     /// The highest markers of flushes.
     flushed: BTreeMap<(Database, Actor), Hlc>,
-    /// The latest that any wall clock has shown, less the simulation's time then.
+    /// The greatest offset of any wall clock from simulated time so far.
     ahead_ms: u64,
-    /// Who was looked at before.
+    /// The last incarnation checked on each host.
     lives: BTreeMap<Host, Weak<Node>>,
-    /// The first that was wrong: all else may follow from it.
+    /// The first violation. Later ones may be its consequences.
     pub(super) broken: Option<Violation>,
 }
 
 impl Dots {
-    /// The machine at this place has made a step.
+    /// Checks the changes made by the last step of machine `place`.
     pub(super) fn look(&mut self, machines: &[Machine], place: usize) {
         let happened = observer::take();
         let Some((machine, node)) = machines.get(place).and_then(|one| Some((one, one.node()?)))
@@ -81,13 +82,13 @@ impl Dots {
             changed = self.books.keys().cloned().collect();
         }
         self.judge(machine, changed);
-        // A new dot may be covered before it comes.
+        // Another node may cover a new dot before it receives the write.
         for machine in machines.iter().filter(|_| !written.is_empty()) {
             self.judge(machine, written.clone());
         }
     }
 
-    /// Keeps the book of a key. True: it was written.
+    /// Records a change of a key. Returns true for a completed write.
     fn note(&mut self, node: &Node, key: &Key, change: Change) -> bool {
         let book = self.books.entry(key.clone()).or_default();
         let names = |copy: &KeyCopy| copy.live.iter().map(|(name, _)| *name).collect();
@@ -139,7 +140,7 @@ impl Dots {
         }
     }
 
-    /// Holds a machine's copies of these keys against their books.
+    /// Checks a machine's copies of these keys.
     fn judge(&mut self, machine: &Machine, mut keys: Vec<Key>) {
         let Some(node) = machine.node().filter(|_| self.broken.is_none()) else {
             return;
@@ -148,7 +149,7 @@ impl Dots {
         keys.dedup();
         self.broken = keys.iter().find_map(|key| {
             let copy = node.keyspace.witnessed(key.0, &key.1)?;
-            // A deadline that outlives the last element is that of no key: it is forgotten like a tombstone.
+            // An expiry time that outlives the last element belongs to no key, and is collected like a tombstone.
             if let Some(book) = self.books.get_mut(key).filter(|_| !copy.has_value) {
                 book.owed
                     .retain(|name, _| copy.live.iter().all(|(live, _)| live != name));
@@ -170,7 +171,7 @@ impl Dots {
         });
     }
 
-    /// A value that a copy takes for superseded, and that is not.
+    /// Finds a value that the copy wrongly treats as superseded.
     fn lost(&self, key: &Key, copy: &KeyCopy) -> Option<Name> {
         let latest = WallMs(self.ahead_ms + simulated_ms());
         let has_ended = |(actor, hlc): Name, deadline: Option<WallMs>| {

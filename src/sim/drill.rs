@@ -1,8 +1,10 @@
-//! The end of a run: one drill, on a cluster that is whole again. Faults by chance seldom meet as a wrong rule needs them
-//! to, and what they lose is soon written over. A drill lines them up against keys that nobody else touches; which drill,
-//! who has which part, and how slow the network is follow from the seed.
+//! Scripted fault scenarios (*drills*). Each random run ends with one, on the healed cluster.
 //!
-//! What is always true: the same oracle judges, and is told no more than ever.
+//! Random faults rarely combine in the way that exposes a bug, and later writes soon hide any loss. A drill arranges
+//! the faults, and uses keys that no other client touches. The seed selects the drill, the nodes' roles and the network
+//! delay.
+//!
+//! The usual oracle checks the result, and gets no extra information.
 
 mod cast;
 mod collections;
@@ -28,7 +30,7 @@ use crate::env::rng::Sampler;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 
-/// Longer than a detector needs to believe a node down.
+/// Longer than the failure detector needs to mark a node down.
 const NOTICED_MS: u64 = 3_000;
 
 /// Further ahead than any clock of a run has been, in milliseconds.
@@ -77,22 +79,22 @@ drills! {
     both_count "both sides count on what a former life has counted" false
 }
 
-/// One under way.
+/// A running drill.
 struct Drill<'d> {
     director: &'d mut Director,
     chance: Sampler,
     client: Client,
-    /// The first owner of all its keys; a second node, which owns some of them; all others.
+    /// `first` is the first owner of all the drill's keys. `second` is another node, which owns some of them.
     first: Host,
     second: Host,
     others: Vec<Host>,
     keys: BTreeSet<String>,
-    /// In a strict drill, one order is promised to what is answered before then.
+    /// In a drill with strict quorums, requests answered before this time must appear in one order.
     ordered_until_ms: u64,
 }
 
 impl Director {
-    /// Runs the drill of this seed, heals, and judges.
+    /// Runs this seed's drill, heals the cluster and checks the result.
     pub(super) async fn drill(&mut self) {
         let mut chance = Sampler::seeded(self.seed ^ 0xd1_11);
         let mut others = self.staying();
@@ -122,7 +124,7 @@ impl Director {
         drill.judge(is_strict).await;
     }
 
-    /// Do all believe in one another, has everybody what it owns, and does nobody keep anything for anybody?
+    /// Whether all nodes are up and complete, with no hints, missed keys or transfers pending.
     fn is_at_rest(&self) -> bool {
         let is_at_rest = |node: &Node| {
             let is_whole = !node.wholeness.is_partial();
@@ -133,7 +135,7 @@ impl Director {
 }
 
 impl Drill<'_> {
-    /// Keys of a kind that nobody has used: one in each partition of which the first node is the first owner.
+    /// Returns unused keys of a kind, one in each partition whose first owner is `first`.
     fn fresh(&mut self, kind: &str) -> Vec<String> {
         let mut keys = self
             .director
@@ -148,12 +150,12 @@ impl Drill<'_> {
         keys
     }
 
-    /// Neither the first nor the second.
+    /// A node other than `first` and `second`, if there is one.
     fn third(&self) -> Host {
         self.others.first().copied().unwrap_or(self.second)
     }
 
-    /// It lasts until all is healed.
+    /// Injects a fault that lasts until the cluster is healed.
     fn strike(&mut self, fault: &Fault) {
         self.director.strike(fault, "");
     }
@@ -162,8 +164,8 @@ impl Drill<'_> {
         self.client.burst((node, Quorum::Usual), each, keys).await;
     }
 
-    /// Heals, and holds what is there against what was promised. Where only owners count that holds for all that was
-    /// answered meanwhile, too.
+    /// Heals the cluster and checks the final state. With strict quorums, it also checks the replies given during the
+    /// faults.
     async fn judge(mut self, is_strict: bool) {
         self.director.heal();
         let healed = simulated_ms();
@@ -172,7 +174,7 @@ impl Drill<'_> {
             wait_ms(500).await;
         }
         self.director.drained();
-        // Who reads with all owners repairs them: at first perhaps itself alone, if it lacks what another lacks.
+        // Read twice with R = N. The first read may repair only its coordinator, if another owner lacks the same data.
         let reads = self.keys.iter().flat_map(|key| match part_of(key) {
             Some((collection, _)) => around(key, &listing(collection)[0]),
             None => around(key, &["GETVERSIONS", key]),
@@ -197,7 +199,7 @@ async fn wait_ms(ms: u64) {
     sleep(Duration::from_millis(ms)).await;
 }
 
-/// What comes of it shows later.
+/// Sends a command and ignores the reply.
 async fn tell(node: Host, command: &str) {
     drop(Link::to(node).ask(&[words(command)]).await);
 }

@@ -1,5 +1,5 @@
-//! The last that a run asks for: a write to every partition, of every node at once. A whole cluster takes them all, and
-//! those of one partition in one order.
+//! The final write check: every node writes to every partition at once. A healthy cluster must accept all writes, and
+//! serialize those of each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,15 +13,15 @@ use crate::env::clock::sleep;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
 
-/// Seats go home once all nodes believe in one another: that takes them a moment more.
+/// The time for seats to return to their first owners after all nodes are up.
 const SEATED: Duration = Duration::from_secs(3);
 
 impl Director {
-    /// All has been whole for so long that whoever was down is believed in again.
+    /// Runs the check. The cluster must have been healed long enough for all nodes to be considered up.
     pub(super) async fn write_everywhere(&mut self) {
         sleep(SEATED).await;
         let keys = self.fresh_keys("w:");
-        // Seeds differ in what they ask of a partition.
+        // The seed decides which command each partition gets.
         let odd = (self.seed % 2) as usize;
         let commands = keys.iter().enumerate().map(|(place, key)| {
             if place % 2 == odd {
@@ -60,7 +60,7 @@ impl Director {
         }
     }
 
-    /// What each node answers to all of these; nothing, if it does not answer.
+    /// Sends the commands to every node at once. A node that does not answer has no replies.
     async fn ask_everywhere(&self, commands: &[String]) -> BTreeMap<Host, Vec<Reply>> {
         let requests: Rc<[Vec<String>]> = commands.iter().map(|command| words(command)).collect();
         let asked: Vec<_> = (self.staying().into_iter())
@@ -74,13 +74,13 @@ impl Director {
             .collect();
         let mut answers = BTreeMap::new();
         for asked in asked {
-            // Who asks does not panic; if it does the run fails with it.
+            // The panic hook counts a client's panic, which fails the run.
             answers.extend(asked.await);
         }
         answers
     }
 
-    /// A key in each partition, of those that begin so.
+    /// Returns one key with this prefix in each partition.
     pub(super) fn fresh_keys(&self, begin: &str) -> Vec<String> {
         let Some((_, node)) = self.nodes().into_iter().next() else {
             return Vec::new();
@@ -95,7 +95,7 @@ impl Director {
         keys.filter(is_new).take(count).collect()
     }
 
-    /// Whom each node takes for the seat of a key.
+    /// The seat of a key according to each node.
     fn seats(&self, key: &str) -> BTreeMap<Host, String> {
         let seat = |node: &Node| {
             let view = node.view.load();
@@ -108,7 +108,7 @@ impl Director {
     }
 }
 
-/// What was refused without a trace is asked once more, as clients do: all nodes write to the same keys in one moment.
+/// Retries the commands that got TRYAGAIN once, as a client would. All nodes were writing the same keys at once.
 async fn ask_again(host: Host, commands: &[String], replies: &mut [Reply]) {
     for (command, reply) in commands.iter().zip(replies) {
         let is_refused = matches!(reply, Reply::Error(text)

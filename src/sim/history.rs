@@ -1,41 +1,41 @@
-//! What clients have done and seen: the whole input of the oracle, and nothing of how it came about.
+//! The history of client requests and outcomes, which the oracle checks. It contains no server internals.
 
 use std::collections::BTreeSet;
 
 /// How a request ended, for its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Answered, and not with an error.
+    /// The reply was not an error.
     Acknowledged,
-    /// Answered that nothing was done.
+    /// The request had no effect.
     Refused,
-    /// Answered that the outcome is unknown, or not at all.
+    /// There was no reply, or the reply reported an unknown outcome.
     Unknown,
 }
 
-/// What was asked, and what was answered.
+/// An operation and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A value was written; `seen`: values (and deletes) that its context had seen. `None`: a plain
-    /// write, which has seen whatever its coordinator held.
+    /// A write of a value.
     Put {
         /// Unique in the history.
         value: String,
-        /// Names of writes.
+        /// The writes and deletes that its context covers. `None` for a plain write, which covers whatever its
+        /// coordinator held.
         seen: Option<BTreeSet<String>>,
     },
-    /// A value whose deadline is near was written: it may go at any time.
+    /// A write of a value with a short TTL, which may disappear at any time.
     Passing {
         /// Unique in the history.
         value: String,
-        /// Names of writes; `None`: whatever its coordinator held.
+        /// As for `Put`.
         seen: Option<BTreeSet<String>>,
     },
-    /// A delete, named so that others can have seen it.
+    /// A delete. It has a name so that later contexts can refer to it.
     Delete {
         /// Unique in the history.
         name: String,
-        /// Names of writes; `None`: whatever its coordinator held.
+        /// As for `Put`.
         seen: Option<BTreeSet<String>>,
     },
     /// A read, and the values that it showed.
@@ -47,17 +47,17 @@ pub enum What {
     },
     /// INCR, HINCRBY or ZINCRBY, and the number that it answered.
     Increment {
-        /// What the counter then was.
+        /// The counter's new value.
         answered: Option<i64>,
     },
-    /// A member was put into a set in which it may have been before.
+    /// An add of a set member that may have been added before.
     Added,
-    /// It was taken out again, by somebody who had seen all that was over at the first of these times, and
-    /// nothing that began after the second.
+    /// A remove of such a member. It covers every add that ended before `saw_from_ms`, and none that began after
+    /// `saw_to_ms`.
     Removed {
-        /// When it began to look.
+        /// When the read of the set began.
         saw_from_ms: u64,
-        /// When it had looked.
+        /// When that read ended.
         saw_to_ms: u64,
     },
 }
@@ -65,17 +65,17 @@ pub enum What {
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// By which client.
+    /// The sending client.
     pub client: u8,
-    /// Of which node.
+    /// The node that it was sent to.
     pub node: u8,
-    /// Of which key.
+    /// The key.
     pub key: String,
     /// When it was sent, in milliseconds of the simulation.
     pub from_ms: u64,
     /// When it was answered, or given up.
     pub to_ms: u64,
-    /// What.
+    /// The operation and its result.
     pub what: What,
     /// How it ended.
     pub ended: Ended,

@@ -1,4 +1,4 @@
-//! A client's connection to a node, and what its replies say of a write.
+//! A simulated client's connection, and the classification of write replies.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use super::machine::client_address;
 use super::reply::{Reply, request};
 use crate::env::net::Stream;
 
-/// A client waits so long: longer than any request's time and any standstill of a node.
+/// The client's timeout, longer than any request timeout or node pause.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Connecting takes less, or the node is not there.
+/// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// A connection to one node, anew when it broke.
+/// A connection to one node. It reconnects after a failure.
 pub(super) struct Link {
     pub(super) node: u8,
     stream: Option<Stream>,
@@ -28,7 +28,7 @@ pub(super) enum Silence {
     Unsent,
     /// The connection broke.
     Broken,
-    /// Nothing came for as long as anybody waits.
+    /// The client's timeout passed.
     Endless,
 }
 
@@ -37,7 +37,7 @@ impl Link {
         Self { node, stream: None }
     }
 
-    /// Asks for something; as many replies as there are requests.
+    /// Sends a pipeline and returns one reply per request.
     pub(super) async fn ask(
         &mut self,
         requests: &[Vec<impl AsRef<[u8]>>],
@@ -83,7 +83,7 @@ impl Link {
     }
 }
 
-/// Errors that say that nothing was done.
+/// The errors that guarantee that nothing was written.
 const REFUSALS: &[&str] = &["TRYAGAIN", "CLUSTERDOWN", "MISCONF"];
 
 /// How a write ended, by its reply.

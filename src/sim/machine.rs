@@ -1,5 +1,6 @@
-//! One simulated machine: a disk, clocks, and at most one node, whose tasks run only when this machine
-//! is driven. Killing is dropping the tasks; standing still is not driving them.
+//! One simulated machine: disks, clocks and at most one node.
+//!
+//! The node's tasks run only when the machine is polled. A kill drops them, and a pause stops polling them.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use crate::store::tree::MemoryTree;
 /// Wall time at which every simulation begins: some day in 2023.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// Wakes a machine: it is to be driven, and so is whoever drives.
+/// A waker that marks a machine as ready and wakes the simulator's loop.
 pub(super) struct Alarm {
     rung: AtomicBool,
     driver: Arc<Mutex<Option<Waker>>>,
@@ -65,12 +66,12 @@ impl Disks {
     }
 }
 
-/// How the data of a machine is kept and what the cluster's quorums are: the same on all.
+/// The cluster's size and the settings that all its nodes share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
-    /// Those that the cluster begins with.
+    /// The number of initial members.
     pub(super) machines: u8,
-    /// Those that may join it.
+    /// The number of machines that may join later.
     pub(super) spares: u8,
     pub(super) durability: Durability,
     pub(super) sloppy: bool,
@@ -88,7 +89,7 @@ enum Part {
     Left,
 }
 
-/// See the module's head.
+/// One simulated machine.
 pub(super) struct Machine {
     pub(super) host: Host,
     shape: Shape,
@@ -96,15 +97,15 @@ pub(super) struct Machine {
     tasks: Option<LocalSet>,
     alarm: Arc<Alarm>,
     waker: Waker,
-    /// SIGSTOP: it is not driven.
+    /// Paused, as by SIGSTOP.
     pub(super) stopped: bool,
-    /// Its power is off: nobody hears from it.
+    /// Powered off.
     pub(super) dark: bool,
-    /// Its log is to fail, or has.
+    /// A commit log failure is armed or has occurred.
     pub(super) log_breaks: bool,
     disks: Disks,
     backup: Option<Disks>,
-    /// How far its wall clock is ahead of the simulation's time: with the epoch in it.
+    /// The wall clock's offset from simulated time, including `EPOCH_MS`.
     ahead_ms: Arc<AtomicU64>,
     node: Rc<std::cell::RefCell<Option<Arc<Node>>>>,
     /// Why the node did not start.
@@ -181,13 +182,13 @@ impl Machine {
         config.cluster.sloppy = self.shape.sloppy;
         config.cluster.auto_join = true;
         config.client.databases = 2;
-        // A run is short.
+        // Short intervals, because a run is short.
         config.repair.interval_ms = 3_000;
         config.repair.forget_after_ms = 3_000;
-        // Requests take as long as the network wants it: nobody competes for a processor here.
+        // Disable the throttle: latency here comes from the network, not from CPU contention.
         config.repair.foreground_p99_ms = 0;
         if self.host >= self.shape.machines {
-            // Some of those that were there first may have left.
+            // Some of the initial members may have left.
             config.peer.seeds = (0..self.shape.machines).map(peer_address).collect();
         } else if self.host > 0 {
             config.peer.seeds = vec![peer_address(0)];
@@ -230,7 +231,7 @@ impl Machine {
         self.disks.crash(Survival::All);
     }
 
-    /// The machine loses its power: nobody is told, and of what was not synced `survival` says.
+    /// Cuts the power without closing connections. `survival` decides the fate of unsynced data.
     pub(super) fn lose_power(&mut self, survival: Survival) {
         with(|network| network.lose_power(self.host));
         self.dark = true;
@@ -263,7 +264,7 @@ impl Machine {
         self.backup = Some(copy);
     }
 
-    /// The copy takes the place of the disk, if there is one that has not yet: the node dies.
+    /// If there is an unused copy of the disk, kills the node and restores that copy.
     pub(super) fn put_back(&mut self) {
         if let Some(backup) = self.backup.take() {
             self.kill();
@@ -271,12 +272,12 @@ impl Machine {
         }
     }
 
-    /// All data is lost; the node's name and its cluster are kept elsewhere.
+    /// Erases the data. The node's identity and cluster state are stored elsewhere, and survive.
     pub(super) fn wipe(&mut self) {
         self.disks = Disks::default();
     }
 
-    /// The next write to the disk fails: the log is done for this life.
+    /// Makes the next log write fail, which disables the commit log until a restart.
     pub(super) fn break_log(&mut self) {
         use crate::store::disk::simulated::{Fault, Operation};
         let fault = Fault::Fail(std::io::ErrorKind::Other);
@@ -295,18 +296,18 @@ impl Machine {
         self.ahead_ms.store(at, Ordering::Relaxed);
     }
 
-    /// How far it is ahead of the simulation's time.
+    /// The wall clock's offset from simulated time.
     pub(super) fn ahead_ms(&self) -> u64 {
         self.ahead_ms.load(Ordering::Relaxed)
     }
 
-    /// It goes on after it stood still.
+    /// Resumes after a pause.
     pub(super) fn go_on(&mut self) {
         self.stopped = false;
         self.alarm.wake_by_ref();
     }
 
-    /// Drives the node as far as it goes, if somebody has asked for it. False: nobody had.
+    /// Polls the node's tasks if they were woken. Returns whether it did.
     pub(super) fn drive(&mut self) -> bool {
         if self.stopped || !self.alarm.rung.swap(false, Ordering::Relaxed) {
             return false;
@@ -316,7 +317,7 @@ impl Machine {
         };
         with(|network| network.set_current(self.host));
         let mut context = Context::from_waker(&self.waker);
-        // A set is done when its tasks are: a node that did not start.
+        // The task set completes only if the node failed to start.
         let _: Poll<()> = std::pin::Pin::new(tasks).poll(&mut context);
         if self.ended.take() {
             self.end();

@@ -1,6 +1,7 @@
-//! The deterministic simulator: whole clusters in one thread, on simulated clocks, network and disks. What
-//! runs is what ships: the server's drivers, its machines, its engine; only sockets, time, chance and
-//! disks are replaced, at the gates in `env` and `store` (docs/internals/simulator.md).
+//! The deterministic simulator: runs whole clusters on one thread.
+//!
+//! The server's real drivers, state machines and storage engine run in it. Only sockets, time, randomness and disks
+//! are replaced, through the interfaces in `env` and `store` (`docs/internals/simulator.md`).
 //!
 //! ```text
 //!   seed ─► plan: shape, clocks, faults          clients ─► history ─► oracle ─► violations
@@ -8,9 +9,9 @@
 //!           direct ─► machines (node, disk, clock) ─┴─ network          trace: one hash of it all
 //! ```
 //!
-//! What is always true: a seed gives the same run, bit by bit, on every machine; whoever judges a run sees
-//! only what clients saw and what owners show, so that no check knows the mechanism that it is for. One more oracle
-//! looks at dots, after every step.
+//! A seed produces exactly the same run on every machine. The oracle sees only the clients' history and the owners'
+//! final values, so its checks are independent of the mechanisms that they test. A second oracle checks dots after
+//! every step.
 
 mod application;
 mod cache;

@@ -1,5 +1,5 @@
-//! The operator: members join, leave, are replaced, weighed and drained, by the commands that people have,
-//! while clients work and everything else fails.
+//! The simulated operator. It adds, removes, replaces, reweights and drains members with the public commands, during
+//! client load and faults.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,18 +20,18 @@ use crate::env::rng::Sampler;
 pub enum Change {
     /// A new machine is started, with the others as its seeds.
     Join(Host),
-    /// A member gives everything away and goes.
+    /// A member hands over its data and leaves.
     Leave(Host),
     /// A new machine takes the place of a member.
     Replace(Host, Host),
-    /// A member owns so much, in percent of what others own.
+    /// Sets a member's weight, in percent of the default.
     Weight(Host, u32),
-    /// A member gives up its seats for so many milliseconds.
+    /// A member gives up its seats for this many milliseconds.
     Drain(Host, u64),
 }
 
 impl Change {
-    /// Does a machine come to the cluster by it?
+    /// Whether the change adds a machine.
     pub(super) fn adds(&self) -> bool {
         matches!(self, Self::Join(_) | Self::Replace(..))
     }
@@ -48,23 +48,23 @@ impl Change {
     }
 }
 
-/// An operator asks again after this,
+/// The pause between attempts.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// and gives up after so many times: a change may wait for one that waits for somebody who is down.
+/// The maximum attempts. A change may be queued behind one that waits for a node that is down.
 const TRIES: usize = 60;
 
-/// See the module's head.
+/// The task that applies a plan's membership changes.
 pub(super) struct Operator {
     pub(super) machines: Machines,
     pub(super) chance: Sampler,
     pub(super) notes: Rc<RefCell<Notes>>,
-    /// Who may have been told to leave.
+    /// The nodes that may have been asked to leave.
     pub(super) leaving: Rc<RefCell<BTreeSet<Host>>>,
 }
 
 impl Operator {
-    /// Does one thing after the other.
+    /// Applies the changes in order, each after its delay.
     pub(super) async fn run(mut self, changes: Vec<(Duration, Change)>) {
         for (after, change) in changes {
             sleep(after).await;
@@ -123,7 +123,7 @@ impl Operator {
         self.ask(&format!("RING STAGE LEAVE n{host} NOW")).await
     }
 
-    /// Asks one node after the other until one has an answer that is final.
+    /// Sends a command to random nodes until one gives a final reply.
     async fn ask(&mut self, words: &str) -> String {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
         let mut last = "nobody was there".to_owned();
@@ -139,7 +139,7 @@ impl Operator {
             {
                 match replies.into_iter().next() {
                     Some(Reply::Error(text)) => {
-                        // Not yet: another change is under way, or gossip has not told this node.
+                        // Retry if another change is in progress, or gossip has not reached this node.
                         let again = ["TRYAGAIN", "ERR no node is called"];
                         let again = again.iter().any(|word| text.starts_with(word))
                             || text.contains("is not a member");
@@ -157,7 +157,7 @@ impl Operator {
     }
 }
 
-/// Those that belong to the cluster, whether they run now or not.
+/// The cluster's members, running or not.
 pub(super) fn present(machines: &Machines) -> Vec<Host> {
     let machines = machines.borrow();
     let there = machines.iter().filter(|machine| machine.belongs());

@@ -1,10 +1,11 @@
-//! The oracle: from what clients have done and seen, and what every owner holds in the end, it tells what
-//! must not be. It knows no dot, quorum or hint: each check is a promise to clients
-//! (`docs/internals/simulator.md`, "Checkers").
+//! The oracle: checks the clients' history and the owners' final values against the guarantees.
 //!
-//! For keys written with contexts the past is exact: a vertex for each write, an edge to each write that
-//! its context had seen; what a write supersedes is what can be reached from it. For plain keys a write
-//! has seen at least what had ended before it began, where nothing was broken.
+//! It knows nothing of dots, quorums or hints. Each check is a guarantee to clients (`docs/internals/simulator.md`,
+//! "Checkers").
+//!
+//! For keys written with contexts, causality is exact. Each write is a vertex with edges to the writes that its context
+//! covers, and supersedes everything reachable from it. For plain keys in a healthy cluster, a write covers at least
+//! the writes that ended before it began.
 
 mod collections;
 mod plain;
@@ -13,16 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Ended, Event, What};
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The guarantee's name.
     pub invariant: &'static str,
-    /// How, for people.
+    /// A readable description of the violation.
     pub text: String,
 }
 
-/// Everything that the oracle is told.
+/// The oracle's input.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
     /// What clients did.
@@ -31,19 +32,18 @@ pub struct Told {
     pub held: BTreeMap<String, BTreeMap<u8, BTreeSet<String>>>,
     /// The elements of each list as its owners hold them, in their order.
     pub order: BTreeMap<String, BTreeMap<u8, Vec<String>>>,
-    /// When the first fault struck: until then reads are strict.
+    /// The time of the first fault. Earlier reads must see every acknowledged write.
     pub broken_from_ms: u64,
-    /// From when on everything had been whole for long enough: from here reads are strict again, for
-    /// what was written since.
+    /// When the cluster had fully recovered. Later reads must see every write acknowledged since then.
     pub whole_from_ms: u64,
-    /// From when on no read may show the earlier of two plain writes; `None`: others stood in for owners, and
-    /// a write is heard of only when they have given back what they kept.
+    /// From this time, no read may return the earlier of two plain writes. `None` with sloppy quorums, where a write
+    /// may be invisible until its hints are delivered.
     pub settled_from_ms: Option<u64>,
 }
 
 type Names<'a> = BTreeSet<&'a str>;
 
-/// Judges a whole run.
+/// Checks a run and returns its violations.
 pub fn judge(told: &Told) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut by_key: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
@@ -72,8 +72,8 @@ pub fn judge(told: &Told) -> Vec<Violation> {
     violations
 }
 
-/// May one node have given these answers, one after the other, to all who asked at once for a key that was not there?
-/// Each INCR has a number of its own, from one on; of all SETNX one has set it.
+/// Whether the replies to concurrent commands on a new key fit a serial order. Increments (`counts`) must return each
+/// number from 1 up, and exactly one SETNX must succeed.
 pub fn is_one_order(counts: bool, answers: &[i64]) -> bool {
     if counts {
         (1..=answers.len() as i64).all(|number| answers.contains(&number))
@@ -82,14 +82,14 @@ pub fn is_one_order(counts: bool, answers: &[i64]) -> bool {
     }
 }
 
-/// One key, judged alone.
+/// The history of one key, which is checked independently.
 struct Key<'a> {
     name: &'a str,
     events: &'a [&'a Event],
     told: &'a Told,
 }
 
-/// A write, of a value or of none.
+/// A put or a delete.
 #[derive(Clone, Copy)]
 struct Write<'a> {
     event: &'a Event,
@@ -99,7 +99,7 @@ struct Write<'a> {
 }
 
 impl Write<'_> {
-    /// When it can no longer take effect: never known of one without an answer.
+    /// The latest time at which the write can take effect. It is unbounded if the outcome is unknown.
     fn ends_ms(&self) -> u64 {
         match self.event.ended {
             Ended::Acknowledged | Ended::Refused => self.event.to_ms,
@@ -118,7 +118,7 @@ impl<'a> Key<'a> {
             let (name, seen, is_put) = match &event.what {
                 What::Put { value, seen } => (value, seen, true),
                 What::Delete { name, seen } => (name, seen, false),
-                // It supersedes as a delete does, and nobody misses it.
+                // Treat it as a delete: it supersedes other writes, and may be absent.
                 What::Passing { value, seen } => (value, seen, false),
                 _ => return None,
             };
@@ -131,7 +131,7 @@ impl<'a> Key<'a> {
         })
     }
 
-    /// What any owner holds in the end, apart from what may go at any time.
+    /// The final values of all owners, without those that have a short TTL.
     fn held(&self) -> Names<'a> {
         let owners = self.told.held.get(self.name);
         let values = owners.into_iter().flat_map(BTreeMap::values);
@@ -148,7 +148,7 @@ impl<'a> Key<'a> {
         lasting
     }
 
-    /// In the end all owners hold the same.
+    /// Checks that all owners end with the same values.
     fn converged(&self, violations: &mut Vec<Violation>) {
         let Some(owners) = self.told.held.get(self.name) else {
             return;
@@ -161,7 +161,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// What is shown was written, and not refused.
+    /// Checks that every value seen comes from a write that was not refused.
     fn no_phantom(&self, violations: &mut Vec<Violation>) {
         let refused: Names<'_> = self
             .writes()
@@ -186,7 +186,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// What can be reached from these, themselves left out unless they are reached too.
+    /// The writes that these supersede, directly or transitively.
     fn below(&self, from: impl IntoIterator<Item = &'a str>) -> Names<'a> {
         let seen: BTreeMap<&str, &BTreeSet<String>> = self
             .writes()
@@ -256,8 +256,7 @@ impl<'a> Key<'a> {
                 && read.from_ms >= self.told.whole_from_ms)
     }
 
-    /// Where nothing is broken a read shows what was acknowledged before it began, or what has
-    /// superseded it.
+    /// Checks that a read in a healthy cluster returns each write acknowledged before it, or one that supersedes it.
     fn strict(&self, violations: &mut Vec<Violation>) {
         for read in self.events {
             let What::Read { shown, .. } = &read.what else {
@@ -296,7 +295,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Every increment counts, once: those acknowledged surely, those of unknown outcome perhaps.
+    /// Checks that each acknowledged increment counts once, and each with an unknown outcome at most once.
     fn counter(&self, violations: &mut Vec<Violation>) {
         let increments = self.events.iter().filter_map(|event| match &event.what {
             What::Increment { answered } => Some((event, *answered)),

@@ -1,13 +1,12 @@
-//! Collections and their parts: how clients put, take and list them, and the names under which the oracle
-//! judges each part as a key of its own.
+//! The commands for each collection type, and the names under which the oracle checks each element as a separate key.
 
 use super::reply::Reply;
 
-/// Of each kind there are so many: every other one is left for owners to repair by themselves.
+/// The number of collections of each kind. The final check leaves half of them to background repair.
 pub(super) const EACH: usize = 2;
 
-/// What a part of a collection is judged as. Members of the later sets come and go; fields of hashes and
-/// members of sorted sets have one writer each, or in the later ones are counters; all others are put in once.
+/// The oracle's key for an element. Its prefix selects the check: `n` for a counter, `o` for a single writer, `g` for a
+/// member that is added and removed repeatedly, and `m` for one that is added once.
 pub(super) fn part(collection: &str, element: &str) -> String {
     let promise = match collection.split(':').next() {
         Some("h" | "z") if matches!(collection, "h:2" | "z:3") => "n",
@@ -18,19 +17,19 @@ pub(super) fn part(collection: &str, element: &str) -> String {
     format!("{promise}:{collection}/{element}")
 }
 
-/// The collection and its part that a key stands for.
+/// Splits an oracle key into its collection and element.
 pub(super) fn part_of(key: &str) -> Option<(&str, &str)> {
     let (promise, rest) = key.split_once(':')?;
     rest.split_once('/')
         .filter(|_| matches!(promise, "m" | "g" | "o" | "n"))
 }
 
-/// The database that a key lives in: one kind has the one that is emptied now and then.
+/// The database of a key. Keys with the prefix `f:` are in database 1, which clients flush.
 pub(super) fn database_of(key: &str) -> u8 {
     u8::from(key.starts_with("f:"))
 }
 
-/// Puts in what is new: at the back of even lists, at the front of odd ones.
+/// The command that adds an element. Even-numbered lists grow at the back, and odd ones at the front.
 pub(super) fn putting(collection: &str) -> &'static str {
     match collection {
         "l:0" => "RPUSH",
@@ -39,7 +38,7 @@ pub(super) fn putting(collection: &str) -> &'static str {
     }
 }
 
-/// Adds one to a counter: a key, a field or a score.
+/// The command that increments a key, a field or a score.
 pub(super) fn counting(key: &str) -> Vec<&str> {
     match part_of(key) {
         Some((hash, field)) if hash.starts_with('h') => vec!["HINCRBY", hash, field, "1"],
@@ -48,7 +47,7 @@ pub(super) fn counting(key: &str) -> Vec<&str> {
     }
 }
 
-/// Takes out one element.
+/// The command that removes one element.
 pub(super) fn taking<'a>(collection: &'a str, element: &'a str) -> Vec<&'a str> {
     match collection.split(':').next() {
         Some("l") => vec!["LREM", collection, "1", element],
@@ -58,7 +57,7 @@ pub(super) fn taking<'a>(collection: &'a str, element: &'a str) -> Vec<&'a str> 
     }
 }
 
-/// Lists all of a collection, and counts it.
+/// The commands that list a collection and count its elements.
 pub(super) fn listing(collection: &str) -> [Vec<&str>; 2] {
     let (list, rest, count): (_, &[&str], _) = match collection.split(':').next() {
         Some("l") => ("LRANGE", &["0", "-1"], "LLEN"),

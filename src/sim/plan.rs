@@ -1,5 +1,4 @@
-//! What befalls a run, drawn from its seed before it begins: the shape of the cluster, and one fault
-//! after the other.
+//! The plan of a run, derived from its seed: the cluster's shape and the sequence of faults.
 
 use std::time::Duration;
 
@@ -9,24 +8,24 @@ use crate::config::Durability;
 use crate::env::net::simulated::{Delay, Host};
 use crate::env::rng::Sampler;
 
-/// One thing that goes wrong, and for how long.
+/// A fault to inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// kill -9; the node starts again afterwards.
     Kill(Host),
-    /// The power goes: unsynced bytes are lost or torn, and nobody is told.
+    /// A power loss. Unsynced bytes are lost or torn, and connections are not closed.
     PowerLoss(Host, u64),
     /// SIGSTOP.
     Stop(Host),
-    /// These hear nothing of the others, nor the others of them.
+    /// A network partition between these nodes and the rest.
     Split(Vec<Host>),
-    /// Nothing goes from the one to the other; the way back is open.
+    /// Cuts the link from the first node to the second, in that direction only.
     OneWay(Host, Host),
     /// A slow link, both ways.
     Slow(Host, Host, u64),
-    /// The connections between two break, what is on its way is lost.
+    /// Resets the connections between two nodes, and loses the bytes in flight.
     Reset(Host, Host),
-    /// A wall clock is set, by so many milliseconds from the true time.
+    /// Offsets a wall clock from the true time, in milliseconds.
     Clock(Host, i64),
     /// The log fails; the node starts again afterwards.
     BrokenLog(Host),
@@ -58,38 +57,38 @@ impl Fault {
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strike {
-    /// After the fault before it began.
+    /// The delay after the start of the previous fault.
     pub after: Duration,
-    /// What.
+    /// The fault to inject.
     pub fault: Fault,
-    /// How long.
+    /// The fault's duration.
     pub lasts: Duration,
 }
 
-/// A loss of data in the moment in which all is healed.
+/// A data loss at the end of the fault phase.
 #[derive(Clone, Debug)]
 pub(super) struct Lost {
-    /// Who is cut off before, the first of them losing its data.
+    /// The nodes that are cut off beforehand. The first loses its data.
     pub(super) side: Vec<Host>,
-    /// The cut comes so long before the end: after the shorter time nobody has noticed it.
+    /// How long before the end the cut begins. The shorter choice leaves no time to detect it.
     pub(super) cut_ms: u64,
-    /// All others are killed in that moment: what they hold in memory alone is nothing.
+    /// All nodes are killed at that moment, so copies that are only in memory are lost.
     pub(super) kills: bool,
-    /// The log of the second one fails when it is cut off: what it answers from then on is no copy.
+    /// The second node's commit log fails at the cut, so its later acknowledgements must not count.
     pub(super) breaks_log: bool,
 }
 
-/// See the module's head.
+/// Everything about a run that is chosen before it starts.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) shape: Shape,
     pub(super) usual: Delay,
     pub(super) skews_ms: Vec<i64>,
     pub(super) strikes: Vec<Strike>,
-    /// W copies must have been W copies.
+    /// Tests that acknowledged writes really had W copies.
     pub(super) lost: Option<Lost>,
     pub(super) clients: u8,
-    /// What an operator does meanwhile, each thing so long after the one before.
+    /// The operator's changes, each with its delay after the previous one.
     pub(super) changes: Vec<(Duration, Change)>,
 }
 
@@ -99,10 +98,10 @@ pub(super) const QUIET: Duration = Duration::from_secs(10);
 /// Time in which faults begin.
 pub(super) const BROKEN: Duration = Duration::from_mins(1);
 
-/// No run has fewer.
+/// The minimum number of faults per run.
 pub(super) const LEAST_FAULTS: usize = 10;
 
-/// The fewest there may be: walks over all of them are short.
+/// A small count, which keeps scans of all partitions short.
 pub(super) const PARTITIONS: u16 = 64;
 
 /// All keys of a run fit this cache. They are cold only after a start.
@@ -155,7 +154,7 @@ impl Plan {
             .collect();
         let count = LEAST_FAULTS + chance.below(8);
         let each = BROKEN.as_millis() as usize / count;
-        // Two copies outlive the loss of one; a second loss may be that of the last.
+        // W = 2 survives one lost disk, but not two.
         let mut losses = 1;
         let strikes = (0..count)
             .map(|_| Strike {
@@ -193,7 +192,7 @@ impl Plan {
     }
 }
 
-/// Members change in every other run. With three copies of everything two may go while one more is lost.
+/// The membership changes, which half of the runs have. With N = 3, two members may leave while another loses its data.
 fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
     let mut chance = Sampler::seeded(seed ^ 0x00c4_a26e);
     let one = chance.below(usize::from(machines)) as Host;
@@ -215,7 +214,7 @@ fn changes(seed: u64, machines: u8) -> Vec<(Duration, Change)> {
         ],
         _ => Vec::new(),
     };
-    // Also in peace, where reads are strict.
+    // Some changes begin before the faults, while reads are checked strictly.
     let mut wait = match chance.below(2) {
         0 => QUIET.as_millis() as usize,
         _ => 0,

@@ -1,4 +1,4 @@
-//! Replies as a client reads them, and commands as it writes them.
+//! The RESP2 codec of simulated clients.
 
 /// One reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub(super) enum Reply {
     Integer(i64),
     /// `$`.
     Bulk(String),
-    /// `$`, and no text.
+    /// A bulk string that is not UTF-8.
     Bytes(Vec<u8>),
     /// `$-1` or `*-1`.
     Nil,
@@ -20,7 +20,7 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// Takes one reply off the front; `None`: it is not all here.
+    /// Parses one reply at `from` and advances it. Returns `None` if the reply is incomplete.
     pub(super) fn take(bytes: &[u8], from: &mut usize) -> Option<Self> {
         let rest = bytes.get(*from..)?;
         let end = rest.windows(2).position(|two| two == b"\r\n")?;
@@ -66,12 +66,12 @@ impl Reply {
     }
 }
 
-/// The words of a command, between single spaces: between two stands an empty one.
+/// Splits a command at each space. Two spaces enclose an empty argument.
 pub(super) fn words(command: &str) -> Vec<String> {
     command.split(' ').map(str::to_owned).collect()
 }
 
-/// A command on the wire.
+/// Encodes a command.
 pub(super) fn request(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words.iter().map(AsRef::as_ref) {
@@ -82,7 +82,7 @@ pub(super) fn request(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     out
 }
 
-/// What GETVERSIONS answers: the context, and the values.
+/// Parses a GETVERSIONS reply into its context and values.
 pub(super) fn versions(reply: &Reply) -> Option<(String, Vec<String>)> {
     let Reply::Array(parts) = reply else {
         return None;

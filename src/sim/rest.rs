@@ -1,4 +1,4 @@
-//! A cluster that is left alone comes to rest: owners that compare their copies again and again find them equal some time.
+//! Checks that anti-entropy converges in an idle cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,13 +10,13 @@ use super::verdict::around;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::types::Database;
 
-/// So many comparisons in a row find a difference only if repairs do not mend it.
+/// This many consecutive comparisons with a difference mean that repair is not working.
 const IN_VAIN: usize = 3;
 
 impl Director {
-    /// Nobody writes until then.
+    /// Watches the comparisons until `until_ms`. No client may write meanwhile.
     pub(super) async fn rest(&mut self, until_ms: u64) {
-        // By node and partner: the comparisons in a row, each by its time, that have found a difference.
+        // For each pair of nodes, the times of the consecutive comparisons that found a difference.
         let mut differing: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         while simulated_ms() < until_ms {
             sleep(Duration::from_millis(
@@ -45,7 +45,7 @@ impl Director {
         }
     }
 
-    /// For whoever looks into it: what owners show of the keys that they take for different.
+    /// Logs each owner's versions of the keys whose digests differ, for debugging.
     async fn log_differences(&mut self) {
         let real = |key: String| part_of(&key).map_or(key.clone(), |(name, _)| name.to_owned());
         for key in self.keys().into_iter().map(real).collect::<BTreeSet<_>>() {

@@ -1,4 +1,4 @@
-//! A cluster that follows a script instead of a plan: for scenarios that have a name.
+//! Runs named test scenarios on a simulated cluster, from a script instead of a random plan.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
 use crate::store::disk::simulated::Survival;
 
-/// The nodes, and a hand on everything that may befall them.
+/// A handle for sending commands to a simulated cluster and injecting faults.
 pub struct Cluster {
     pub(super) machines: Machines,
     pub(super) count: u8,
 }
 
-/// Runs a script on a cluster that has formed. The same each time.
+/// Forms a cluster and runs a script on it, deterministically.
 pub fn script<T: 'static, F>(nodes: u8, body: impl FnOnce(Cluster) -> F + 'static) -> T
 where
     F: Future<Output = T> + 'static,
@@ -65,14 +65,14 @@ impl Cluster {
             .map(act)
     }
 
-    /// Asks a node, words between spaces (`""` is an empty one); the reply as `redis-cli` would
-    /// write it on one line.
+    /// Sends a command, and returns the reply formatted on one line. Spaces separate the arguments, and `""` is an
+    /// empty one.
     pub async fn ask(&self, node: Host, command: &str) -> String {
         let mut said = self.ask_all(node, &[command]).await;
         said.pop().unwrap_or_default()
     }
 
-    /// The same of commands that one client sends together.
+    /// Like `ask`, for a pipeline.
     pub async fn ask_all(&self, node: Host, commands: &[&str]) -> Vec<String> {
         let word = |written: &str| match written {
             "\"\"" => String::new(),
@@ -86,7 +86,7 @@ impl Cluster {
         }
     }
 
-    /// The values of a key at a node, sorted, and its context; `local`: of that node's copy alone.
+    /// Returns a key's sorted values and its context. With `local`, reads only that node's copy.
     pub async fn versions(&self, node: Host, key: &str, local: bool) -> (Vec<String>, String) {
         let mut words = vec!["GETVERSIONS".to_owned(), key.to_owned()];
         words.extend(local.then(|| "LOCAL".to_owned()));
@@ -96,7 +96,7 @@ impl Cluster {
         (values, token)
     }
 
-    /// Owners of a key, the first of them first.
+    /// The owners of a key, in preference order.
     pub fn owners(&self, key: &str) -> Vec<Host> {
         let machines = self.machines.borrow();
         let nodes: Vec<_> = machines
@@ -116,7 +116,7 @@ impl Cluster {
         hosts.map(|(host, _)| *host).collect()
     }
 
-    /// How much a node keeps for others: hints, and keys and partitions that they have missed.
+    /// The total of a node's hints, missed keys and missed partitions.
     pub fn kept(&self, node: Host) -> u64 {
         let node = self.at(node, |machine| machine.node()).flatten();
         let kept = node.map(|node| node.keyspace.handoff.kept());
@@ -125,12 +125,12 @@ impl Cluster {
             .sum()
     }
 
-    /// Time passes.
+    /// Lets simulated time pass.
     pub async fn wait_ms(&self, ms: u64) {
         sleep(Duration::from_millis(ms)).await;
     }
 
-    /// These are cut off from the others, both ways.
+    /// Cuts these nodes off from the rest, in both directions.
     pub fn part(&self, side: &[Host]) {
         for (one, other) in self.across(side) {
             with(|network| {
@@ -140,12 +140,12 @@ impl Cluster {
         }
     }
 
-    /// What one sends another does not get there; the other way nothing changes.
+    /// Cuts a link in one direction.
     pub fn deafen(&self, from: Host, to: Host) {
         with(|network| network.cut(from, to));
     }
 
-    /// What one sends another takes so long.
+    /// Sets the delay of a link in one direction.
     pub fn slow(&self, from: Host, to: Host, ms: u64) {
         let delay = Delay {
             least_ms: ms,
@@ -154,12 +154,12 @@ impl Cluster {
         with(|network| network.set_delay(from, to, Some(delay)));
     }
 
-    /// The connections between two break.
+    /// Resets the connections between two nodes.
     pub fn reset(&self, one: Host, other: Host) {
         strike(&self.machines, &Fault::Reset(one, other));
     }
 
-    /// Every cut is healed.
+    /// Heals all cut links.
     pub fn heal(&self) {
         for from in 0..self.count {
             for to in 0..self.count {
@@ -180,25 +180,24 @@ impl Cluster {
         self.at(node, Machine::kill);
     }
 
-    /// SIGSTOP for so long.
+    /// Pauses a node for `ms`, as SIGSTOP does.
     pub async fn stand_still(&self, node: Host, ms: u64) {
         self.at(node, |machine| machine.stopped = true);
         self.wait_ms(ms).await;
         self.at(node, Machine::go_on);
     }
 
-    /// The power goes; unsynced bytes with it.
+    /// Cuts a node's power, which loses its unsynced data.
     pub fn lose_power(&self, node: Host) {
         self.at(node, |machine| machine.lose_power(Survival::Synced));
     }
 
-    /// A machine that has no part in the cluster yet joins it: the first has the number that follows those
-    /// of the others.
+    /// Starts a spare machine, which joins the cluster. Spares are numbered after the initial nodes.
     pub fn join(&self, node: Host) {
         self.at(node, Machine::start);
     }
 
-    /// It starts again.
+    /// Restarts a node.
     pub fn start(&self, node: Host) {
         self.at(node, Machine::restart);
     }
@@ -208,12 +207,12 @@ impl Cluster {
         self.at(node, Machine::back_up);
     }
 
-    /// The copy comes back: the node is not running.
+    /// Kills a node and restores the copy of its disk.
     pub fn put_back(&self, node: Host) {
         self.at(node, Machine::put_back);
     }
 
-    /// The data is gone: the node is not running.
+    /// Erases a node's data. The node must be stopped.
     pub fn wipe(&self, node: Host) {
         self.at(node, Machine::wipe);
     }
@@ -223,7 +222,7 @@ impl Cluster {
         self.at(node, Machine::break_log);
     }
 
-    /// Sets a wall clock, so far from the true time.
+    /// Offsets a node's wall clock from the true time.
     pub fn set_clock(&self, node: Host, ahead_ms: i64) {
         self.at(node, |machine| machine.set_clock(ahead_ms));
     }

@@ -1,4 +1,4 @@
-//! Faults as they happen to machines and their network, and as they end.
+//! Injects faults into machines and the network, and ends them.
 
 use super::machine::Machine;
 use super::plan::Fault;
@@ -6,7 +6,7 @@ use super::world::Machines;
 use crate::env::net::simulated::{Delay, Host, with};
 use crate::store::disk::simulated::Survival;
 
-/// Lets a fault strike. False: whom it strikes has not joined yet, or has left.
+/// Injects a fault. Returns false if its target has not joined yet or has left.
 pub(super) fn strike(machines: &Machines, fault: &Fault) -> bool {
     let mut machines = machines.borrow_mut();
     let is_found = finds(&machines, fault);
@@ -56,7 +56,7 @@ pub(super) fn strike(machines: &Machines, fault: &Fault) -> bool {
     is_found
 }
 
-/// Is it about members of the cluster?
+/// Whether the fault hits members of the cluster.
 fn finds(machines: &[Machine], fault: &Fault) -> bool {
     let is_member = |host: &Host| {
         let machine = machines.get(usize::from(*host));
@@ -77,7 +77,7 @@ fn finds(machines: &[Machine], fault: &Fault) -> bool {
     }
 }
 
-/// Ends it again.
+/// Ends a fault.
 pub(super) fn mend(machines: &Machines, fault: &Fault) {
     let mut machines = machines.borrow_mut();
     let count = machines.len() as Host;

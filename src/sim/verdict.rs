@@ -1,4 +1,4 @@
-//! The second half of a run: all is whole again, and what is there is held against what was promised.
+//! The final check of a run: collects the healed cluster's state and passes it to the oracle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,12 +15,12 @@ use crate::env::rng::Sampler;
 use crate::node::replication::routing_table::Route;
 use crate::types::NodeId;
 
-/// After all is healed owners have so long for what is read. Every other key is left alone: what nobody
-/// reads has until [`DRAINED`] to be repaired.
+/// The time after healing at which half of the keys are read and checked. The other half have until [`DRAINED`] to be
+/// repaired without reads.
 pub(super) const HEALED: Duration = Duration::from_secs(10);
 
-/// And so long until nothing is kept for anybody: a detector that has seen a node come and go waits
-/// longest before it believes in it again.
+/// The time after healing by which hints and missed lists must be empty. It allows for the failure detector's longest
+/// delay for a flapping node.
 pub(super) const DRAINED: Duration = Duration::from_secs(45);
 
 impl Director {
@@ -29,7 +29,7 @@ impl Director {
         notes.events.iter().map(|event| event.key.clone()).collect()
     }
 
-    /// Every other key, and every other collection with all its parts.
+    /// Half of the keys, and half of the collections with all their elements.
     fn half(&self) -> BTreeSet<String> {
         let (parts, keys): (BTreeSet<String>, BTreeSet<String>) =
             (self.keys().into_iter()).partition(|key| part_of(key).is_some());
@@ -72,7 +72,7 @@ impl Director {
         }
     }
 
-    /// The same of those that are no parts of collections.
+    /// Reads each owner's versions of the keys that are not collection elements.
     async fn versions_held(
         &mut self,
         keys: &BTreeSet<String>,
@@ -107,7 +107,7 @@ impl Director {
         held
     }
 
-    /// A collection as each of its owners holds it, who must count as much as it lists.
+    /// Reads each owner's copy of a collection, and checks its count against its elements.
     async fn listed(&mut self, name: &str) -> BTreeMap<u8, Vec<(String, String)>> {
         let mut by_owner = BTreeMap::new();
         let staying = self.staying();
@@ -170,7 +170,7 @@ impl Director {
         }
     }
 
-    /// The second half of a run: all is whole again, and stays so.
+    /// Runs the final check on the healed cluster.
     pub(super) async fn judge(&mut self) {
         let healed = simulated_ms();
         let mut chance = Sampler::seeded(self.seed ^ 0x0dd);
@@ -198,7 +198,7 @@ impl Director {
         self.drained();
         let all = self.keys();
         let held = self.held(&all).await;
-        // Only now: whoever reads repairs.
+        // Read only after collecting the owners' copies, because reads repair them.
         self.look(&all, &mut chance).await;
         self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
         self.write_everywhere().await;
@@ -231,7 +231,7 @@ impl Director {
         }
     }
 
-    /// What plain clients are shown.
+    /// Adds a GET of each plain key to the history.
     async fn look(&self, keys: &BTreeSet<String>, chance: &mut Sampler) {
         let there = self.staying();
         for key in keys {
@@ -245,8 +245,8 @@ impl Director {
         }
     }
 
-    /// Plain clients write to a whole cluster, and read it back from everywhere: keys that were read before. The
-    /// others are left as the faults have left them.
+    /// Overwrites the plain keys that were already read, and reads them back through every node. The other keys stay as
+    /// the faults left them.
     async fn write_all(&mut self, read: &BTreeSet<String>, chance: &mut Sampler) {
         let there = self.staying();
         for key in read.iter().filter(|key| key.starts_with("p:")) {
@@ -266,7 +266,7 @@ impl Director {
         sleep(Duration::from_millis(500)).await;
     }
 
-    /// All nodes are asked at once for what was just written, and to count.
+    /// Reads a key and increments a counter through all nodes at once.
     async fn read_everywhere(&self, key: &str, chance: &mut Sampler) {
         let clients: Vec<_> = (self.staying().into_iter())
             .map(|node| {
@@ -280,12 +280,12 @@ impl Director {
             })
             .collect();
         for client in clients {
-            // A client does not panic; if it does the run fails with it.
+            // The panic hook counts a client's panic, which fails the run.
             let _ = client.await;
         }
     }
 
-    /// Nothing is kept for anybody any more.
+    /// Checks that no hints, missed lists or layout changes remain, and that no member has left unasked.
     pub(super) fn drained(&mut self) {
         for (host, node) in self.nodes() {
             for (owner, kept) in node.keyspace.handoff.kept() {
@@ -310,7 +310,7 @@ impl Director {
         self.have_one_ring();
     }
 
-    /// All members take the same nodes for the owners of each partition.
+    /// Checks that all nodes agree on the owners of each partition.
     fn have_one_ring(&mut self) {
         let mut rings: BTreeMap<Vec<Vec<NodeId>>, Vec<_>> = BTreeMap::new();
         for (host, node) in self.nodes() {

@@ -1,5 +1,5 @@
-//! All machines of a run in one thread, driven in a fixed order, and the time that passes when none of
-//! them has anything left to do.
+//! The simulator's event loop. It polls all machines on one thread in a fixed order, and advances time when all are
+//! idle.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -20,20 +20,19 @@ use crate::env::net::simulated::{self, Delay, Host, with};
 use crate::env::{files, rng};
 use crate::node::sim_hooks::observer;
 
-/// Where clients and whoever directs the run live: no machine of the cluster, and never cut off.
+/// The host of the clients and the director. It is not a member, and is never cut off.
 pub(super) const OUTSIDE: Host = 200;
 
-/// Ten times the messages of a usual run. Nodes that send more answer one another without end, and nothing more is
-/// delivered: else the run would never be over.
+/// Ten times the messages of a typical run. More indicates a message loop, so delivery stops to let the run end.
 const MESSAGES_MAX: u64 = 200_000;
 
-/// Has it come to that?
+/// Whether the run has exceeded `MESSAGES_MAX`.
 pub(super) fn is_flooded() -> bool {
     let (_, delivered) = with(|network| network.trace());
     delivered > MESSAGES_MAX
 }
 
-/// The machines, shared by who drives them and who makes them fail.
+/// The machines, shared by the event loop and the fault injectors.
 pub(super) type Machines = Rc<RefCell<Vec<Machine>>>;
 
 struct Ring(Arc<Mutex<Option<Waker>>>, std::sync::atomic::AtomicBool);
@@ -47,8 +46,7 @@ impl Wake for Ring {
     }
 }
 
-/// Runs `direct` and the machines until it is done. All of it, time and chance included, follows from the
-/// arguments.
+/// Runs the machines until `direct` completes. The arguments determine everything, including time and randomness.
 pub(super) fn run<T: 'static, F>(
     seed: u64,
     shape: Shape,
@@ -104,7 +102,7 @@ where
             drive.poll(context);
             match done.borrow_mut().take() {
                 Some(outcome) => Poll::Ready(outcome),
-                // Nobody else would end the run.
+                // Otherwise the run would never end.
                 None if directed.is_finished() => panic!("whoever directs has panicked"),
                 None => Poll::Pending,
             }
@@ -118,17 +116,17 @@ thread_local! {
     static DOTS: RefCell<Dots> = RefCell::default();
 }
 
-/// What the oracle of dots has found first since the run began.
+/// The dot oracle's first violation in this run.
 pub(super) fn wrong_copy() -> Option<Violation> {
     DOTS.with_borrow(|dots| dots.broken.clone())
 }
 
-/// How many tasks of this thread have panicked since the run began: a server would have aborted.
+/// The number of panics on this thread during the run. Any of them would abort a real server.
 pub(super) fn panics() -> u64 {
     PANICS.get()
 }
 
-/// Tokio keeps a task's panic to itself: it is counted where it begins.
+/// Installs a hook that counts panics, because Tokio catches those of tasks.
 fn count_panics() {
     static HOOKED: std::sync::Once = std::sync::Once::new();
     PANICS.set(0);
@@ -141,7 +139,7 @@ fn count_panics() {
     });
 }
 
-/// The thread is as it was before.
+/// Restores the thread's state on drop.
 struct Clean;
 
 impl Drop for Clean {

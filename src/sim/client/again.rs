@@ -1,5 +1,6 @@
-//! Members of sets that all clients put in and take out again: few, so that clients meet. Who removes with
-//! a context has seen what was there when it was given, and nothing since.
+//! A workload in which all clients add and remove the same few set members.
+//!
+//! A remove with a context covers what the set held when the context was read, and nothing later.
 
 use super::Client;
 use crate::env::clock::simulated_ms;
@@ -8,10 +9,10 @@ use crate::sim::link::ended;
 use crate::sim::parts::{part, taking};
 use crate::sim::reply::{Reply, versions};
 
-/// Names of members.
+/// The number of members at which an add or remove can start.
 const MEMBERS: usize = 3;
 
-/// What a client knows of a set.
+/// A set's context, and when it was read.
 struct Seen {
     token: String,
     from_ms: u64,
@@ -48,7 +49,7 @@ impl Client {
         }
     }
 
-    /// Has seen whatever its coordinator held, at some moment before it answered.
+    /// Sends SREM, which covers whatever its coordinator held at some time before the reply.
     async fn remove(&mut self, set: &str) {
         let from = simulated_ms();
         let name = format!("m{}", self.chance.below(MEMBERS));
@@ -79,7 +80,7 @@ impl Client {
         })
     }
 
-    /// All members, as they were when the client last looked; whatever becomes of the request.
+    /// Sends DELCTX with an earlier context. It covers only the members of that time, whenever it takes effect.
     async fn remove_what_was_seen(&mut self, set: &str, seen: Seen) {
         let from = simulated_ms();
         let ended = ended(&self.command(&["DELCTX", set, &seen.token]).await);

@@ -1,4 +1,4 @@
-//! One thing asked of many keys at once, of a node and with a quorum that somebody else chooses: for drills.
+//! Bursts for fault scenarios: one pipelined command per key, with a given node and quorum.
 
 use std::collections::BTreeSet;
 
@@ -10,35 +10,35 @@ use crate::sim::link::{Link, Silence, ended};
 use crate::sim::parts::database_of;
 use crate::sim::reply::{Reply, words};
 
-/// What is asked of each key.
+/// The command to run on each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sim) enum Each {
     Set,
     Get,
     Count,
-    /// A deadline that is far away.
+    /// Sets a distant expiry time.
     Prolong,
-    /// A value that has seen nothing.
+    /// Writes a value with an empty context.
     Sibling,
-    /// A delete of what this client has written last.
+    /// Deletes this client's last write.
     Delete,
-    /// A value over that, which expires at once.
+    /// Replaces this client's last write with a value that expires almost at once.
     Pass,
 }
 
 /// How many nodes a burst waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sim) enum Quorum {
-    /// Two for each.
+    /// R = 2 and W = 2.
     Usual,
-    /// A write for all owners, a read for one: these meet, too.
+    /// R = 1 and W = 3, which also overlap.
     Uneven,
-    /// A write for nobody. That is promised nothing.
+    /// R = 1 and W = 1, which guarantees nothing.
     Alone,
 }
 
 impl Client {
-    /// Asks, and writes down what came of it.
+    /// Sends a burst and records its outcomes.
     pub(in crate::sim) async fn burst(
         &mut self,
         (node, quorum): (u8, Quorum),
@@ -91,7 +91,7 @@ impl Client {
         })
     }
 
-    /// What that was; `None`: nothing that anybody judges.
+    /// The history entry for a command, or `None` if the oracle does not check it.
     fn done(
         &mut self,
         each: Each,

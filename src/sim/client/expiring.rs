@@ -1,5 +1,7 @@
-//! Values with deadlines. Clocks differ by up to an hour, so a near deadline may have passed for some nodes
-//! and not for others: such a value may go at any time. One that is ten hours away stays.
+//! A workload of expiring values.
+//!
+//! Clocks are off by up to an hour, so a value with a short TTL may disappear at any time. One with a TTL of ten hours
+//! must stay.
 
 use super::Client;
 use crate::env::clock::simulated_ms;
@@ -23,7 +25,7 @@ impl Client {
         }
     }
 
-    /// Gives a key a deadline that is far away, or none. Neither changes what it holds, whatever that is.
+    /// Sets a distant expiry time or removes the TTL. Neither may change the value.
     pub(super) async fn prolong(&mut self, key: &str) {
         let words: &[&str] = match self.chance.below(2) {
             0 => &["EXPIRE", key, FAR],

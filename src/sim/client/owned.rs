@@ -1,5 +1,6 @@
-//! Fields of hashes and members of sorted sets that have one writer each. A write whose outcome is unknown
-//! may still come to pass later: its writer leaves that field as it is, and goes on with another.
+//! A workload of hash fields and sorted set members that have one writer each.
+//!
+//! A write with an unknown outcome may still take effect later, so its client then switches to a new field.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,7 @@ impl Client {
                 (What::Delete { name, seen: None }, ended(&reply))
             }
             _ => {
-                // A number is a score, too.
+                // Use a number, so that it is also a valid score.
                 let value = self.name().split_off(1);
                 let words = if is_hash {
                     ["HSET", collection, &field, &value]

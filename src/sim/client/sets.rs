@@ -1,5 +1,4 @@
-//! Members of sets and elements of lists: each is put in once, under a name of its own, and is judged as a
-//! key of its own.
+//! A workload of sets and lists. Each element is unique and added once, and the oracle checks it as a separate key.
 
 use std::collections::BTreeSet;
 
@@ -35,13 +34,13 @@ impl Client {
         }
     }
 
-    /// The same at this node.
+    /// Like `put_in`, through the given node.
     pub(in crate::sim) async fn put_in_at(&mut self, node: u8, name: &str) {
         self.link = Link::to(node);
         self.put_in(name).await;
     }
 
-    /// What one owner has of a set. The connection asks nobody else from now on, and waits for nobody.
+    /// Reads one owner's copy of a set. The connection keeps R = 1 and W = 1 afterwards.
     pub(in crate::sim) async fn held_by(&mut self, owner: u8, name: &str) -> Vec<String> {
         self.link = Link::to(owner);
         let requests = ["QUORUM R 1 W 1", &format!("SMEMBERS {name}")].map(words);
@@ -55,7 +54,7 @@ impl Client {
             .collect()
     }
 
-    /// Deletes a set at an owner that hears nobody: so what that has seen is known.
+    /// Deletes a set on an isolated owner, so that the members which the delete covers are known.
     pub(in crate::sim) async fn clear_alone(&mut self, owner: u8, name: &str) {
         let (from, held) = (simulated_ms(), self.held_by(owner, name).await);
         if held.is_empty() {
@@ -69,14 +68,14 @@ impl Client {
         }
     }
 
-    /// The keys under which all is judged that was ever put into a collection.
+    /// The oracle's keys for all elements ever added to a collection.
     pub(in crate::sim) fn parts_of(&self, name: &str) -> Vec<String> {
         self.members(name, |known| {
             known.iter().map(|one| part(name, one)).collect()
         })
     }
 
-    /// Takes out what somebody has put in.
+    /// Removes a random element that any client has added.
     async fn take_out(&mut self, collection: &str) {
         let known: Vec<String> = self.members(collection, |known| known.iter().cloned().collect());
         let Some(gone) = known.get(self.chance.below(known.len())) else {

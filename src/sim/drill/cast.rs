@@ -1,5 +1,6 @@
-//! Who is what to one partition, and how a drill waits for its moment. It may look into nodes to find that; whoever judges
-//! does not.
+//! The nodes' roles for one partition, and helpers for timing a drill.
+//!
+//! A drill may inspect node internals to time its faults. The oracle may not.
 
 use super::{Drill, wait_ms};
 use crate::env::net::simulated::Host;
@@ -7,18 +8,18 @@ use crate::node::Node;
 use crate::sim::plan::Fault;
 use crate::sim::strike::mend;
 
-/// Between two looks at a node.
+/// The polling interval.
 const LOOK_MS: u64 = 5;
 
 /// A partition of which the drill's first node is the first owner.
 pub(super) struct Cast {
-    /// A key of it.
+    /// A key of the partition, used as a hash tag.
     tag: String,
-    /// Its second owner.
+    /// The second owner.
     pub(super) kept: Host,
-    /// Its third.
+    /// The third owner.
     pub(super) last: Host,
-    /// Those who do not own it.
+    /// The nodes that are not owners.
     pub(super) outsiders: Vec<Host>,
 }
 
@@ -30,7 +31,7 @@ impl Cast {
 }
 
 impl Drill<'_> {
-    /// `None`: the first node is first nowhere, or all nodes own everything.
+    /// Picks such a partition. Returns `None` if there is none, or if every node owns it.
     pub(super) fn cast(&mut self) -> Option<Cast> {
         let tag = self.fresh("p").into_iter().next()?;
         let owners = self.at(self.first, |node| {
@@ -51,20 +52,20 @@ impl Drill<'_> {
         (!cast.outsiders.is_empty()).then_some(cast)
     }
 
-    /// Such a key, to be judged in the end.
+    /// Creates a key in the partition, and registers it for the final check.
     pub(super) fn key(&mut self, cast: &Cast, kind: &str) -> [String; 1] {
         let key = cast.key(kind, self.keys.len());
         self.keys.insert(key.clone());
         [key]
     }
 
-    /// What a node says, if it runs.
+    /// Inspects a node, if it is running.
     pub(super) fn at<T>(&self, host: Host, look: impl FnOnce(&Node) -> T) -> Option<T> {
         let node = self.director.machine(host, |machine| machine.node())??;
         Some(look(&node))
     }
 
-    /// Waits until something is so, for so many milliseconds at most.
+    /// Waits until the condition holds, for at most `most_ms`.
     pub(super) async fn until(&self, most_ms: u64, is_so: impl Fn(&Self) -> bool) {
         for _ in 0..most_ms / LOOK_MS {
             if is_so(self) {
@@ -74,19 +75,19 @@ impl Drill<'_> {
         }
     }
 
-    /// Two nodes hear nothing of each other.
+    /// Cuts the link between two nodes, in both directions.
     pub(super) fn cut(&mut self, one: Host, other: Host) {
         self.strike(&Fault::OneWay(one, other));
         self.strike(&Fault::OneWay(other, one));
     }
 
-    /// They do again.
+    /// Heals that link.
     pub(super) fn join(&mut self, one: Host, other: Host) {
         mend(&self.director.machines, &Fault::OneWay(one, other));
         mend(&self.director.machines, &Fault::OneWay(other, one));
     }
 
-    /// All that a node sends and hears takes so long, or up to twice that.
+    /// Delays all traffic between a node and its peers by `ms` to twice `ms`.
     pub(super) fn slow(&mut self, host: Host, ms: u64) {
         for other in self.director.staying() {
             if other != host {

@@ -1,4 +1,5 @@
-//! Drills of collections and counters: a removal takes what it has seen, and is itself seen; an increment counts once.
+//! Drills of collections and counters: a remove affects only what it has seen, WATCH notices it, and an increment
+//! counts once.
 
 use super::layouts::STEP_MS;
 use super::{Drill, NOTICED_MS, wait_ms};
@@ -10,8 +11,8 @@ use crate::sim::plan::Fault;
 use crate::sim::reply::{Reply, words};
 
 impl Drill<'_> {
-    /// An owner misses an add to each of two sets, and has the next ones. It deletes one of the sets (counterexample F2).
-    /// Who kept the first adds for it is lost: of the other set only a comparison tells (F4).
+    /// An owner misses one add to each of two sets, receives the later ones, and deletes one set (counterexample F2).
+    /// The fallback with the hints is then wiped, so only anti-entropy can repair the other set (F4).
     pub(super) async fn gap(&mut self) {
         let Some(cast) = self.cast() else { return };
         let sets = [0, 1].map(|number| cast.key("s", number));
@@ -43,8 +44,8 @@ impl Drill<'_> {
         }
     }
 
-    /// The first node counts and starts anew. Then it counts on, and so do the others beyond a cut (F12); these add a member
-    /// once more that it removes, which the oracle of dots looks at.
+    /// The first node increments and restarts. Then both sides of a network partition increment (F12). One side also
+    /// adds a member again while the other removes it, which the dot oracle checks.
     pub(super) async fn both_count(&mut self) {
         let keys = self.fresh("n");
         let of_sets =
@@ -63,7 +64,7 @@ impl Drill<'_> {
         }
     }
 
-    /// Nothing fails. One client watches a key, and another one changes it, be it only by taking something away (G1).
+    /// Without faults, WATCH must notice another client's change, even one that only removes data (G1).
     pub(super) async fn watched(&mut self) {
         let (mut watcher, mut writer) = (Link::to(self.first), Link::to(self.second));
         for (made, changed) in [

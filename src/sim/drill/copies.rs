@@ -1,4 +1,4 @@
-//! Drills after which what was acknowledged must be there, and what was superseded must not: W copies were W copies.
+//! Drills of durability: an acknowledged write has W real copies, and a superseded one does not return.
 
 use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
 use crate::node::Node;
@@ -9,7 +9,8 @@ use crate::sim::plan::Fault;
 use crate::sim::reply::words;
 
 impl Drill<'_> {
-    /// The first node writes before it has noticed a cut, and afterwards. Then it is lost, and the second one's memory.
+    /// The first node writes before and after it detects a network partition. Then it loses its disk, and the second
+    /// node is killed.
     async fn written_apart(&mut self, side: Fault) {
         let (early, late) = (self.fresh("p"), self.fresh("p"));
         self.strike(&side);
@@ -34,19 +35,19 @@ impl Drill<'_> {
         self.written_apart(self.pair()).await;
     }
 
-    /// Its disk is gone, and what its system had yet to send.
+    /// Destroys the first node's disk and its unsent network data.
     fn lose_first(&mut self) {
         self.strike(&Fault::PowerLoss(self.first, 0));
         self.strike(&Fault::Wipe(self.first));
     }
 
-    /// The first two against the rest.
+    /// A network partition between the first two nodes and the rest.
     pub(super) fn pair(&self) -> Fault {
         Fault::Split(vec![self.first, self.second])
     }
 
-    /// The first node reaches one other alone, which slowly reaches all: what that keeps for an owner is on its way there
-    /// while it is written anew (counterexample F8). The first node is lost as soon as nothing is kept any more.
+    /// The first node reaches only one fallback, which has slow links to the others. So a hint is overwritten while it
+    /// is being delivered (counterexample F8). The first node is destroyed as soon as the fallback has no hints.
     pub(super) async fn bridge(&mut self) {
         let Some(cast) = self.cast() else { return };
         let key = self.key(&cast, "p");
@@ -65,7 +66,7 @@ impl Drill<'_> {
                 .iter()
                 .any(|(_, kept)| kept.hints > 0)
         };
-        // Longer than hints rest between two looks.
+        // Longer than the interval between hint deliveries.
         for _ in 0..12_000 / 100 {
             self.burst(self.first, Each::Set, &key).await;
             wait_ms(100).await;
@@ -76,7 +77,7 @@ impl Drill<'_> {
         self.lose_first();
     }
 
-    /// The first node comes back on a disk that lacks its last writes, and writes beside them before it hears of them (F1).
+    /// The first node restarts on a disk that lacks its last writes, and writes siblings before it learns of them (F1).
     pub(super) async fn amnesia(&mut self) {
         let keys = self.fresh("c");
         self.strike(&Fault::OldCopy(self.first));
@@ -89,7 +90,7 @@ impl Drill<'_> {
         self.client.burst(alone, Each::Sibling, &keys).await;
     }
 
-    /// Two write after the others have flushed, by clocks that are behind (F7).
+    /// Two isolated nodes with lagging clocks write after the others have run FLUSHDB (F7).
     pub(super) async fn flush_beside_cut(&mut self) {
         let keys = self.fresh("f");
         self.strike(&self.pair());

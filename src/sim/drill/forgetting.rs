@@ -1,5 +1,4 @@
-//! Drills in which nodes have time to forget: nothing that was deleted returns, and nobody takes a write for dead that it
-//! has never seen.
+//! Drills of tombstone GC: deleted data does not return, and no node treats an unseen write as deleted.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -16,11 +15,11 @@ use crate::sim::plan::Fault;
 use crate::sim::reply::{Reply, words};
 use crate::store::log::{Body, Entries, EntryKind, SavedRef};
 
-/// Long enough for floors to rise, and for what is dead to be forgotten.
+/// Long enough for floors to rise and tombstones to be collected.
 const FORGOTTEN_MS: u64 = 15_000;
 
 impl Drill<'_> {
-    /// What two write stays away from the others for as long as those need to forget what they delete (G2).
+    /// Two isolated nodes write, and stay cut off long enough for the others to collect their own tombstones (G2).
     pub(super) async fn long_cut(&mut self) {
         let (keys, dead) = (self.fresh("p"), self.fresh("c"));
         self.strike(&self.pair());
@@ -33,7 +32,8 @@ impl Drill<'_> {
         wait_ms(FORGOTTEN_MS).await;
     }
 
-    /// What the first node has just written is deleted, or overwritten by what expires, while it is away for long (F3).
+    /// While the first node is cut off for a long time, its last writes are deleted or replaced by expiring values
+    /// (F3).
     pub(super) async fn absence(&mut self) {
         let (deleted, passed) = (self.fresh("c"), self.fresh("c"));
         let both = [deleted.as_slice(), &passed].concat();
@@ -45,8 +45,7 @@ impl Drill<'_> {
         wait_ms(FORGOTTEN_MS).await;
     }
 
-    /// All owners have a delete, and forget it. Then a backup from before is restored, and one of them is back on a disk from
-    /// before (F3).
+    /// All owners collect a tombstone. Then an older backup is restored, and one owner restarts on an older disk (F3).
     pub(super) async fn old_disk(&mut self) {
         let (forgotten, recent) = (self.fresh("c"), self.fresh("c"));
         let keys = [forgotten.as_slice(), &recent].concat();
@@ -68,7 +67,8 @@ impl Drill<'_> {
         self.director.machine(self.first, Machine::put_back);
     }
 
-    /// The requests that restore what the first node has of the partitions of these keys, of the drill's own keys.
+    /// Backs up these keys' partitions on the first node. Returns the requests that restore the drill's keys from that
+    /// backup.
     async fn back_up(&self, keys: &[String]) -> Vec<Vec<Vec<u8>>> {
         let of = |key: &String| {
             self.at(self.first, |node| {
@@ -99,8 +99,8 @@ impl Drill<'_> {
         requests
     }
 
-    /// The first node writes and counts, gives its partitions away, and lets go of them. Cut off, it stands in for their
-    /// owners, and writes and counts on nothing (F1b, G3).
+    /// The first node writes and increments, then hands its partitions over and releases them. Once cut off, it does
+    /// both again as a fallback without the old data (F1b, G3).
     pub(super) async fn stand_in(&mut self) {
         let (keys, counters) = (self.fresh("c"), self.fresh("n"));
         self.burst(self.first, Each::Sibling, &keys).await;
@@ -116,7 +116,7 @@ impl Drill<'_> {
         self.client.burst(alone, Each::Count, &counters).await;
     }
 
-    /// An owner that has missed a write finds that another one differs, and is cut off again before it has the write (G2).
+    /// An owner that has missed a write starts a repair, and is cut off again before it receives the write (G2).
     pub(super) async fn interrupted(&mut self) {
         let Some(cast) = self.cast() else { return };
         let key = self.key(&cast, "p");
@@ -134,7 +134,7 @@ impl Drill<'_> {
     }
 }
 
-/// Floors rise only while something dead waits: a client makes that, which nobody judges.
+/// Creates tombstones for `ms`, because floors rise only while some exist. The oracle ignores these keys.
 async fn delete_for(node: Host, cast: &Cast, ms: u64) {
     let until = simulated_ms() + ms;
     while simulated_ms() < until {

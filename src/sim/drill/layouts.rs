@@ -1,5 +1,5 @@
-//! Drills in which a layout changes while only owners count: wherever a key is read, and by whichever layout, what was
-//! acknowledged is shown (counterexample F11).
+//! Drills of layout changes with strict quorums: a read returns the acknowledged write on any node and under any layout
+//! (counterexample F11).
 
 use tokio::task::JoinHandle;
 
@@ -11,10 +11,10 @@ use crate::node::control::rebalance::Step;
 use crate::sim::client::{Each, Quorum};
 use crate::sim::plan::Fault;
 
-/// A step of a change takes less, unless it waits for somebody who is away.
+/// Longer than one step of a layout change, unless it waits for an unreachable node.
 pub(super) const STEP_MS: u64 = 8_000;
 
-/// A node is to give nearly all its partitions away.
+/// Lowers the weight of `whom`, so that it hands over nearly all its partitions.
 pub(super) async fn lighten(at: Host, whom: Host) {
     tell(at, &format!("RING STAGE WEIGHT n{whom} 0.1 NOW")).await;
 }
@@ -26,8 +26,8 @@ impl Drill<'_> {
         report.is_some_and(|report| report.step != Step::Switch)
     }
 
-    /// The first node gives most of its partitions away, and hears late of each step. Some keys are written all the while,
-    /// and read there; others are only read, at those who get them (F11).
+    /// The first node hands over most of its partitions, and learns of each step late. Some keys are written throughout
+    /// and read on that node. Others are only read, on the new owners (F11).
     pub(super) async fn moving(&mut self) {
         let (resting, written) = (self.fresh("p"), self.fresh("p"));
         let (first, second) = (self.first, self.second);
@@ -63,8 +63,8 @@ impl Drill<'_> {
         wait_ms(1_000).await;
     }
 
-    /// The first node hears late of a change, and writes by the old layout meanwhile. It does not reach the new owner, which
-    /// is read as soon as it counts.
+    /// The first node learns of a change late, and keeps writing under the old layout. It cannot reach the new owner,
+    /// which is read as soon as it serves reads.
     pub(super) async fn late_writer(&mut self) {
         let Some(cast) = self.cast() else { return };
         let heir = cast.outsiders.first().copied().unwrap_or(cast.kept);
@@ -95,13 +95,13 @@ impl Drill<'_> {
         }
     }
 
-    /// An owner gives its partition away, and is cut off before it hears that all others have theirs. They go on to the
-    /// new layout; it is read by the old one.
+    /// An owner hands over its partition, and is cut off before it learns that the transfer is complete. The others
+    /// switch to the new layout, while it is read under the old one.
     pub(super) async fn late_reader(&mut self) {
         let Some(cast) = self.cast() else { return };
         let (key, writer) = (self.key(&cast, "p"), (self.first, Quorum::Uneven));
         self.client.burst(writer, Each::Set, &key).await;
-        // New owners need two of the old ones, and reach one.
+        // A new owner needs two old owners, but reaches only one.
         let stay = [self.first, cast.kept];
         let apart = cast
             .outsiders
@@ -129,8 +129,8 @@ impl Drill<'_> {
         self.client.burst(reader, Each::Get, &key).await;
     }
 
-    /// A node gets partitions from owners that are far away, and hears of the change from one that is near. It is read as soon
-    /// as the change is over there.
+    /// A node receives partitions over slow links, but learns of the change over a fast one. It is read as soon as it
+    /// considers the change complete.
     pub(super) async fn slow_heir(&mut self) {
         let Some(cast) = self.cast() else { return };
         let (keys, writer) = (self.fresh("p"), (self.first, Quorum::Uneven));

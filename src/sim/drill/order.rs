@@ -1,5 +1,5 @@
-//! Drills in which only owners count, so that one order is promised whatever fails: a read shows what was acknowledged,
-//! of two writes the later one is shown, and no number is counted twice.
+//! Drills of ordering with strict quorums: a read returns the acknowledged write, the later of two writes wins, and no
+//! two increments return the same number.
 
 use std::rc::Rc;
 
@@ -12,11 +12,11 @@ use crate::sim::client::{Client, Each, Quorum};
 use crate::sim::machine::Machine;
 use crate::sim::plan::Fault;
 
-/// So long do clients go on beside a drill.
+/// How long background clients run.
 const MEANWHILE_MS: u64 = 6_000;
 
 impl Drill<'_> {
-    /// The first node gives a deadline to what others have overwritten meanwhile (counterexample F13).
+    /// The first node sets a TTL on a value that the others have overwritten (counterexample F13).
     pub(super) async fn late_deadline(&mut self) {
         let keys = self.fresh("p");
         self.burst(self.first, Each::Set, &keys).await;
@@ -28,7 +28,7 @@ impl Drill<'_> {
         self.client.burst(alone, Each::Prolong, &keys).await;
     }
 
-    /// The second node does not hear the first, whose clock is ahead, and writes after it (F5, F6).
+    /// The second node receives nothing from the first, whose clock is ahead, and writes after it (F5, F6).
     pub(super) async fn skew(&mut self) {
         let keys = self.fresh("p");
         self.strike(&Fault::OneWay(self.first, self.second));
@@ -40,7 +40,7 @@ impl Drill<'_> {
         }
     }
 
-    /// Beside whatever else goes on: one burst.
+    /// Sends one burst in the background.
     pub(super) fn beside(
         &mut self,
         at: (Host, Quorum),
@@ -52,8 +52,8 @@ impl Drill<'_> {
         spawn_local(async move { client.burst(at, each, &keys).await })
     }
 
-    /// The same, one after the other, so far apart and whether or not the last is answered, at
-    /// these nodes in turn. Ends when all are.
+    /// Sends a burst every `apart_ms` to these nodes in turn, without waiting for replies. The task ends when all are
+    /// answered.
     pub(super) fn meanwhile(
         &mut self,
         (nodes, quorum): (Vec<Host>, Quorum),
@@ -83,7 +83,7 @@ impl Drill<'_> {
         })
     }
 
-    /// Clients at the first three nodes count.
+    /// Starts clients that increment through the first three nodes.
     async fn counting(&mut self) -> JoinHandle<()> {
         let (keys, nodes) = (self.fresh("n"), vec![self.first, self.second, self.third()]);
         let clients = self.meanwhile((nodes, Quorum::Usual), Each::Count, keys, 60);
@@ -91,7 +91,8 @@ impl Drill<'_> {
         clients
     }
 
-    /// The first node dies before the second has its last writes, and comes back without those of others (G4, F9).
+    /// The first node dies before the second has its last writes, and returns without the others' later writes (G4,
+    /// F9).
     pub(super) async fn failover(&mut self) {
         let clients = self.counting().await;
         for other in self.others.clone() {
@@ -105,8 +106,8 @@ impl Drill<'_> {
         finish(clients).await;
     }
 
-    /// The first two do not hear each other for a while, and everybody else hears both. They swap the seat, and a
-    /// number may be answered twice then (docs/internals/seats.md); each increment counts.
+    /// The first two nodes cannot reach each other, but all others reach both. The seat alternates, so two increments
+    /// may return the same number (`docs/internals/seats.md`). Each must still count.
     pub(super) async fn rivals(&mut self) {
         let clients = self.counting().await;
         self.ordered_until_ms = simulated_ms();
@@ -117,7 +118,7 @@ impl Drill<'_> {
         finish(clients).await;
     }
 
-    /// What is acknowledged has not come to the second node yet when it is read there.
+    /// The second node is read before an acknowledged write has reached it.
     pub(super) async fn lagging(&mut self) {
         let keys = self.fresh("p");
         self.strike(&Fault::Slow(self.first, self.second, 150));
@@ -128,7 +129,7 @@ impl Drill<'_> {
         }
     }
 
-    /// The first node is read as soon as it is back without its disk.
+    /// The first node is read as soon as it restarts with an empty disk.
     pub(super) async fn emptied(&mut self) {
         let keys = self.fresh("p");
         let at = (self.first, Quorum::Uneven);
@@ -143,6 +144,6 @@ impl Drill<'_> {
 }
 
 pub(super) async fn finish(client: JoinHandle<()>) {
-    // A client does not panic; if it does the run fails with it.
+    // The panic hook counts a client's panic, which fails the run.
     let _ = client.await;
 }

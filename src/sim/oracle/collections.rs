@@ -1,8 +1,8 @@
-//! What is promised of the parts of collections: who adds wins over who removes unseen, the last write of an
-//! only writer stays, and lists have one order.
+//! Checks of collection elements: an add wins over a concurrent remove, a single writer's last write survives, and
+//! lists have one order.
 //!
-//! Where others may stand in for owners, a write need not have seen its own client's last one: then the
-//! greater hybrid time decides what a field shows, and two pushes may stand in either order.
+//! With sloppy quorums, a write may not have seen its own client's previous write. The later hybrid time then decides a
+//! field's value, and two pushes may appear in either order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use super::{Key, Names, Told, Violation, break_promise};
 use crate::sim::history::{Ended, Event, What};
 
 impl Key<'_> {
-    /// A member of a set that several clients put in and take out: it is there if no removal can have seen
-    /// some acknowledged add, and nowhere if one surely has seen them all.
+    /// Checks a set member that clients add and remove. It must be present if no remove can have seen some acknowledged
+    /// add, and absent if a remove has certainly seen all adds.
     pub(super) fn comes_and_goes(&self, violations: &mut Vec<Violation>) {
         let done = |event: &&&Event| event.ended != Ended::Refused;
         let is_added = |event: &&&Event| event.what == What::Added;
@@ -32,7 +32,7 @@ impl Key<'_> {
             let unseen = |before_ms: u64| {
                 let mut removals = removals.iter();
                 !removals.any(|(removal, _, saw_to_ms)| {
-                    // What begins when an answer has come was not there when that was given.
+                    // An add that begins as the context arrives cannot be in that context.
                     *saw_to_ms > add.from_ms && removal.from_ms <= before_ms
                 })
             };
@@ -76,8 +76,8 @@ impl Key<'_> {
         }
     }
 
-    /// A field that one client writes: its last acknowledged write is there, or one of unknown outcome. Where
-    /// that write need not have seen the others, any of them.
+    /// Checks a field with one writer. It must hold the last acknowledged write, or one with an unknown outcome. If
+    /// that write may not have seen the earlier ones, any of them is allowed.
     pub(super) fn has_one_writer(&self, violations: &mut Vec<Violation>) {
         self.no_phantom(violations);
         self.strict(violations);
@@ -114,14 +114,14 @@ impl Key<'_> {
 }
 
 impl Told {
-    /// Has this write seen all that its client was told before?
+    /// Whether this write must have seen all of its client's acknowledged writes.
     fn sees_all(&self, write: &Event) -> bool {
         self.settled_from_ms.is_some() || write.to_ms < self.broken_from_ms
     }
 }
 
-/// A list is the same everywhere, has nothing twice, and what a client has pushed stands as it was pushed:
-/// even lists grow at their back, odd ones at their front.
+/// Checks that a list is equal on all owners, has no duplicates, and keeps each client's push order. Even-numbered
+/// lists grow at the back, and odd ones at the front.
 pub(super) fn ordered(
     told: &Told,
     list: &str,

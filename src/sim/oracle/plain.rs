@@ -1,4 +1,4 @@
-//! What is promised to clients that know nothing of contexts: SET, SETNX, DEL, GET, with deadlines and without.
+//! Checks of commands without contexts: SET, SETNX, DEL and GET, with or without a TTL.
 
 use super::{Key, Names, Violation, Write, break_promise};
 use crate::sim::history::{Ended, What};
@@ -13,7 +13,7 @@ impl Key<'_> {
             if !is_sure || held.contains(write.name) {
                 continue;
             }
-            // Whatever has seen it was seen in its turn, until something is there, or nothing is left to show.
+            // A chain of superseding writes must end in a surviving value or a delete.
             let superseded = self.writes().any(|other| {
                 (held.contains(other.name) || !other.is_put)
                     && other.event.ended != Ended::Refused
@@ -34,8 +34,7 @@ impl Key<'_> {
         self.deleted_stays_deleted(violations);
     }
 
-    /// For plain keys: what was acknowledged before a DEL or a flush began does not return, if
-    /// nothing was broken then.
+    /// Checks that a write acknowledged before a DEL or flush in a healthy cluster does not return.
     fn deleted_stays_deleted(&self, violations: &mut Vec<Violation>) {
         let held = self.held();
         let sure = |write: &Write<'_>| write.event.ended == Ended::Acknowledged;
@@ -55,8 +54,8 @@ impl Key<'_> {
         }
     }
 
-    /// Of two acknowledged plain writes, one of which began when the other was over, the earlier is not what
-    /// plain clients are shown in the end, however the clocks went.
+    /// Checks that the final reads never return the earlier of two sequential acknowledged writes, whatever the clock
+    /// skew.
     fn later_wins(&self, violations: &mut Vec<Violation>) {
         let settled = self.told.settled_from_ms.unwrap_or(u64::MAX);
         let reads = (self.events.iter()).filter(|event| event.from_ms >= settled);
@@ -86,7 +85,7 @@ impl Key<'_> {
         }
     }
 
-    /// Once all is whole, plain clients make no siblings: the last write, alone, is what is there.
+    /// Checks that a plain write in the recovered cluster replaces all siblings.
     fn last_writer_alone(&self, violations: &mut Vec<Violation>) {
         let last = self.writes().max_by_key(|write| write.event.from_ms);
         let Some(last) = last.filter(|write| {
