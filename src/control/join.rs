@@ -367,7 +367,7 @@ mod tests {
 
     /// Regression: a founder that was killed before opening its data could never start again.
     #[test]
-    fn a_founder_goes_on_wherever_its_first_start_has_ended() {
+    fn a_founder_resumes_an_interrupted_first_start() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut config = config(directory.path());
         let (founder, first) = entered(&config);
@@ -389,7 +389,7 @@ mod tests {
 
     /// Regression: invalid quorums in the config file stopped a member, although the cluster's quorums applied.
     #[test]
-    fn only_a_cluster_that_begins_needs_quorums_that_it_can_have() {
+    fn configured_quorums_are_validated_only_for_a_new_cluster() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut config = config(directory.path());
         config.cluster.w = 4;
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_let_in_and_knows_no_more_founds_nothing() {
+    fn an_admitted_node_without_a_layout_does_not_found_a_cluster() {
         let directory = tempfile::tempdir().expect("a directory");
         let config = config(directory.path());
         let identity = Identity::random(64);

@@ -345,13 +345,13 @@ mod tests {
 
     /// Regression: a node that was saving its state to a slow disk was marked down.
     #[test]
-    fn a_probe_is_answered_whatever_the_control_task_is_at() {
+    fn a_probe_is_answered_while_the_control_task_is_busy() {
         assert_eq!(answer(&node()), Some(FrameKind::PROBE_ANSWER));
     }
 
     /// Regression: the node kept its seats, and writes for it piled up until its peers refused writes too.
     #[test]
-    fn a_node_whose_disk_stands_still_answers_no_probe() {
+    fn a_node_with_a_stalled_disk_answers_no_probe() {
         let (node, worker) = (node(), Arc::new(WorkerStats::new(0)));
         node.stats.add_worker(Arc::clone(&worker));
         // A commit has been overdue since the node started.

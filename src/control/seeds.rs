@@ -296,7 +296,7 @@ mod tests {
     /// Regression: gossip about the node's admission arrived first and counted as no answer, so it asked again a second
     /// later.
     #[test]
-    fn what_comes_before_the_answer_is_passed_over() {
+    fn frames_before_the_join_answer_are_skipped() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

@@ -123,7 +123,7 @@ fn said(by: u128, name: &'static str) -> Event {
 
 /// Regression: while many nodes started, one with a slow disk saved its state once per message.
 #[test]
-fn gossip_that_comes_together_is_kept_once() {
+fn a_batch_of_gossip_is_saved_once() {
     with_control(|control| {
         let before = control.memory.times;
         control.hear_all([said(2, "a"), said(3, "b"), said(4, "c")]);
@@ -138,7 +138,7 @@ fn gossip_that_comes_together_is_kept_once() {
 /// Regression: while two nodes were disconnected, one kept using the other's old incarnation, so a flush missed the
 /// latest writes.
 #[test]
-fn a_third_node_tells_of_a_new_life() {
+fn gossip_from_a_third_node_updates_a_peers_incarnation() {
     with_control(|control| {
         let (peer, third) = (NodeId(2), NodeId(3));
         let mut entry = control.gossip.me().clone();
@@ -155,7 +155,7 @@ fn a_third_node_tells_of_a_new_life() {
 
 /// Regression: both got OK, but one of two layouts with the same number is dropped.
 #[test]
-fn of_two_changes_that_are_asked_for_together_the_second_waits() {
+fn the_second_of_two_concurrent_layout_changes_is_refused() {
     with_control(|control| {
         // The first layout is in effect.
         control.transit(Input::Settled(1));
@@ -209,7 +209,7 @@ fn no_seat_waits_for_a_member_that_was_removed() {
 
 /// Regression: the replacement node had died, but the leaving node still left with the only copy.
 #[test]
-fn a_layout_whose_members_are_all_removed_is_taken_back() {
+fn a_layout_whose_members_are_all_removed_is_rolled_back() {
     with_control(|control| {
         let others = [OTHER, NodeId(3)];
         for id in others {
@@ -244,7 +244,7 @@ fn a_layout_whose_members_are_all_removed_is_taken_back() {
 
 /// Regression: the successor died within seconds, and this node would have left with the only copy.
 #[test]
-fn who_has_given_all_away_stays_while_nobody_answers_who_has_it() {
+fn a_leaving_node_stays_while_all_new_owners_are_unreachable() {
     with_memory(
         |state| remember_two(state, Status::Member, false),
         |control| {
@@ -261,7 +261,7 @@ fn who_has_given_all_away_stays_while_nobody_answers_who_has_it() {
 
 /// Regression: a node with a read-only file system could not announce it, and refused every write that it coordinated.
 #[test]
-fn a_node_whose_disk_takes_nothing_says_that_it_takes_no_writes() {
+fn a_node_that_cannot_save_state_still_announces_that_it_refuses_writes() {
     with_control(|control| {
         let (me, peer) = (control.node.id, NodeId(2));
         // Saving fails, because this path is not a directory.
@@ -288,7 +288,7 @@ fn a_node_whose_disk_takes_nothing_says_that_it_takes_no_writes() {
 
 /// The node could not save its "refuses writes" fact, and would otherwise rank last for seats forever.
 #[test]
-fn who_takes_writes_again_says_so_whatever_it_remembers() {
+fn a_writable_node_clears_a_stale_refusal() {
     with_control(|control| {
         let me = control.node.id;
         let (name, value) = refuses_fact(me, true);
@@ -302,7 +302,7 @@ fn who_takes_writes_again_says_so_whatever_it_remembers() {
 
 /// Layouts take effect without this node, so it could reuse the number of one that it has missed.
 #[test]
-fn who_owns_nothing_commits_nothing_and_names_one_that_may() {
+fn a_node_outside_the_layout_refers_commits_to_an_owner() {
     with_control(|control| {
         assert_eq!(control.not_here(), None);
         let mut owner = control.gossip.me().clone();

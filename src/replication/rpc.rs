@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vectors_come_back_and_garbage_is_refused() {
+    fn flush_markers_round_trip_and_garbage_is_refused() {
         let marker = vec![(Actor(1), Hlc(7)), (Actor(u64::MAX), Hlc(1 << 60))];
         let fixed = Fixed {
             named: marker.clone(),

@@ -330,7 +330,7 @@ mod tests {
     /// Regression: deleted increments were collected before the other side of a long network partition saw the delete,
     /// so it kept its old sum.
     #[test]
-    fn who_is_owed_something_has_not_heard_of_all() {
+    fn a_missed_list_delays_collecting_deletes() {
         let worker = Worker::alone();
         let node = &worker.node;
         let since = node.clock.now().checked_sub(CALM_TO_END);
@@ -347,7 +347,7 @@ mod tests {
 
     /// Regression: a single node waited a minute after startup, as if a peer could have changed the TTL.
     #[test]
-    fn who_is_alone_ends_a_collection_at_once() {
+    fn a_single_node_expires_a_collection_without_a_grace_period() {
         let worker = Worker::alone();
         let (node, stage) = (&worker.node, &mut *worker.stage.borrow_mut());
         let then = WallMs(node.clock.wall().0 - 2_000);
@@ -369,7 +369,7 @@ mod tests {
     /// Regression: the owners were marked down during a release, which dropped the writes that this node had just
     /// accepted for them.
     #[test]
-    fn a_partition_is_let_go_of_by_the_newest_view() {
+    fn a_partition_is_released_only_under_the_latest_routing_table() {
         let node = Arc::clone(&Worker::alone().node);
         let mut view = View::clone(&node.view.load());
         let route = Route {
@@ -412,7 +412,7 @@ mod tests {
 
     /// Regression: after one node's clock was an hour ahead, no tombstone was collected for an hour.
     #[test]
-    fn what_dies_while_hybrid_time_stands_still_is_forgotten_as_soon() {
+    fn tombstones_are_collected_on_time_while_hybrid_time_stalls() {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
@@ -436,7 +436,7 @@ mod tests {
 
     /// Regression: only half of them were removed, so memory grew without bound at this expiry rate.
     #[test]
-    fn twenty_thousand_keys_that_end_at_once_are_gone_after_one_step() {
+    fn twenty_thousand_keys_expire_in_one_step() {
         let worker = Worker::alone();
         let node = &worker.node;
         let now = node.clock.wall();

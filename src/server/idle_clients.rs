@@ -66,7 +66,7 @@ mod tests {
 
     /// Regression: the check never yielded, which stalled the worker's clients.
     #[test]
-    fn others_have_their_turn_while_many_are_looked_at() {
+    fn checking_many_clients_yields() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -101,7 +101,7 @@ mod tests {
 
     /// Regression: RESET on a connection older than ten seconds got it closed at once.
     #[test]
-    fn whoever_resets_has_as_long_for_its_password_as_whoever_comes() {
+    fn reset_restarts_the_authentication_timeout() {
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = Arc::new(ClientHandle::new(1, nowhere, nowhere, 0, 1_000));
         let last = UNAUTHENTICATED_MS - 1;

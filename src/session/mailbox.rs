@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_busy_for_a_while_gets_everything() {
+    fn a_briefly_slow_subscriber_gets_every_frame() {
         let mailbox = holding(32);
         for second in 0..59 {
             mailbox.judge(WallMs(second * 1_000));
@@ -179,7 +179,7 @@ mod tests {
 
     /// Regression: each subscriber kept the capacity of its largest burst until it disconnected.
     #[test]
-    fn the_room_of_a_burst_goes_with_it() {
+    fn a_drained_mailbox_frees_its_capacity() {
         let mailbox = Mailbox::default();
         assert!((0..100_000).all(|_| mailbox.push(Bytes::from_static(b"x"))));
         assert!(mailbox.drain(&mut Vec::new()));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_at_once_or_for_too_long_is_lost() {
+    fn a_mailbox_overflows_at_its_hard_and_soft_limits() {
         let mailbox = holding(32);
         assert!(!mailbox.push(Bytes::from_static(b"one more")));
         assert!(!mailbox.drain(&mut Vec::new()) && mailbox.bytes() == 0);

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_watched_once_and_not_without_end() {
+    fn watched_keys_are_distinct_and_bounded() {
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = ClientHandle::new(1, nowhere, nowhere, 0, 0);
         let mut session = Session::new(Arc::new(handle), true);

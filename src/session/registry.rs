@@ -85,7 +85,7 @@ mod tests {
 
     /// Regression: every move of a wait queue woke all blocked clients.
     #[test]
-    fn whoever_waits_looks_once_however_often_lines_have_moved() {
+    fn many_queue_moves_wake_a_blocked_client_once() {
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = Arc::new(ClientHandle::new(1, nowhere, nowhere, 0, 0));
         let clients = Clients::default();

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_wrong_or_far_ends_the_look() {
+    fn lookahead_stops_at_an_incomplete_malformed_or_distant_request() {
         let two = GET.repeat(2);
         for end in 0..=two.len() {
             assert_eq!(read(&two[..end]), end / GET.len(), "{end}");

@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_belongs_to_one_of_those_who_serve() {
+    fn a_connection_is_assigned_to_an_active_worker() {
         let (sender, _receiver) = tokio::sync::mpsc::channel(1);
         let workers = vec![sender; 4];
         let spread = Spread::over(&workers, false);

@@ -156,7 +156,7 @@ mod tests {
 
     /// Regression: large values were sent early until the links were full, and the rest of the group was refused.
     #[test]
-    fn of_a_heavy_group_the_rest_waits_for_its_end() {
+    fn early_sends_of_a_large_group_are_limited() {
         let worker = Worker::alone();
         let (began, mut pieces) = (worker.node.clock.now(), 0);
         for turn in 0..20 {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_stage_after_a_piece_is_committed() {
+    fn entries_left_after_an_early_send_are_committed() {
         let worker = Worker::alone();
         let is_wanted = || pin!(worker.wanted.notified()).enable();
         worker.send_piece(worker.node.clock.now());

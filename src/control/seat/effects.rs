@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimant_that_takes_nothing_in_is_not_waited_for() {
+    fn a_handover_to_a_silent_claimant_times_out() {
         let mut seating = seated();
         let mut acts = Vec::new();
         seating.received(MonoMs(5), Hlc(30), (B, &claim(20)), &mut acts);

@@ -103,7 +103,7 @@ fn an_acknowledgement_covers_what_it_says() {
 }
 
 #[test]
-fn only_who_says_farewell_has_run_nothing() {
+fn a_sent_command_counts_as_unsent_only_after_a_farewell() {
     let ended = |end: fn(&mut Link)| {
         let mut link = up();
         let number = link.command(
@@ -143,7 +143,7 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
 }
 
 #[test]
-fn a_hidden_operation_counts_once_it_is_let() {
+fn a_shadowed_operation_counts_only_once_allowed() {
     let mut link = up();
     link.push(&[b"hidden".as_slice(), b"plain"]);
     let (back, hidden) = link.told(&Acknowledged {
@@ -157,7 +157,7 @@ fn a_hidden_operation_counts_once_it_is_let() {
 }
 
 #[test]
-fn what_was_never_sent_cannot_be_acknowledged() {
+fn an_unsent_operation_cannot_be_acknowledged() {
     let mut link = up();
     assert!(!link.may_acknowledge(&ack(1, 0)));
     link.push(&[b"op".as_slice(); 2]);
@@ -167,7 +167,7 @@ fn what_was_never_sent_cannot_be_acknowledged() {
 }
 
 #[test]
-fn a_new_connection_is_sent_what_is_not_acknowledged_under_the_same_numbers() {
+fn a_reconnect_resends_unacknowledged_operations_with_the_same_numbers() {
     let mut link = up();
     link.push(&[b"a"]);
     link.push(&[b"b", b"c"]);
@@ -185,7 +185,7 @@ fn a_new_connection_is_sent_what_is_not_acknowledged_under_the_same_numbers() {
 }
 
 #[test]
-fn what_was_given_up_never_counts_whatever_is_acknowledged_later() {
+fn later_acknowledgements_do_not_cover_abandoned_operations() {
     let mut link = up();
     link.push(&[b"a", b"b"]);
     link.disconnected();
@@ -202,7 +202,7 @@ fn what_was_given_up_never_counts_whatever_is_acknowledged_later() {
 /// Regression: a missed key was sent to a recovered owner and abandoned before the link connected. The sender then
 /// waited for it forever.
 #[test]
-fn what_was_given_up_before_the_link_stood_is_not_waited_for() {
+fn operations_abandoned_before_connecting_are_lost() {
     let mut link = Link::default();
     link.push(&[b"a"]);
     link.give_up();
@@ -218,7 +218,7 @@ fn what_was_given_up_before_the_link_stood_is_not_waited_for() {
 
 /// Regression: a layout change waited forever for abandoned writes whose ranges had been forgotten.
 #[test]
-fn what_was_given_up_has_ended_whatever_follows_it() {
+fn an_abandoned_operation_stays_ended() {
     let mut link = Link::default();
     let first = link.push(&[b"a"]);
     assert!(!link.has_ended(first));
@@ -254,7 +254,7 @@ fn a_slow_peer_is_full_until_it_has_caught_up() {
 
 /// Regression: abandoned requests made room for new ones, so output for a slow peer grew until the process was killed.
 #[test]
-fn what_is_not_written_yet_fills_a_link_whoever_has_given_it_up() {
+fn unwritten_bytes_of_abandoned_requests_fill_a_link() {
     let mut link = up();
     let words: [&[u8]; 1] = [&[0; 1_000]];
     let number = link.command(&codec::transaction::PLAIN, words.into_iter());
@@ -267,7 +267,7 @@ fn what_is_not_written_yet_fills_a_link_whoever_has_given_it_up() {
 }
 
 #[test]
-fn commands_say_what_the_clock_of_whoever_runs_them_shows() {
+fn command_frames_carry_an_estimate_of_the_peers_clock() {
     let mut link = up();
     let asked = |link: &mut Link| {
         let words = [b"PING".as_slice()].into_iter();
@@ -308,7 +308,7 @@ fn commands_say_what_the_clock_of_whoever_runs_them_shows() {
 }
 
 #[test]
-fn forgotten_refusals_and_outages_do_not_come_to_count() {
+fn forgotten_refusals_and_outages_never_count() {
     let mut link = up();
     for _ in 0..=REFUSED_KEPT {
         let last = link.push(&[b"x"]);
@@ -366,7 +366,7 @@ proptest! {
     /// Compares the link with a map from number to outcome. An operation counts if and only if the peer acknowledged
     /// it, and unacknowledged operations are resent.
     #[test]
-    fn the_link_is_its_model(steps in steps()) {
+    fn a_link_matches_its_model(steps in steps()) {
         let mut link = up();
         let mut model: BTreeMap<u64, (Known, Vec<u8>)> = BTreeMap::new();
         let mut covered = 0;

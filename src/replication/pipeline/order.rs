@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_for_what_is_made_anew_where_its_keys_are() {
+    fn a_write_waits_for_postponed_requests_in_its_partitions() {
         let mut order = Order::default();
         let waits = |order: &Order| [7, 3].map(|of| order.has_postponed(&[PartitionId(of)]));
         assert_eq!(waits(&order), [false, false]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_read_behind_a_refused_write_is_made_anew() {
+    fn a_read_after_a_refused_write_is_retried() {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let (one, other) = ([PartitionId(7)], [PartitionId(3)]);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_rests_where_one_in_a_hundred_is_slower() {
+    fn the_estimate_converges_on_the_99th_percentile() {
         let mut latency = Latency::default();
         let mut x = 1u64;
         for _ in 0..100_000 {

@@ -207,7 +207,7 @@ mod tests {
 
     /// Regression: entries were dropped in key order, even new ones, so a successful write was reported as unknown.
     #[test]
-    fn the_oldest_second_mints_are_forgotten_first() {
+    fn the_oldest_restamps_are_dropped_first() {
         let (early, late) = (NodeIndex(1), NodeIndex(2));
         let mut again = Again::default();
         for number in 0..KEPT as u64 {
@@ -222,7 +222,7 @@ mod tests {
 
     /// Regression: each acknowledgement scanned all entries, including those of a node that had been down for hours.
     #[test]
-    fn what_ended_as_unknown_is_remembered_until_its_peer_has_acknowledged_it() {
+    fn an_unknown_outcome_is_tracked_until_the_peer_acknowledges_it() {
         let (one, other) = (NodeIndex(1), NodeIndex(2));
         let mut again = Again::default();
         for sent in [(one, 3), (one, 5), (other, 4)] {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_mint_is_our_own_once_its_group_is_committed() {
+    fn the_local_copy_of_a_restamp_counts_once_committed() {
         let node = NodeIndex(1);
         let mut again = Again::default();
         let own = |again: &Again, number| again.latest(&copies((node, number))).map(|it| it.own);

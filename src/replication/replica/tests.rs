@@ -26,7 +26,7 @@ fn node() -> Arc<Node> {
 
 /// Regression: an owner answered "not found" for a cold key. With its floor, that meant that the key was deleted.
 #[test]
-fn of_a_key_on_the_disk_nothing_is_said_before_it_is_read() {
+fn a_cold_key_is_loaded_before_its_read_is_answered() {
     let node = node();
     let place = node.keyspace.place(b"k");
     let is_complete = |yes| node.keyspace.lock(place.partition).complete = yes;
@@ -57,7 +57,7 @@ fn of_a_key_on_the_disk_nothing_is_said_before_it_is_read() {
 
 /// Regression: `may_be_cold` was read before the partition was locked, so the first evicted key could appear deleted.
 #[test]
-fn of_a_key_that_leaves_the_table_just_now_nothing_is_said() {
+fn a_key_evicted_during_a_read_is_not_reported_missing() {
     let node = node();
     let place = node.keyspace.place(b"k");
     let collisions = || node.keyspace.sums.collisions.load(Relaxed);
@@ -94,7 +94,7 @@ fn of_a_key_that_leaves_the_table_just_now_nothing_is_said() {
 
 /// Regression: a transient I/O error produced "not found" with a floor, which deleted the key on the other owners.
 #[test]
-fn of_a_key_that_the_disk_does_not_give_nothing_is_said() {
+fn an_unreadable_key_is_not_reported_missing() {
     let node = node();
     node.keyspace.spoil("k");
     let place = node.keyspace.place(b"k");
@@ -155,7 +155,7 @@ fn operations_are_counted_from_one_and_their_numbers_do_not_overflow() {
 
 /// Regression: a non-owner's "not found" counted if the same frame requested promises.
 #[test]
-fn who_owns_nothing_of_a_key_does_not_say_that_it_is_missing() {
+fn a_non_owner_does_not_report_a_key_missing() {
     let node = node();
     let mut view = View::clone(&node.view.load());
     let route = Route {
@@ -193,7 +193,7 @@ fn who_owns_nothing_of_a_key_does_not_say_that_it_is_missing() {
 
 /// Regression: numbering continues across connections, so one frame listed a hundred million refusals.
 #[test]
-fn a_connection_refuses_no_more_than_it_has_brought() {
+fn a_connection_refuses_only_operations_that_it_received() {
     let node = node();
     let Place { partition, token } = node.keyspace.place(b"k");
     let mut body = Vec::new();
@@ -210,7 +210,7 @@ fn a_connection_refuses_no_more_than_it_has_brought() {
 
 /// Regression: only local clients waited for a slow disk. Replicated writes filled memory until the process was killed.
 #[test]
-fn operations_are_refused_where_the_tree_is_far_behind() {
+fn operations_are_refused_while_the_flusher_is_far_behind() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::default();
     config.node.data_dir = directory.path().to_string_lossy().into_owned();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_named_and_garbage_is_refused() {
+    fn a_waiter_round_trips_and_garbage_is_refused() {
         let waiter = Waiter {
             node: NodeId(7 << 100),
             client: 1 << 40,

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_knows_another_hears() {
+    fn floors_round_trip_between_nodes() {
         let (a, b) = (node(), node());
         let other = a.intern_actor(Actor(5)).expect("there is no log");
         let [p, q] = [PartitionId(3), PartitionId(200)];

@@ -53,7 +53,7 @@ fn entry() -> Vec<u8> {
 }
 
 #[test]
-fn what_a_worker_asks_and_sends_is_frozen() {
+fn request_frames_match_the_fixture() {
     let mut link = Link::default();
     link.connected(&HEADER, &[], |_| Epochs::new());
     let actors = [Actor(5), Actor(u64::MAX)];
@@ -82,7 +82,7 @@ fn what_a_worker_asks_and_sends_is_frozen() {
 }
 
 #[test]
-fn what_it_is_answered_is_frozen() {
+fn response_frames_match_the_fixture() {
     let acknowledged = Acknowledged {
         committed: 1_000,
         synced: 990,

@@ -50,7 +50,7 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
 
 /// A node that has left all layouts stays connected until it has answered its requests.
 #[test]
-fn a_link_to_a_node_that_leaves_stands_until_it_has_answered() {
+fn a_link_to_a_leaving_node_stays_open_until_it_has_answered() {
     let mut world = World::of_three();
     let mut running = Running::new(None, &["SET", "k", "v"]);
     world.peers[2].advance(&mut running, false);

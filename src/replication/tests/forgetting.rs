@@ -80,14 +80,14 @@ fn with_an_old_copy() -> World {
 }
 
 #[test]
-fn who_has_forgotten_a_delete_refutes_the_old_value() {
+fn a_floor_deletes_an_old_value_after_its_tombstone_is_collected() {
     let mut world = with_an_old_copy();
     assert_eq!(world.run(2, &["GET", "k"]), "$-1\r\n");
     assert_eq!(world.peers[2].own("k"), "$-1\r\n");
 }
 
 #[test]
-fn a_new_value_has_no_sibling_in_a_forgotten_one() {
+fn a_collected_value_does_not_return_as_a_sibling() {
     let mut world = with_an_old_copy();
     assert_eq!(world.run(0, &["SET", "k", "new"]), "+OK\r\n");
     world.pump();
@@ -100,7 +100,7 @@ fn a_new_value_has_no_sibling_in_a_forgotten_one() {
 
 /// If this watermark were a floor, eviction by one owner would delete the key everywhere.
 #[test]
-fn what_has_come_to_all_owners_lives_on_where_it_was_not_evicted() {
+fn a_key_evicted_by_one_owner_survives_on_the_others() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
     world.pump();

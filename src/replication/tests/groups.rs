@@ -5,7 +5,7 @@ use crate::types::Actor;
 
 /// Regression: all workers contended for the actor table's lock in every batch.
 #[test]
-fn the_table_of_actors_is_looked_at_when_there_is_a_new_one() {
+fn the_actor_table_is_locked_only_for_a_new_actor() {
     let mut world = World::of_three();
     let peer = &mut world.peers[0];
     let node = Arc::clone(&peer.node);
@@ -22,7 +22,7 @@ fn the_table_of_actors_is_looked_at_when_there_is_a_new_one() {
 
 /// Regression: each flush visited every past member of the cluster.
 #[test]
-fn a_group_looks_at_those_whom_it_concerns() {
+fn a_flush_visits_only_the_links_in_use() {
     let mut world = World::of_three();
     let peer = &mut world.peers[0];
     while peer.plane.flush(&mut peer.stage) {
@@ -35,7 +35,7 @@ fn a_group_looks_at_those_whom_it_concerns() {
 
 /// The peer is disconnected when the operations are queued, and nothing else uses its link.
 #[test]
-fn what_came_for_a_peer_that_is_given_up_is_noted_with_the_next_group() {
+fn writes_for_an_abandoned_peer_join_its_missed_list_with_the_next_group() {
     let mut world = World::of_three();
     let (mut pass, mut output) = (Pass::default(), Vec::new());
     let peer = &mut world.peers[0];

@@ -18,7 +18,7 @@ fn add(world: &mut World, name: &str) {
 
 /// Copies of a busy set always differ slightly. The read waits for the in-flight writes instead of fetching the set.
 #[test]
-fn a_read_waits_for_what_is_on_its_way() {
+fn a_read_waits_for_writes_in_flight() {
     let mut world = World::of_three();
     fill(&mut world);
     world.cut.insert((0, 2));
@@ -67,7 +67,7 @@ fn a_read_waits_for_no_floor() {
 /// A node missed the set's deletion but has all later additions. The others have collected the tombstone, so only their
 /// floors show that the old members are deleted.
 #[test]
-fn a_read_waits_for_a_delete_that_is_forgotten() {
+fn a_read_waits_for_a_delete_whose_tombstone_was_collected() {
     let mut world = World::of_three();
     fill(&mut world);
     world.set_view(0, &[0, 1]);
@@ -85,7 +85,7 @@ fn a_read_waits_for_a_delete_that_is_forgotten() {
 
 /// A node with the newest copy replies at once, whatever the others lack.
 #[test]
-fn a_read_does_not_wait_for_those_behind() {
+fn a_read_does_not_wait_for_stale_replicas() {
     let mut world = World::of_three();
     fill(&mut world);
     world.cut.insert((0, 2));
@@ -102,7 +102,7 @@ fn a_read_does_not_wait_for_those_behind() {
 }
 
 #[test]
-fn what_does_not_come_is_sent_for() {
+fn a_read_requests_repair_if_missing_writes_do_not_arrive() {
     let mut world = World::of_three();
     fill(&mut world);
     world.cut.insert((0, 2));

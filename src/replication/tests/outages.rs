@@ -7,7 +7,7 @@ use crate::version::Floor;
 
 /// The replicated write arrives between the local read and the replica's answer.
 #[test]
-fn a_read_that_was_overtaken_by_the_write_is_made_again() {
+fn a_read_overtaken_by_a_replicated_write_runs_again() {
     let mut world = World::of_three();
     world.cut.insert((0, 2));
     assert_eq!(world.run(0, &["SET", "k", "new"]), "+OK\r\n");
@@ -73,7 +73,7 @@ fn a_peer_that_is_believed_down_is_not_asked() {
 
 /// Regression: the read was retried after a later DEL of its pipeline, so the client never saw the deleted value.
 #[test]
-fn a_read_that_is_lost_with_a_write_behind_it_is_not_made_again() {
+fn a_lost_read_is_not_retried_after_a_later_write() {
     let mut world = World::of_three();
     let other = world.key_apart("k");
     let mut pass = Pass::default();
@@ -100,7 +100,7 @@ fn a_read_that_is_lost_with_a_write_behind_it_is_not_made_again() {
 
 /// An unsent EXEC is retried with its original state, whatever the connection has changed since.
 #[test]
-fn an_exec_is_made_anew_with_what_it_ran() {
+fn a_retried_exec_keeps_its_commands_and_database() {
     let mut world = World::of_three();
     let mut pass = Pass::default();
     let peer = &mut world.peers[1];
@@ -126,7 +126,7 @@ fn an_exec_is_made_anew_with_what_it_ran() {
 
 /// Regression: the retry used a later command's quorum, so fewer nodes acknowledged it than requested.
 #[test]
-fn a_write_is_made_anew_with_its_own_quorum() {
+fn a_retried_write_keeps_its_quorum() {
     let mut world = World::of_three();
     let mut pass = Pass::default();
     let peer = &mut world.peers[1];
@@ -147,7 +147,7 @@ fn a_write_is_made_anew_with_its_own_quorum() {
 
 /// Regression: when another owner did not answer, the EXEC ran again without checking its watched key.
 #[test]
-fn an_exec_that_is_made_anew_still_watches() {
+fn a_retried_exec_keeps_its_watched_keys() {
     let mut world = World::of_three();
     let mut pass = Pass::default();
     let peer = &mut world.peers[0];
@@ -166,7 +166,7 @@ fn an_exec_that_is_made_anew_still_watches() {
 
 /// Regression: a SELECT took effect although its EXEC did not run.
 #[test]
-fn an_exec_that_another_node_does_not_run_chooses_no_database() {
+fn a_forwarded_exec_that_does_not_run_selects_no_database() {
     for (reply, left) in [
         ("*2\r\n+OK\r\n+OK\r\n", None),
         ("*-1\r\n", Some(Database(0))),
@@ -235,7 +235,7 @@ fn f1_a_node_that_has_lost_memory_takes_a_new_actor_at_its_first_sign() {
 /// Regression: the node's floor already covered the lost writes, so they counted as deleted, first locally and then
 /// everywhere.
 #[test]
-fn what_was_lost_with_memory_comes_back_after_the_first_sign() {
+fn lost_writes_are_repaired_once_the_loss_is_noticed() {
     let mut world = World::of_three();
     let node = Arc::clone(&world.peers[0].node);
     let keyspace = &node.keyspace;
@@ -257,7 +257,7 @@ fn what_was_lost_with_memory_comes_back_after_the_first_sign() {
 
 /// Otherwise the write would pass through a node that is about to stop or has just started.
 #[test]
-fn whoever_is_drained_or_warms_up_is_not_asked_in_turn() {
+fn rerouting_skips_drained_and_warming_owners() {
     let mut world = World::of_three();
     let plane = &mut world.peers[1].plane;
     let (partition, seat) = (PartitionId(0), index(1, 0));

@@ -21,7 +21,7 @@ fn write(world: &mut World, key: &str, part: &str) -> usize {
 }
 
 #[test]
-fn owners_are_sent_the_part_and_all_of_it_once_one_has_refused_that() {
+fn replicas_get_a_patch_and_then_the_full_value_after_a_refusal() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let long = "x".repeat(100_000);

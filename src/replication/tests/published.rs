@@ -19,7 +19,7 @@ fn without_transactions() -> World {
 
 /// Regression: an EXEC that published was split, along with its WATCH. A script's messages reached only its own node.
 #[test]
-fn it_is_heard_on_every_node_once_and_parts_no_transaction() {
+fn a_message_reaches_every_node_once_without_splitting_its_exec() {
     let mut world = without_transactions();
     let listen = |peer: &Peer| {
         let listener = session().handle;
@@ -83,7 +83,7 @@ fn a_script_is_answered_once_all_nodes_have_what_it_published() {
 
 /// Regression: messages for a slow node used unbounded memory, and left no room for writes on its link.
 #[test]
-fn a_node_that_is_far_behind_is_not_told() {
+fn messages_skip_a_node_that_is_far_behind() {
     let mut world = without_transactions();
     let listeners = [1, 2].map(|at: usize| {
         let listener = session().handle;

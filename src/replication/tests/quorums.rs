@@ -48,7 +48,7 @@ fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
 }
 
 #[test]
-fn what_would_pile_up_for_a_slow_peer_is_refused() {
+fn writes_are_refused_when_a_peers_link_is_full() {
     let mut world = World::of_three();
     world.peers[0].plane.on_their_way_max = 1_000;
     world.cut.insert((0, 1));
@@ -71,7 +71,7 @@ fn what_would_pile_up_for_a_slow_peer_is_refused() {
 }
 
 #[test]
-fn what_a_write_needs_is_what_its_key_or_its_client_asks_for() {
+fn the_precheck_uses_the_w_of_the_policy_or_client() {
     let mut world = World::of_three();
     world.set_view(0, &[0, 1]);
     let policy = ["POLICY", "SET", "all:", "LWW", "W", "3"];
@@ -84,7 +84,7 @@ fn what_a_write_needs_is_what_its_key_or_its_client_asks_for() {
 }
 
 #[test]
-fn a_write_goes_through_the_seat_whoever_is_asked() {
+fn a_write_through_any_node_runs_at_the_seat() {
     let mut world = World::of_three();
     assert_eq!(world.run(2, &["SET", "k", "v"]), "+OK\r\n");
     assert_eq!(world.run(1, &["INCR", "n"]), ":1\r\n");
@@ -129,7 +129,7 @@ fn a_read_at_a_copy_that_lags_sees_what_was_acknowledged() {
 }
 
 #[test]
-fn a_read_mends_the_copy_that_was_behind() {
+fn a_read_repairs_a_stale_replica() {
     let mut world = World::of_three();
     world.cut.insert((0, 1));
     assert_eq!(world.run(0, &["SET", "k", "new"]), "+OK\r\n");
@@ -148,7 +148,7 @@ fn a_read_mends_the_copy_that_was_behind() {
 /// Regression: if the key was not fully in memory when a replica's copy arrived, the merge was skipped and the stale
 /// reply was sent as confirmed.
 #[test]
-fn a_read_waits_until_what_it_shows_can_be_compared() {
+fn a_read_waits_for_its_evicted_key_before_comparing() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "old"]), "+OK\r\n");
     world.pump();
@@ -200,7 +200,7 @@ fn one_copy(world: &mut World, at: usize) {
 
 /// A "not found" from a node that has lost its disk does not count.
 #[test]
-fn what_a_lost_disk_lacks_is_not_missing() {
+fn not_found_from_a_replica_that_lost_data_does_not_count() {
     let mut world = World::of_three();
     one_copy(&mut world, 2);
     assert_eq!(
@@ -218,7 +218,7 @@ fn what_a_lost_disk_lacks_is_not_missing() {
 }
 
 #[test]
-fn a_node_that_has_lost_its_disk_does_not_believe_itself() {
+fn a_node_that_lost_data_does_not_count_its_own_not_found() {
     let mut world = World::of_three();
     one_copy(&mut world, 2);
     world.peers[1].node.wholeness.lose().expect("no file");
@@ -228,7 +228,7 @@ fn a_node_that_has_lost_its_disk_does_not_believe_itself() {
 
 /// Regression: a conditional write did nothing at first, then wrote after read repair without waiting for W.
 #[test]
-fn a_write_that_finds_something_to_do_when_it_runs_again_needs_its_quorum() {
+fn a_conditional_write_that_succeeds_on_a_rerun_needs_its_quorum() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
     world.peers[0].lose("k");
@@ -247,7 +247,7 @@ fn a_write_that_finds_something_to_do_when_it_runs_again_needs_its_quorum() {
 
 /// Regression: with replies off, DEL missed a key that its seat had evicted, and read repair restored it at the seat.
 #[test]
-fn a_delete_that_nobody_is_told_of_is_done_as_well() {
+fn a_delete_is_rerun_even_with_replies_off() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
     world.peers[0].lose("k");
@@ -402,7 +402,7 @@ fn hidden(blind: bool) -> (String, String) {
 }
 
 #[test]
-fn a_write_behind_an_acknowledged_one_wins_whatever_the_clocks() {
+fn a_later_write_wins_despite_clock_skew() {
     let (reply, shown) = hidden(false);
     assert_eq!(
         (reply.as_str(), shown.as_str()),
@@ -413,7 +413,7 @@ fn a_write_behind_an_acknowledged_one_wins_whatever_the_clocks() {
 /// Regression: a write that had timed out was restamped when it reached a replica, above the client's later
 /// acknowledged writes.
 #[test]
-fn a_write_that_ended_as_unknown_is_not_brought_forward() {
+fn a_write_with_an_unknown_outcome_is_not_restamped() {
     let mut world = third_is_behind();
     let mut running = Running::new(None, &["SET", "k", "v2"]);
     while !running.executed {
@@ -435,7 +435,7 @@ fn a_write_that_ended_as_unknown_is_not_brought_forward() {
 
 /// Negative control: a coordinator that counts a shadowed write acknowledges a value that no reader sees.
 #[test]
-fn a_hidden_write_that_counts_is_found() {
+fn counting_a_shadowed_write_is_detected() {
     let (reply, shown) = hidden(true);
     assert_eq!(
         (reply.as_str(), shown.as_str()),
@@ -445,7 +445,7 @@ fn a_hidden_write_that_counts_is_found() {
 
 /// Regression: a shadowed write whose key had been evicted was taken as superseded, and counted.
 #[test]
-fn a_hidden_write_that_cannot_be_minted_again_does_not_count() {
+fn a_shadowed_write_that_cannot_be_restamped_does_not_count() {
     let mut world = third_is_behind();
     let mut running = Running::new(None, &["SET", "k", "v2"]);
     while !running.executed {
@@ -467,7 +467,7 @@ fn a_hidden_write_that_cannot_be_minted_again_does_not_count() {
 
 /// No unseen version is destroyed (G5), and a context given to a client stays valid.
 #[test]
-fn what_hides_a_write_stays_and_a_write_with_a_context_is_not_minted_again() {
+fn restamping_keeps_siblings_and_skips_writes_with_a_context() {
     let mut world = World::of_three();
     world.cut.extend([(0, 2), (2, 0)]);
     let ahead = Hlc::from_wall(WallMs(world.peers[0].node.clock.wall().0 + 600_000));
@@ -500,7 +500,7 @@ fn what_hides_a_write_stays_and_a_write_with_a_context_is_not_minted_again() {
 /// Regression: a batch with a large value or many keys outlasted the hedge delay, so its reads were retried until they
 /// timed out.
 #[test]
-fn how_long_a_pass_runs_is_not_the_owners_fault() {
+fn a_slow_local_batch_does_not_trigger_a_hedge() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v"]), "+OK\r\n");
     let (mut pass, mut output) = (Pass::default(), Vec::new());
@@ -517,7 +517,7 @@ fn how_long_a_pass_runs_is_not_the_owners_fault() {
 
 /// Regression: a 30 MB reply timed out while it was arriving.
 #[test]
-fn nobody_gives_up_while_the_answer_comes() {
+fn a_request_does_not_time_out_while_its_reply_is_arriving() {
     let mut world = World::of_three();
     world.cut.insert((0, 1));
     let mut pass = Pass::default();
@@ -533,7 +533,7 @@ fn nobody_gives_up_while_the_answer_comes() {
 
 /// The commit log fails while some replies of a pipeline are pending. All replies stay in order.
 #[test]
-fn what_the_log_did_not_take_is_an_error_among_replies_that_are_still_awaited() {
+fn log_failure_errors_keep_their_order_among_pending_replies() {
     let mut world = World::of_three();
     let mut output = b"+a\r\n+OK\r\n+b\r\n+OK\r\n".to_vec();
     let span = |from, to| Span {
@@ -566,7 +566,7 @@ fn what_the_log_did_not_take_is_an_error_among_replies_that_are_still_awaited() 
 
 /// Regression: a silent request got a reply after its second retry, which shifted all later replies by one.
 #[test]
-fn whoever_wants_no_reply_gets_none_however_often_its_request_is_made_anew() {
+fn a_silent_request_stays_silent_across_retries() {
     let mut world = World::of_three();
     let plane = &mut world.peers[0].plane;
     for silent in [true, false] {
@@ -587,7 +587,7 @@ fn whoever_wants_no_reply_gets_none_however_often_its_request_is_made_anew() {
 
 /// A log that failed under a large MSET kept its worker busy for minutes.
 #[test]
-fn many_replies_that_the_log_did_not_take_are_replaced_at_once() {
+fn a_log_failure_replaces_many_replies_at_once() {
     const MANY: usize = 100_000;
     let span = |at| Span {
         from: at,
@@ -671,7 +671,7 @@ fn a_write_that_goes_elsewhere_waits_for_the_reads_before_it() {
 
 /// Regression: an untaken answer kept all later ones in memory and counted as outstanding, which disabled hedging.
 #[test]
-fn whoever_gives_up_a_read_forgets_all_that_it_has_asked() {
+fn an_abandoned_read_discards_all_its_requests() {
     let mut world = World::of_three();
     world.peers[0].session.quorum.r = Some(3);
     let (mut pass, mut output) = (Pass::default(), Vec::new());
@@ -691,7 +691,7 @@ fn whoever_gives_up_a_read_forgets_all_that_it_has_asked() {
 
 /// Regression: a read that the local copy alone had satisfied blocked later writes of its key forever.
 #[test]
-fn a_read_that_asks_nobody_holds_up_no_write() {
+fn a_local_read_delays_no_write() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "k", "v1"]), "+OK\r\n");
     let peer = &mut world.peers[0];
@@ -706,7 +706,7 @@ fn a_read_that_asks_nobody_holds_up_no_write() {
 
 /// Regression: with N = 1, a fallback reported the keys of a dead node as missing.
 #[test]
-fn who_stands_in_finds_what_it_was_given_and_vouches_for_nothing_else() {
+fn a_fallback_answers_only_for_keys_that_it_holds() {
     let mut world = World::of_three();
     let peer = &mut world.peers[0];
     let mut view = View::clone(&peer.node.view.load());
@@ -730,7 +730,7 @@ fn who_stands_in_finds_what_it_was_given_and_vouches_for_nothing_else() {
 
 /// Regression: the script's error was mistaken for a refusal, so the script ran repeatedly.
 #[test]
-fn a_script_may_answer_what_a_refusal_reads_like() {
+fn a_script_error_is_not_mistaken_for_a_refusal() {
     let mut world = World::of_three();
     let script = "redis.call('INCR', KEYS[1]) return redis.error_reply('TRYAGAIN not the seat')";
     let reply = world.run(1, &["EVAL", script, "1", "k"]);
@@ -741,7 +741,7 @@ fn a_script_may_answer_what_a_refusal_reads_like() {
 /// Regression: the script's reads were compared as if it had run. A slow owner caused a retry, which wrote. The
 /// connection then reran it after the load, and it wrote again.
 #[test]
-fn a_script_that_wants_a_key_from_the_disk_has_not_run() {
+fn a_script_that_waits_for_a_cold_key_registers_no_quorum_read() {
     let mut world = World::of_three();
     assert_eq!(world.run(0, &["SET", "{q}:wait", "1"]), "+OK\r\n");
     let peer = &mut world.peers[0];
@@ -760,7 +760,7 @@ fn a_script_that_wants_a_key_from_the_disk_has_not_run() {
 
 /// Regression: a retried read replied in the protocol or subscriber mode that a later command had selected.
 #[test]
-fn who_changes_its_replies_waits_for_those_before() {
+fn hello_and_subscribe_wait_for_earlier_replies() {
     let mut world = World::of_three();
     for words in [["HELLO", "3"], ["SUBSCRIBE", "news"]] {
         let (peer, mut pass) = (&mut world.peers[0], Pass::default());

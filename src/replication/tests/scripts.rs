@@ -6,7 +6,7 @@ const RETURN_1: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 /// A client cannot resend the script in the middle of a pipeline.
 #[test]
-fn whoever_runs_a_script_by_its_name_is_told_it_before() {
+fn a_script_is_sent_ahead_of_a_forwarded_evalsha() {
     let mut world = World::seated();
     let [key, other] = [0, 1].map(|first| world.key_of(first));
     assert_eq!(world.run(2, &["EVAL", "return 1", "1", &key]), ":1\r\n");
@@ -25,7 +25,7 @@ fn whoever_runs_a_script_by_its_name_is_told_it_before() {
 }
 
 #[test]
-fn whoever_runs_a_transaction_is_told_its_scripts_before() {
+fn scripts_are_sent_ahead_of_a_forwarded_exec() {
     let mut world = World::seated();
     let [key, other] = [0, 1].map(|first| world.key_of(first));
     world.run(2, &["EVAL", "return 1", "1", &key]);

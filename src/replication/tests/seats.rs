@@ -68,7 +68,7 @@ fn a_seat_that_dies_is_followed_by_the_next_owner() {
 
 /// Regression: no task polled the held acknowledgement of a worker's last write, so a layout change waited forever.
 #[test]
-fn an_acknowledgement_behind_a_notice_counts_though_no_client_waits() {
+fn a_held_acknowledgement_counts_even_if_no_client_waits() {
     let mut world = World::seated();
     let to = index(0, 1);
     let plane = &mut world.peers[0].plane;
@@ -98,7 +98,7 @@ fn an_acknowledgement_behind_a_notice_counts_though_no_client_waits() {
 /// Regression: a shadowed write at a former seat awaited restamping, but nothing requested the next group, so it timed
 /// out.
 #[test]
-fn what_is_hidden_behind_a_notice_asks_for_a_group() {
+fn a_held_acknowledgement_of_a_shadowed_write_requests_a_group() {
     let mut world = World::seated();
     let plane = &mut world.peers[0].plane;
     let acknowledged = Acknowledged {
@@ -118,7 +118,7 @@ fn what_is_hidden_behind_a_notice_asks_for_a_group() {
 /// Regression: collection deltas carried no epoch, so a replica that had missed the claim treated them as writes from a
 /// non-seat.
 #[test]
-fn whatever_an_heir_writes_carries_its_epoch() {
+fn records_and_deltas_of_a_new_seat_carry_its_epoch() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, third] = world.owners(&key);
@@ -165,7 +165,7 @@ fn heir(exchanged: bool, blind: bool) -> [String; 2] {
 }
 
 #[test]
-fn an_heir_reads_before_it_writes() {
+fn a_new_seat_reads_before_it_writes() {
     assert_eq!(heir(false, false), [":2\r\n", ":3\r\n"]);
     assert_eq!(heir(true, false), [":2\r\n", ":3\r\n"]);
 }
@@ -186,7 +186,7 @@ fn an_unseated_owner_that_does_not_read_is_found() {
 
 /// Regression: MOVE and COPY overwrote acknowledged writes in their destination database.
 #[test]
-fn an_heir_reads_in_each_database_that_it_writes_to() {
+fn a_new_seat_reads_in_each_database_that_it_writes_to() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, _] = world.owners(&key);
@@ -210,7 +210,7 @@ fn an_heir_reads_in_each_database_that_it_writes_to() {
 
 /// Regression: the new seat had missed the old seat's last write, so it found the watched key unchanged.
 #[test]
-fn an_heir_reads_what_is_watched_before_it_decides() {
+fn a_new_seat_reads_watched_keys_before_exec() {
     for queued in ["SET {} x", "PING"] {
         let mut world = World::seated();
         let key = world.key_of(0);
@@ -342,7 +342,7 @@ fn a_command_is_passed_on_once_and_then_refused() {
 
 /// Regression: SET was passed on to the seat, but the GET after it read this node's stale copy.
 #[test]
-fn what_comes_behind_a_write_that_is_passed_on_follows_it() {
+fn commands_after_a_passed_on_write_follow_it() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, second, third] = world.owners(&key);
@@ -371,7 +371,7 @@ fn what_comes_behind_a_write_that_is_passed_on_follows_it() {
 
 /// Regression: a refused SET was retried on another node, but the GET after it kept the first node's reply.
 #[test]
-fn a_read_behind_a_refused_write_is_made_anew_with_it() {
+fn a_read_after_a_refused_write_is_retried_with_it() {
     let mut world = World::of_three();
     let (mut pass, mut output) = (Pass::default(), Vec::new());
     let peer = &mut world.peers[1];
@@ -461,7 +461,7 @@ fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
 /// Regression: SET k 1 was refused. The rest of its batch, including SET k 2, waited for a load and ran once this node
 /// was the seat. The retry of SET k 1 came last.
 #[test]
-fn no_write_runs_before_a_refused_one_that_it_came_with() {
+fn no_write_overtakes_a_refused_write_of_its_batch() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, _] = world.owners(&key);
@@ -498,7 +498,7 @@ fn postponed(peer: &mut Peer, words: &[&str]) -> Pass {
 /// Regression: SET k 1 and SET k 2 were rerouted from a stopped seat. The first had to wait, and the second overtook
 /// it.
 #[test]
-fn no_write_runs_before_one_of_its_partition_that_is_made_anew() {
+fn no_write_overtakes_a_retry_in_its_partition() {
     let mut world = World::seated();
     let [key, other] = [0, 1].map(|first| world.key_of(first));
     let peer = &mut world.peers[0];
@@ -516,7 +516,7 @@ fn no_write_runs_before_one_of_its_partition_that_is_made_anew() {
 
 /// Otherwise a pipeline on an unseated coordinator would need one round trip per command.
 #[test]
-fn what_waits_for_another_write_is_read_for_meanwhile() {
+fn a_postponed_write_starts_its_quorum_read_early() {
     let mut world = World::seated();
     let key = world.key_of(0);
     let [_, heir, _] = world.owners(&key);

@@ -56,7 +56,7 @@ fn a_long_group_is_cut_between_commands() {
 
 /// Regression: the incremental delete ran with the partition lock held.
 #[test]
-fn a_delete_that_has_missed_something_waits_for_its_sieve_with_the_rest() {
+fn an_atomic_batch_waits_for_its_incremental_delete() {
     let mut world = World::of_three();
     let members: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
     let words = ["SADD", "{t}s"].into_iter();

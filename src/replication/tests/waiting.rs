@@ -54,7 +54,7 @@ fn receive(peer: &mut Peer, from: NodeIndex, bytes: &[u8]) {
 }
 
 #[test]
-fn an_answer_wakes_whoever_waits_for_it() {
+fn an_answer_wakes_only_its_waiter() {
     let mut world = World::of_three();
     let (mut first, mut second) = (Pass::default(), Pass::default());
     let peer = &mut world.peers[1];
@@ -76,7 +76,7 @@ fn an_answer_wakes_whoever_waits_for_it() {
 
 /// Regression: each hop restarted the timeout, so a write ran long after its client got an error.
 #[test]
-fn a_command_that_has_waited_is_sent_on_with_the_time_that_is_left() {
+fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
     let mut world = World::of_three();
     let peer = &mut world.peers[1];
     let argv = OwnedArgv::from_words([b"SET".as_slice(), b"k", b"v"]);
@@ -103,7 +103,7 @@ fn a_command_that_has_waited_is_sent_on_with_the_time_that_is_left() {
 
 /// Regression: each of 10,000 clients of a slow node was polled 100 times a second.
 #[test]
-fn time_wakes_those_whose_time_it_is() {
+fn a_tick_wakes_only_waiters_that_are_due() {
     let mut world = World::of_three();
     let (mut first, mut second) = (Pass::default(), Pass::default());
     let peer = &mut world.peers[1];
@@ -122,7 +122,7 @@ fn time_wakes_those_whose_time_it_is() {
 
 /// No frame signals an abandoned link or a due hedge, so the timer must.
 #[test]
-fn what_no_frame_tells_of_is_seen_when_the_clock_is_looked_at() {
+fn a_tick_handles_hedges_and_abandoned_links() {
     let mut world = World::of_three();
     let (mut forwarded, mut read) = (Pass::default(), Pass::default());
     let peer = &mut world.peers[1];
@@ -141,7 +141,7 @@ fn what_no_frame_tells_of_is_seen_when_the_clock_is_looked_at() {
 
 /// Regression: every frame woke every reader.
 #[test]
-fn a_word_on_what_was_read_wakes_whoever_waits_for_it() {
+fn a_read_answer_wakes_only_its_waiter() {
     let mut world = World::of_three();
     let (mut first, mut second) = (Pass::default(), Pass::default());
     let peer = &mut world.peers[0];
@@ -161,7 +161,7 @@ fn a_word_on_what_was_read_wakes_whoever_waits_for_it() {
 
 /// With only the timer, the hedge could be 10 ms late.
 #[test]
-fn who_is_kept_waiting_for_a_read_is_woken_by_whatever_comes() {
+fn any_frame_wakes_a_read_that_may_hedge() {
     let mut world = World::of_three();
     let mut pass = Pass::default();
     let peer = &mut world.peers[0];
@@ -176,7 +176,7 @@ fn who_is_kept_waiting_for_a_read_is_woken_by_whatever_comes() {
 }
 
 #[test]
-fn a_copy_wakes_whoever_waits_for_it() {
+fn an_acknowledgement_wakes_only_its_waiter() {
     let mut world = World::of_three();
     let header = world.peers[1].plane.header();
     let (mut first, mut second) = (Pass::default(), Pass::default());
@@ -200,7 +200,7 @@ fn a_copy_wakes_whoever_waits_for_it() {
 
 /// Regression: after the first restamp, every frame woke every waiter.
 #[test]
-fn a_write_that_is_minted_again_wakes_nobody_else() {
+fn a_restamp_wakes_no_other_waiter() {
     let mut world = World::of_three();
     let header = world.peers[1].plane.header();
     let (mut first, mut second) = (Pass::default(), Pass::default());

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn integers_have_one_text() {
+fn only_canonical_integers_parse() {
     for value in [
         0,
         1,

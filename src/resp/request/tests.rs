@@ -120,7 +120,7 @@ fn an_argument_seen_is_not_read_again() {
 }
 
 #[test]
-fn a_count_cut_in_two_hides_nothing_of_the_next_line() {
+fn a_fragmented_count_does_not_affect_the_next_line() {
     // Regression: the scan offset of the count line carried over to the next line, and skipped its end.
     let stream = b"*1000\r\n$a\r\n";
     for cut in 1..stream.len() {
@@ -212,7 +212,7 @@ fn the_limits_themselves_are_allowed() {
 }
 
 #[test]
-fn strangers_may_send_little() {
+fn unauthenticated_clients_have_low_limits() {
     let limits = Limits::unauthenticated();
     for (stream, text) in [
         (&b"*11\r\n"[..], "unauthenticated multibulk length"),
@@ -274,7 +274,7 @@ fn inline_lines_are_split_as_redis_splits_them() {
 }
 
 #[test]
-fn an_inline_request_and_an_array_share_a_place() {
+fn inline_and_array_requests_reuse_one_request() {
     let (requests, error) = read(b"ECHO \"a b\"\r\n*1\r\n$4\r\nPING\r\nECHO c\r\n");
     assert_eq!(error, None);
     let expected: Vec<Words> = vec![
@@ -286,7 +286,7 @@ fn an_inline_request_and_an_array_share_a_place() {
 }
 
 #[test]
-fn room_that_a_great_request_took_is_given_back() {
+fn the_capacity_of_a_large_request_is_freed() {
     let mut reader = RequestReader::new();
     let mut request = Request::new();
     let great = encode(&vec![b"x".to_vec(); 5000]);

@@ -82,7 +82,7 @@ pub(crate) fn deliver() {
 }
 
 #[test]
-fn a_client_that_gets_many_pushes_leaves_others_their_turn() {
+fn delivering_many_pushes_yields_to_other_clients() {
     run(async {
         let (mut connection, client) = connected().await;
         let handle = Arc::clone(&connection.session.handle);
@@ -103,7 +103,7 @@ fn a_client_that_gets_many_pushes_leaves_others_their_turn() {
 }
 
 #[test]
-fn an_idle_connection_has_no_room_for_long_replies() {
+fn an_idle_connection_frees_its_large_reply_buffer() {
     run(async {
         let (mut connection, _client) = connected().await;
         connection.pipeline.output = Vec::with_capacity(MIB / 2);
@@ -123,7 +123,7 @@ fn an_idle_connection_has_no_room_for_long_replies() {
 }
 
 #[test]
-fn a_client_that_has_sent_ahead_leaves_others_their_turn() {
+fn reading_a_backlog_yields_to_other_clients() {
     run(async {
         let (mut connection, client) = connected().await;
         client.try_write(b"PING\r\n").expect("takes everything");
@@ -142,7 +142,7 @@ fn a_client_that_has_sent_ahead_leaves_others_their_turn() {
 }
 
 #[test]
-fn a_client_that_leaves_many_subscriptions_leaves_others_their_turn() {
+fn dropping_many_subscriptions_yields_to_other_clients() {
     run(async {
         let (mut connection, _client) = connected().await;
         let node = Arc::clone(&connection.worker.node);
@@ -166,7 +166,7 @@ fn a_client_that_leaves_many_subscriptions_leaves_others_their_turn() {
 }
 
 #[test]
-fn the_end_of_a_client_is_seen_behind_all_that_it_has_sent() {
+fn a_disconnect_is_noticed_after_a_large_backlog() {
     run(async {
         let (mut connection, client) = connected().await;
         client
@@ -197,7 +197,7 @@ async fn holding_the_cache(directory: &Path) -> (Connection, End) {
 }
 
 #[test]
-fn a_client_that_is_held_back_leaves_the_cache_to_others() {
+fn a_paused_client_unpins_the_cache() {
     run(async {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut connection, _client) = holding_the_cache(directory.path()).await;
@@ -210,7 +210,7 @@ fn a_client_that_is_held_back_leaves_the_cache_to_others() {
 }
 
 #[test]
-fn keys_are_looked_for_as_long_as_somebody_wants_them() {
+fn a_scan_stops_when_its_client_is_killed() {
     run(async {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut connection, _client) = holding_the_cache(directory.path()).await;
@@ -243,7 +243,7 @@ fn keys_are_looked_for_as_long_as_somebody_wants_them() {
 }
 
 #[test]
-fn a_client_that_has_shut_its_half_is_waited_for_a_while() {
+fn a_half_closed_client_gets_a_grace_period() {
     run(async {
         let (connection, client) = connected().await;
         let after = |seconds| {
@@ -258,7 +258,7 @@ fn a_client_that_has_shut_its_half_is_waited_for_a_while() {
 }
 
 #[test]
-fn a_client_that_waits_for_its_keys_leaves_the_cache_to_others() {
+fn a_blocked_client_unpins_the_cache() {
     run(async {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut connection, _client) = holding_the_cache(directory.path()).await;
@@ -279,7 +279,7 @@ fn a_client_that_waits_for_its_keys_leaves_the_cache_to_others() {
 }
 
 #[test]
-fn a_pass_ends_once_short_commands_have_made_much() {
+fn a_batch_ends_once_small_commands_have_written_much_data() {
     run(async {
         let directory = tempfile::tempdir().expect("a directory");
         let mut config = Config::default();
@@ -339,7 +339,7 @@ fn a_write_that_is_held_back_does_not_outlive_its_client() {
 }
 
 #[test]
-fn a_client_that_has_gone_waits_for_no_copies() {
+fn wait_ends_when_its_client_disconnects() {
     run(async {
         let (mut connection, client) = connected().await;
         drop(client);
@@ -378,7 +378,7 @@ fn a_retry_stays_authenticated_after_reset() {
 }
 
 #[test]
-fn the_time_of_quorum_once_is_for_one_command() {
+fn the_timeout_of_quorum_once_applies_to_one_command() {
     run(async {
         let (mut connection, client) = connected().await;
         let timeout = connection.pipeline.timeout(&connection.session);
@@ -395,7 +395,7 @@ fn the_time_of_quorum_once_is_for_one_command() {
 }
 
 #[test]
-fn an_exec_waits_for_no_disks() {
+fn waitaof_does_not_block_inside_exec() {
     run(async {
         let (mut connection, _client) = connected().await;
         connection.session.in_exec = true;
@@ -430,7 +430,7 @@ fn an_mset_that_lacks_a_value_writes_nothing() {
 }
 
 #[test]
-fn what_an_exec_over_several_nodes_changes_of_its_connection_stays() {
+fn session_changes_in_a_multi_node_exec_persist() {
     run(async {
         let (mut connection, _client) = connected().await;
         let queue = |lines: &[&str]| {

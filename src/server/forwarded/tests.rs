@@ -41,7 +41,7 @@ fn a_write_begins_within_three_quarters_of_its_time() {
 
 /// Regression: small reads with large replies exhausted a node's memory when the peer read slowly.
 #[test]
-fn no_more_is_run_for_a_peer_than_it_takes() {
+fn commands_pause_while_the_peer_does_not_read_its_replies() {
     const MIB: usize = 1 << 20;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -74,7 +74,7 @@ fn no_more_is_run_for_a_peer_than_it_takes() {
 }
 
 #[test]
-fn all_of_a_batch_runs_in_however_many_pieces() {
+fn a_batch_sent_in_pieces_runs_completely() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -93,7 +93,7 @@ fn all_of_a_batch_runs_in_however_many_pieces() {
 
 /// Regression: the write ran after its client had got an unknown outcome and had written again.
 #[test]
-fn what_has_not_begun_when_its_connection_ends_never_does() {
+fn no_command_begins_after_its_connection_ends() {
     for ends in [false, true] {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -124,7 +124,7 @@ fn what_has_not_begun_when_its_connection_ends_never_does() {
 
 /// Regression: the second piece of a passed-on pipeline overtook the first, which was waiting for a load.
 #[test]
-fn what_is_passed_on_leaves_in_one_piece() {
+fn passed_on_commands_are_sent_in_one_piece() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();

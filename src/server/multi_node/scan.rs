@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_owner_has_missed_another_one_shows() {
+    fn a_key_that_only_one_owner_lists_is_doubtful() {
         let found = joined(
             vec![owner_page(0, &[2, 4, 4, 5]), owner_page(0, &[4, 5, 7])],
             at,
@@ -389,7 +389,7 @@ mod tests {
 
     /// One owner reached cursor 9 and the other 6. The keys from 6 on belong to the next step.
     #[test]
-    fn a_step_ends_where_the_slowest_owner_stands() {
+    fn a_step_ends_at_the_lowest_cursor() {
         let found = joined(
             vec![owner_page(9, &[2, 5, 6, 8]), owner_page(6, &[2, 5])],
             at,

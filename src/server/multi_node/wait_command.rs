@@ -82,7 +82,7 @@ mod tests {
     use crate::types::NodeId;
 
     #[test]
-    fn only_the_least_w_is_sure() {
+    fn only_the_lowest_w_is_guaranteed() {
         let mut view = View::alone(NodeId(1), 64);
         (view.n, view.w) = (3, 2);
         let mut policies = Policies::default();

@@ -171,7 +171,7 @@ mod tests {
 
     /// Otherwise all other requests would wait until most of the value was sent.
     #[test]
-    fn one_long_value_fills_no_wire() {
+    fn one_large_value_does_not_fill_the_writer() {
         let mut left = Left::default();
         left.add(&mut vec![0; 3 * COMPACT_BYTES]);
         assert_eq!(left.behind(), 0);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_has_not_taken_is_counted() {
+    fn unwritten_bytes_are_counted() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn more_serve_within_two_seconds_and_fewer_once_it_is_quiet() {
+    fn the_pool_grows_within_two_seconds_and_shrinks_when_idle() {
         let mut balance = Balance::new(8);
         assert_eq!(after(&mut balance, 100, 700), 1);
         assert_eq!(after(&mut balance, 20, 5_000), 8);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_load_moves_nobody_but_for_a_trial() {
+    fn a_steady_load_resizes_the_pool_only_for_trials() {
         for load in (0..8_000).step_by(50) {
             let mut balance = Balance::new(8);
             let mut steps = [0; 9];
@@ -254,7 +254,7 @@ mod tests {
 
     /// If every request wakes its worker, two workers use more CPU for the same work.
     #[test]
-    fn who_does_not_do_more_does_not_serve() {
+    fn a_worker_that_adds_no_throughput_is_deactivated() {
         let mut balance = Balance::new(2);
         let mut steps_of_two = 0;
         for _ in 0..600 {
@@ -271,7 +271,7 @@ mod tests {
 
     /// Regression: with the client on the second of two CPUs, each trial made some requests five times slower.
     #[test]
-    fn no_more_are_tried_than_the_machine_has_processors_for() {
+    fn the_pool_does_not_grow_beyond_the_free_cpus() {
         let most = |others: usize| {
             let mut balance = Balance::new(8);
             let steps = (0..600).map(|_| {
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_only_in_the_others_way_does_not_serve() {
+    fn workers_that_only_add_contention_are_deactivated() {
         let none_helps = crowded(|serving| 100_000 / serving as u64);
         assert!(none_helps < 1.2, "{none_helps}");
         // Two are of use, more are not.

@@ -31,7 +31,7 @@ fn pipeline() -> impl Strategy<Value = Vec<Words>> {
 
 proptest! {
     #[test]
-    fn any_cutting_of_a_pipeline_gives_its_requests(
+    fn a_fragmented_pipeline_parses_to_its_requests(
         requests in pipeline(),
         pieces in prop::collection::vec(1usize..50, 0..100),
     ) {
@@ -42,7 +42,7 @@ proptest! {
     }
 
     #[test]
-    fn any_cutting_of_any_bytes_gives_one_outcome(
+    fn fragmentation_never_changes_the_outcome(
         stream in protocol_bytes(),
         pieces in prop::collection::vec(1usize..10, 0..100),
         stranger in any::<bool>(),

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seat_that_refuses_to_give_an_element_leaves_no_copy_of_it() {
+    fn a_refused_removal_leaves_no_copy_in_the_destination() {
         assert_eq!(moved(&[""]), (Value::Bulk(b"x".to_vec()), [0, 1]));
         for refusal in ["TRYAGAIN later", "CLUSTERDOWN nobody", "WRONGTYPE no list"] {
             assert_eq!(moved(&[refusal, ""]), (error(refusal), [1, 0]));

@@ -83,7 +83,7 @@ mod tests {
     use crate::server::connection::tests::{connected, run};
 
     #[test]
-    fn what_cannot_be_read_leaves_no_multi_open() {
+    fn an_unparsable_request_leaves_no_multi_open() {
         run(async {
             let (mut connection, _client) = connected().await;
             let unreadable = SubTransaction {

@@ -19,7 +19,7 @@ use crate::session::{Queue, Watched};
 use crate::types::Database;
 
 #[test]
-fn what_a_script_has_made_is_written_though_its_client_has_gone() {
+fn write_back_finishes_after_the_client_disconnects() {
     run(async {
         let (mut connection, client) = connected().await;
         let sub = &mut connection.subrequests();
@@ -92,7 +92,7 @@ fn a_client_that_finds_nothing_to_move_keeps_its_place() {
 }
 
 #[test]
-fn a_client_that_says_a_wrong_time_to_wait_moves_nothing() {
+fn a_move_with_an_invalid_timeout_moves_nothing() {
     run(async {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();

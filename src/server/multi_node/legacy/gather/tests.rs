@@ -90,7 +90,7 @@ fn a_key_that_others_write_all_the_time_may_be_read() {
 }
 
 #[test]
-fn of_keys_that_are_read_together_each_is_watched_by_itself() {
+fn keys_read_together_are_watched_separately() {
     run(async {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();
@@ -119,7 +119,7 @@ fn of_keys_that_are_read_together_each_is_watched_by_itself() {
 }
 
 #[test]
-fn the_larger_keys_are_the_fewer_are_read_together() {
+fn larger_keys_are_read_in_smaller_batches() {
     let copies = |count: usize, bytes: usize| {
         let copy = |_| Copied {
             held: Held {
@@ -146,7 +146,7 @@ fn the_larger_keys_are_the_fewer_are_read_together() {
 }
 
 #[test]
-fn what_a_script_has_written_is_written_back_whatever_it_answers() {
+fn a_scripts_writes_are_kept_even_if_it_returns_an_error() {
     run(async {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();
@@ -166,7 +166,7 @@ fn what_a_script_has_written_is_written_back_whatever_it_answers() {
 }
 
 #[test]
-fn a_script_gets_and_gives_back_no_more_of_large_collections_than_it_needs() {
+fn a_script_transfers_only_the_needed_parts_of_large_collections() {
     run(async {
         let (mut connection, _client) = connected().await;
         let sub = &mut connection.subrequests();
