@@ -37,11 +37,11 @@ impl From<Wanted> for Staged {
 impl Control {
     /// Serves the admin queue. Layouts are refreshed around each request, so that it sees earlier commits and RING
     /// STATUS shows its result.
-    pub(super) fn serve_desk(&mut self) {
+    pub(super) fn serve_admin_queue(&mut self) {
         for (request, answer) in self.node.desk.take() {
-            self.look_at_layouts();
+            self.refresh_layouts();
             let told = self.operate(request);
-            self.look_at_layouts();
+            self.refresh_layouts();
             // A connection that is gone needs no answer.
             let _ = answer.send(told);
         }
@@ -218,7 +218,7 @@ impl Control {
             .into_iter()
             .map(|warning| warning.told(|node| self.name(node)));
         let mut warnings: Vec<String> = warnings.collect();
-        warnings.extend(self.not_now());
+        warnings.extend(self.commit_refusal());
         let (r, w) = {
             let config = self.node.config.load();
             (usize::from(config.cluster.r), usize::from(config.cluster.w))
@@ -321,7 +321,7 @@ impl Control {
     }
 
     fn refuse_while_changing(&self) -> Result<(), String> {
-        if let Some(why) = self.not_here() {
+        if let Some(why) = self.non_owner_refusal() {
             return Err(format!("TRYAGAIN {why}; nothing was changed"));
         }
         if self.layouts.is_changing() {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use self::round::Polled;
 use self::voter::Voter;
-use super::rebalance::{as_gossip_has_it, ring_member};
+use super::rebalance::{ring_member, to_gossip_layout};
 use super::{JoinError, Memory, join};
 use crate::config::{Config, quorum_problems};
 use crate::env::clock::sleep;
@@ -142,7 +142,7 @@ fn found(config: &Config, clock: &Clock, roster: Roster) -> Result<Admission, Jo
         cluster,
         founded: Founded::random(partitions),
         items: members
-            .chain([Item::Layout(as_gossip_has_it(&layout))])
+            .chain([Item::Layout(to_gossip_layout(&layout))])
             .collect(),
     })
 }

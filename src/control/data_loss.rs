@@ -10,7 +10,7 @@ use crate::protocol::seat::{Input, Partitions};
 use crate::types::{Actor, Hlc, NodeId};
 
 /// Starts a rebuild if the stored data lacks incarnation `life`, which was last heard from at hybrid time `last`.
-pub(super) fn look_back(node: &Node, life: Actor, last: Hlc) {
+pub(super) fn detect_data_loss(node: &Node, life: Actor, last: Hlc) {
     // A member entry from before the node's first start has no actor.
     if life == Actor(0) || node.wholeness.is_noticed() || !node.has_forgotten(life, last) {
         return;
@@ -25,7 +25,7 @@ pub(super) fn look_back(node: &Node, life: Actor, last: Hlc) {
 impl Control {
     /// Sends a restarted peer the last timestamp seen from its previous incarnation. A disk restored from an old copy
     /// ends before that time.
-    pub(super) fn tell_former(&self, peer: NodeId, life: Actor) {
+    pub(super) fn send_last_incarnation(&self, peer: NodeId, life: Actor) {
         let index = self.node.view.load().index_of(peer);
         let heard = index.and_then(|index| self.node.pulses.former(index));
         let members = self.gossip.state().members();
@@ -38,12 +38,12 @@ impl Control {
     }
 
     /// Handles such a message about this node.
-    pub(super) fn former_told(&self, body: &[u8]) {
+    pub(super) fn last_incarnation_received(&self, body: &[u8]) {
         // A later version may append fields.
         let (words, _) = body.as_chunks::<8>();
         if let &[actor, last, ..] = words {
             let [actor, last] = [actor, last].map(u64::from_le_bytes);
-            look_back(&self.node, Actor(actor), Hlc(last));
+            detect_data_loss(&self.node, Actor(actor), Hlc(last));
         }
     }
 

@@ -41,7 +41,7 @@ impl Control {
         // Check for data loss first, because the saved state will name the current incarnation.
         for effect in &effects {
             if let GossipEffect::LivedSince(life) = effect {
-                super::data_loss::look_back(&self.node, *life, Hlc(0));
+                super::data_loss::detect_data_loss(&self.node, *life, Hlc(0));
             }
         }
         let persists = |effect: &GossipEffect| matches!(effect, GossipEffect::Persist(_));
@@ -106,7 +106,7 @@ impl Control {
             self.live(LifecycleInput::MembersChanged);
         }
         if seats {
-            self.say_warmth();
+            self.announce_warming();
             self.layouts_changed();
         } else if members || facts {
             self.publish();
@@ -274,7 +274,7 @@ impl Control {
     }
 
     /// Retries a failed save.
-    pub(super) fn look_at_memory(&mut self) {
+    pub(super) fn retry_failed_save(&mut self) {
         if self.memory.lags() && self.now() >= self.keeps_at {
             self.persist();
         }

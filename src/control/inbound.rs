@@ -43,16 +43,16 @@ impl Control {
             FrameKind::PROBE => self.probed(from, body),
             FrameKind::SEAT => {
                 self.detect(DetectorInput::Contacted(from));
-                self.seat_said(from, body);
+                self.seat_frame_received(from, body);
             }
-            FrameKind::FORMER => self.former_told(body),
+            FrameKind::FORMER => self.last_incarnation_received(body),
             FrameKind::PROBE_ANSWER => self.probe_answered(from, body),
             _ => {}
         }
     }
 
     /// Passes the workers' latest request and response times to the failure detector.
-    pub(super) fn feel_pulses(&mut self) {
+    pub(super) fn poll_heartbeats(&mut self) {
         let view = self.node.view.load_full();
         for (place, known) in view.nodes.iter().enumerate().skip(1) {
             let pulse = self.node.pulses.of(NodeIndex(place as u16));

@@ -75,7 +75,7 @@ pub(crate) async fn enter(
         auto_join: config.cluster.auto_join,
         saved,
     };
-    let mut way = Way {
+    let mut way = JoinDriver {
         config,
         clock,
         began: clock.now(),
@@ -206,7 +206,7 @@ enum Outcome {
     },
 }
 
-struct Way<'a> {
+struct JoinDriver<'a> {
     config: &'a Config,
     clock: &'a Clock,
     began: Instant,
@@ -221,7 +221,7 @@ struct Way<'a> {
     seeds: Seeds,
 }
 
-impl Way<'_> {
+impl JoinDriver<'_> {
     fn now(&self) -> MonoMs {
         MonoMs((self.clock.now() - self.began).as_millis() as u64)
     }

@@ -169,7 +169,7 @@ impl Control {
         let knows_layout = memory.state().layouts().newest().is_some();
         let is_alone = memory.is_alone() && knows_layout;
         if let Some(former) = former.filter(|_| !is_alone) {
-            data_loss::look_back(&node, former.actor, Hlc(0));
+            data_loss::detect_data_loss(&node, former.actor, Hlc(0));
         }
         let config = node.config.load_full();
         let mut effects = Vec::new();
@@ -216,9 +216,9 @@ impl Control {
         };
         control.gossiped(effects);
         control.take_facts(begins);
-        control.look_at_warmth();
+        control.check_warming();
         control.members_changed();
-        control.look_at_layouts();
+        control.refresh_layouts();
         control.layouts_changed();
         Started {
             control,
@@ -242,7 +242,7 @@ impl Control {
         loop {
             // Connection tasks answer probes only while this heartbeat is recent.
             node.pulses.heard(NodeIndex::ME, node.mono_us());
-            self.come_by(ASLEEP_US);
+            self.renew_stall_deadline(ASLEEP_US);
             let now = self.now();
             let due = [
                 self.gossip.deadline(),
@@ -270,7 +270,7 @@ impl Control {
                 () = sleep(wait) => {}
             }
             self.woke_late(node.clock.now().saturating_duration_since(due));
-            self.come_by(AT_WORK_US);
+            self.renew_stall_deadline(AT_WORK_US);
             if !heard.is_empty() {
                 self.hear_all(heard.drain(..));
             }
@@ -281,7 +281,7 @@ impl Control {
     fn tick(&mut self) {
         let now = self.now();
         let past = |deadline: Option<MonoMs>| deadline.is_some_and(|at| at <= now);
-        self.feel_pulses();
+        self.poll_heartbeats();
         for peer in self.unlinked.clone() {
             // A late answer must not make a disconnected peer look healthy for another second.
             if self.detector.belief(peer) == Belief::Up {
@@ -297,7 +297,7 @@ impl Control {
         }
         if past(self.lifecycle.deadline()) {
             // A layout that it computes must build on the newest one.
-            self.look_at_layouts();
+            self.refresh_layouts();
             self.live(LifecycleInput::Ticked);
         }
         self.measure_links();
@@ -308,12 +308,12 @@ impl Control {
         for input in self.node.transfers.take_ended() {
             self.transit(input);
         }
-        self.serve_desk();
-        self.look_at_memory();
-        self.look_at_disk();
-        self.look_at_warmth();
+        self.serve_admin_queue();
+        self.retry_failed_save();
+        self.check_read_only();
+        self.check_warming();
         self.check_health();
-        self.look_at_layouts();
+        self.refresh_layouts();
         self.leave_when_done();
     }
 
@@ -351,7 +351,7 @@ impl Control {
             }
             Event::Lost(peer) => {
                 // Report earlier heartbeats first, so that they do not count as signs of life after the loss.
-                self.feel_pulses();
+                self.poll_heartbeats();
                 self.detect(DetectorInput::ConnectionLost(peer));
             }
             Event::Refused(peer) => {

@@ -17,7 +17,7 @@ const WRITES_FOR: Duration = Duration::from_secs(10);
 impl Control {
     /// Gossips whether this node refuses writes, if the cluster's record differs. That record may come from an earlier
     /// incarnation that could not save it.
-    pub(super) fn look_at_disk(&mut self) {
+    pub(super) fn check_read_only(&mut self) {
         let (me, now) = (self.node.id, self.now());
         let cannot = self.node.refuses_writes();
         if cannot {

@@ -109,7 +109,7 @@ impl Layouts {
 
 impl Control {
     /// Steps the rebalance state machine if its inputs have changed.
-    pub(super) fn look_at_layouts(&mut self) {
+    pub(super) fn refresh_layouts(&mut self) {
         let partitions = self.node.keyspace.partition_count();
         while std::mem::take(&mut self.look) {
             self.layouts.refresh(self.gossip.state(), partitions);
@@ -143,7 +143,7 @@ impl Control {
                     gives,
                 } => {
                     let purpose = Purpose::Move { ticket, gives };
-                    self.tell_first(WorkerMessage::Move(purpose, partition, with));
+                    self.send_to_first_worker(WorkerMessage::Move(purpose, partition, with));
                 }
                 Effect::Say(progress) => self.say(&progress),
                 Effect::TakeBack(read) => self.take_back(read),
@@ -227,15 +227,15 @@ impl Control {
     }
 
     /// The reason why this node cannot commit a plan now, if any.
-    pub(super) fn not_now(&self) -> Option<String> {
+    pub(super) fn commit_refusal(&self) -> Option<String> {
         let changing = "another change is in progress: COMMIT is refused until it finishes";
         let changes = self.layouts.is_changing().then(|| changing.to_owned());
-        self.not_here().or(changes)
+        self.non_owner_refusal().or(changes)
     }
 
     /// Returns a refusal if this node is not in the newest layout. Layouts take effect without it, so it may have
     /// missed a newer one. It may still commit if all members of that layout were removed.
-    pub(super) fn not_here(&self) -> Option<String> {
+    pub(super) fn non_owner_refusal(&self) -> Option<String> {
         let placed = self.layouts.placed();
         if placed.contains(&self.node.id) || placed.iter().all(|id| self.is_removed(*id)) {
             return None;
@@ -284,7 +284,7 @@ impl Control {
         }
         let (number, members) = (next.number(), next.members().len());
         tracing::info!(number, members, "committing a layout");
-        let committed = Change::LayoutCommitted(as_gossip_has_it(next));
+        let committed = Change::LayoutCommitted(to_gossip_layout(next));
         self.gossip(GossipInput::Changed(committed));
         for member in next.members() {
             let change = Change::Advanced {
@@ -296,7 +296,7 @@ impl Control {
     }
 }
 
-pub(super) fn as_gossip_has_it(layout: &Layout) -> GossipLayout {
+pub(super) fn to_gossip_layout(layout: &Layout) -> GossipLayout {
     let mut bytes = Vec::new();
     encode(layout, &mut bytes);
     GossipLayout {

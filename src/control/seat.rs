@@ -34,7 +34,7 @@ impl Control {
 
     /// Promises that the control task will run again within `within_us`. If it missed the previous deadline, it first
     /// reports the stall to the state machine. Until then, workers do not trust their seats.
-    pub(super) fn come_by(&mut self, within_us: u64) {
+    pub(super) fn renew_stall_deadline(&mut self, within_us: u64) {
         if self.node.pulses.has_stood_still(self.node.mono_us()) {
             self.seat(Input::StoodStill);
         }
@@ -42,7 +42,7 @@ impl Control {
     }
 
     /// Handles a seat frame.
-    pub(super) fn seat_said(&mut self, from: NodeId, body: &[u8]) {
+    pub(super) fn seat_frame_received(&mut self, from: NodeId, body: &[u8]) {
         let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
         self.seating.received(now, hlc, (from, body), &mut acts);
         self.act(acts);
@@ -139,7 +139,7 @@ impl Control {
         if let Some(index) = self.node.view.load().index_of(peer) {
             self.node.pulses.lives(index, life, Hlc(0));
         }
-        self.tell_former(peer, life);
+        self.send_last_incarnation(peer, life);
         self.detect(DetectorInput::Contacted(peer));
         let before = self.lives.insert(peer, life);
         if before.is_some_and(|before| before != life) {
@@ -169,7 +169,7 @@ impl Control {
                 } => self.exchange(claim, &partitions, with),
                 Act::Seated(partitions) => {
                     tracing::debug!(partitions = partitions.len(), "seated");
-                    self.tell_first(WorkerMessage::Seated(partitions));
+                    self.send_to_first_worker(WorkerMessage::Seated(partitions));
                 }
                 // The owners have changed, so this node claims the seats again.
                 Act::Unseated(partitions, seat) if seat == self.node.id => {
@@ -210,12 +210,12 @@ impl Control {
     /// Asks worker 0 to sync the partitions with each of these nodes.
     fn exchange(&self, claim: Hlc, partitions: &Partitions, with: Vec<NodeId>) {
         for to in with {
-            self.tell_first(WorkerMessage::Exchange(claim, partitions.clone(), to));
+            self.send_to_first_worker(WorkerMessage::Exchange(claim, partitions.clone(), to));
         }
     }
 
     /// Sends a message to worker 0, which runs the node's background tasks.
-    pub(super) fn tell_first(&self, what: WorkerMessage) {
+    pub(super) fn send_to_first_worker(&self, what: WorkerMessage) {
         let Some(worker) = self.workers.first().cloned() else {
             return;
         };

@@ -40,7 +40,7 @@ pub(super) struct Told {
 pub(super) struct Seeds {
     /// The cluster that this node's data belongs to. Another cluster's keys would make the data unreadable.
     of: Option<ClusterId>,
-    asked: JoinSet<(String, Result<Progress, Unasked>)>,
+    asked: JoinSet<(String, Result<Progress, SeedFailure>)>,
     /// The addresses with a request in progress.
     under_way: BTreeSet<String>,
     /// The last error per address, so that each is logged once.
@@ -58,7 +58,7 @@ enum Progress {
 }
 
 /// Why there is no answer.
-enum Unasked {
+enum SeedFailure {
     /// The connection failed. `true` means that the address is a Redis client port.
     Undialled(DialError, bool),
     /// The seed accepted the request but did not answer.
@@ -92,7 +92,8 @@ impl Seeds {
             self.asked.spawn_local(async move {
                 let found = resolve(&address).await;
                 let found = found.map(|all| Progress::Resolved(all, Box::new((entry, local))));
-                let unreachable = |error| Unasked::Undialled(DialError::Unreachable(error), false);
+                let unreachable =
+                    |error| SeedFailure::Undialled(DialError::Unreachable(error), false);
                 (address, found.map_err(unreachable))
             });
             return;
@@ -101,7 +102,7 @@ impl Seeds {
         self.asked.spawn_local(async move {
             let limit = HANDSHAKE_TIMEOUT * 2;
             let asked = tokio::time::timeout(limit, ask(&address, entry, &local, of, &met)).await;
-            let told = asked.unwrap_or(Err(Unasked::Silent));
+            let told = asked.unwrap_or(Err(SeedFailure::Silent));
             (address, told.map(Progress::Answered))
         });
     }
@@ -122,10 +123,10 @@ impl Seeds {
                         self.ask(address, asker.0.clone(), asker.1.clone());
                     }
                 }
-                Err(Unasked::Undialled(error, is_client_port)) => {
+                Err(SeedFailure::Undialled(error, is_client_port)) => {
                     self.failed(address, &error, is_client_port);
                 }
-                Err(Unasked::Silent) => tracing::debug!(address, "seed is unreachable"),
+                Err(SeedFailure::Silent) => tracing::debug!(address, "seed is unreachable"),
             }
         }
     }
@@ -152,24 +153,24 @@ async fn ask(
     local: &Local,
     of: Option<ClusterId>,
     met: &Cell<bool>,
-) -> Result<Told, Unasked> {
+) -> Result<Told, SeedFailure> {
     let dialled = dial(address, local, Class::Control, 0, HANDSHAKE_TIMEOUT).await;
     let (stream, established) = match dialled {
         Ok(both) => both,
         Err(error) => {
             let is_there = !matches!(error, DialError::Unreachable(_));
             let is_client_port = is_there && is_client_port(address).await;
-            return Err(Unasked::Undialled(error, is_client_port));
+            return Err(SeedFailure::Undialled(error, is_client_port));
         }
     };
     let (node, cluster) = (established.peer, established.cluster);
     if of.is_some_and(|of| of != cluster) {
         let refusal = Refusal::OtherCluster { node, cluster };
-        return Err(Unasked::Undialled(refusal.into(), false));
+        return Err(SeedFailure::Undialled(refusal.into(), false));
     }
     met.set(true);
     let told = request_join(stream, &established, entry, local).await;
-    told.ok_or(Unasked::Silent)
+    told.ok_or(SeedFailure::Silent)
 }
 
 /// Asks a member to admit this node. `None`: the connection ended without an answer.
@@ -284,7 +285,7 @@ mod tests {
             let (asked, heard) = tokio::join!(asked, seed);
             let refused = matches!(
                 asked,
-                Err(Unasked::Undialled(
+                Err(SeedFailure::Undialled(
                     DialError::Refused(Refusal::OtherCluster { .. }),
                     false
                 ))

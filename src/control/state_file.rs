@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::gossip_bytes;
-use super::rebalance::as_gossip_has_it;
+use super::rebalance::to_gossip_layout;
 use super::settings::is_shared;
 use crate::env::files;
 use crate::membership::{
@@ -137,7 +137,7 @@ impl Memory {
         let mut state = self.state.clone();
         state.merge_item(Item::Member(me.clone()));
         if let Some(layout) = founds {
-            state.merge_item(Item::Layout(as_gossip_has_it(layout)));
+            state.merge_item(Item::Layout(to_gossip_layout(layout)));
         }
         self.keep(state)
     }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::task::LocalSet;
 
-use super::rebalance::{as_gossip_has_it, ring_member};
+use super::rebalance::{ring_member, to_gossip_layout};
 use super::*;
 use crate::config::{Config, Engine};
 use crate::env::Clock;
@@ -83,7 +83,7 @@ fn remember_two(state: &mut State, status: Status, stays: bool) {
         entry.status = Status::Leaving;
         state.merge_item(Item::Member(entry));
     }
-    state.merge_item(Item::Layout(as_gossip_has_it(&next)));
+    state.merge_item(Item::Layout(to_gossip_layout(&next)));
     let read = Fact {
         stamp: (Hlc(1), me),
         value: Progress::at(next.id()).encode(),
@@ -172,7 +172,7 @@ fn the_second_of_two_concurrent_layout_changes_is_refused() {
         let mut second = pin!(weigh(3_000));
         assert!(first.as_mut().poll(&mut context).is_pending());
         assert!(second.as_mut().poll(&mut context).is_pending());
-        control.serve_desk();
+        control.serve_admin_queue();
         // The change is visible by the time its client gets the reply.
         assert!(node.transfers.report().is_some());
         assert_eq!(first.as_mut().poll(&mut context), Poll::Ready(Ok(None)));
@@ -222,11 +222,11 @@ fn a_layout_whose_members_are_all_removed_is_rolled_back() {
             control.hear_all([told(id, Item::Member(other))]);
         }
         control.claim(&others);
-        control.look_at_layouts();
+        control.refresh_layouts();
         for id in others {
             lose(control, id);
         }
-        control.look_at_layouts();
+        control.refresh_layouts();
         let newest = control.layouts.newest().expect("a layout");
         assert_eq!(newest.number(), 3);
         assert!(newest.member(control.node.id).is_some());
@@ -250,11 +250,15 @@ fn a_leaving_node_stays_while_all_new_owners_are_unreachable() {
         |control| {
             control.transit(Input::Settled(1));
             control.leave_when_done();
-            assert!(control.leaves_at.is_some() && control.not_here().is_some());
+            assert!(control.leaves_at.is_some() && control.non_owner_refusal().is_some());
             lose(control, OTHER);
             control.leave_when_done();
             assert_eq!(control.leaves_at, None);
-            assert_eq!(control.not_here(), None, "nobody else could take it back");
+            assert_eq!(
+                control.non_owner_refusal(),
+                None,
+                "nobody else could take it back"
+            );
         },
     );
 }
@@ -295,7 +299,7 @@ fn a_writable_node_clears_a_stale_refusal() {
         let stamp = (Hlc(1), me);
         control.hear_all([told(NodeId(2), Item::Fact(name, Fact { stamp, value }))]);
         assert!(refuses(control.gossip.state().facts()).contains(&me));
-        control.look_at_disk();
+        control.check_read_only();
         assert!(refuses(control.gossip.state().facts()).is_empty());
     });
 }
@@ -304,15 +308,15 @@ fn a_writable_node_clears_a_stale_refusal() {
 #[test]
 fn a_node_outside_the_layout_refers_commits_to_an_owner() {
     with_control(|control| {
-        assert_eq!(control.not_here(), None);
+        assert_eq!(control.non_owner_refusal(), None);
         let mut owner = control.gossip.me().clone();
         (owner.id, owner.name) = (NodeId(2), "other".to_owned());
         let newest = control.layouts.newest().expect("it has founded one");
         let next = claim(newest, &[ring_member(&owner)], 1).expect("one member owns all");
-        let (from, layout) = (owner.id, Item::Layout(as_gossip_has_it(&next)));
+        let (from, layout) = (owner.id, Item::Layout(to_gossip_layout(&next)));
         control.hear_all([told(from, Item::Member(owner)), told(from, layout)]);
-        control.look_at_layouts();
-        let why = control.not_here().expect("the other one owns all");
+        control.refresh_layouts();
+        let why = control.non_owner_refusal().expect("the other one owns all");
         assert!(why.contains("send COMMIT to other at "), "{why}");
     });
 }

@@ -10,15 +10,15 @@ use crate::membership::{Drained, drained, drained_fact};
 
 impl Control {
     /// Gossips whether the cache is warming, if that has changed.
-    pub(super) fn look_at_warmth(&mut self) {
+    pub(super) fn check_warming(&mut self) {
         let warms = self.node.warms() && !self.memory.is_alone();
         if self.warms.replace(warms) != Some(warms) {
-            self.say_warmth();
+            self.announce_warming();
         }
     }
 
     /// Corrects this node's gossiped drain state, which may be left over from its last shutdown.
-    pub(super) fn say_warmth(&mut self) {
+    pub(super) fn announce_warming(&mut self) {
         let all = drained(self.gossip.state().facts());
         let said = all.get(&self.node.id).copied().unwrap_or(Drained::No);
         let present = match self.warms {

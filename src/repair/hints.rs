@@ -274,7 +274,7 @@ impl HandoffDriver {
             token: hint.token,
             key: &hint.key,
         };
-        if !hint.is_delta && self.worker.hands_on(hint.record.len()) {
+        if !hint.is_delta && self.worker.uses_bulk_link(hint.record.len()) {
             let long = Long::new(to, named, hint.record.clone());
             let worker = Rc::clone(&self.worker);
             return in_background(

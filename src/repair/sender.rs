@@ -118,7 +118,7 @@ impl<'w> Sending<'w> {
                     break;
                 }
                 let long = locked.long_at(place, &key.key);
-                let long = long.filter(|long| worker.hands_on(long.len()));
+                let long = long.filter(|long| worker.uses_bulk_link(long.len()));
                 let floor = (spelled && long.is_some()).then(|| locked.floor_at(key.partition));
                 let record = match long {
                     Some(long) => Some(long),
@@ -126,7 +126,7 @@ impl<'w> Sending<'w> {
                     None => locked.shared_at(place, &key.key),
                 };
                 let record = record.unwrap_or_default();
-                let is_short = !cold && !record.is_empty() && !worker.hands_on(record.len());
+                let is_short = !cold && !record.is_empty() && !worker.uses_bulk_link(record.len());
                 if let Some(fanout) = locked.stage.fanout.as_mut().filter(|_| is_short) {
                     fanout.repair(to, named, &record);
                     self.operations.add(fanout.batch(to).last);
@@ -136,7 +136,7 @@ impl<'w> Sending<'w> {
             };
             if let Some((record, floor)) = record {
                 let bytes = record.len();
-                if worker.hands_on(bytes) {
+                if worker.uses_bulk_link(bytes) {
                     let to = worker.node.view.load().node(to)?.id;
                     let arrived = worker
                         .hand_on(Long::new(to, named, record).knowing(floor))

@@ -26,9 +26,9 @@ pub struct Plane {
     pub view: Arc<View>,
     links: Vec<Link>,
     /// The links used since the last commit group. Only these can have frames to send or operations to abandon.
-    pub(super) in_hand: Vec<NodeIndex>,
+    pub(super) flush_due: Vec<NodeIndex>,
     /// The limit on in-flight bytes per peer. Requests that would add more are refused.
-    pub(super) on_their_way_max: usize,
+    pub(super) in_flight_bytes_max: usize,
     /// Copy of the table of actors, by index.
     pub(super) actors: Vec<Actor>,
     pub(crate) waiting: Vec<Waiting>,
@@ -51,15 +51,15 @@ pub struct Plane {
 }
 
 impl Plane {
-    /// Creates a data plane without links. `on_their_way_max` limits the in-flight bytes per peer.
-    pub fn new(node: Arc<Node>, on_their_way_max: usize) -> Self {
+    /// Creates a data plane without links. `in_flight_bytes_max` limits the in-flight bytes per peer.
+    pub fn new(node: Arc<Node>, in_flight_bytes_max: usize) -> Self {
         let view = node.view.load_full();
         Self {
             node,
             view,
             links: Vec::new(),
-            in_hand: Vec::new(),
-            on_their_way_max,
+            flush_due: Vec::new(),
+            in_flight_bytes_max,
             actors: Vec::new(),
             waiting: Vec::new(),
             wants_disk: false,
@@ -134,8 +134,8 @@ impl Plane {
         }
         let link = self.links.get_mut(place);
         let link = link.expect("the links reach to this node: resized above");
-        if !std::mem::replace(&mut link.in_hand, true) {
-            self.in_hand.push(to);
+        if !std::mem::replace(&mut link.flush_due, true) {
+            self.flush_due.push(to);
         }
         link
     }
@@ -215,7 +215,7 @@ impl Plane {
 
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
         let link = self.link_of(to);
-        link.is_some_and(|link| link.is_full(self.on_their_way_max))
+        link.is_some_and(|link| link.is_full(self.in_flight_bytes_max))
     }
 
     pub(super) fn take_compared(
@@ -263,7 +263,7 @@ impl Plane {
         if self.view.alone {
             return false;
         }
-        self.mint_hidden(stage);
+        self.restamp_shadowed(stage);
         self.shed(stage);
         self.note_missed(stage);
         let header = self.header();
@@ -293,7 +293,7 @@ impl Plane {
         let now_us = self.node.mono_us();
         let mut any = false;
         let (node, links) = (&self.node, &mut self.links);
-        self.in_hand.retain(|to| {
+        self.flush_due.retain(|to| {
             let Some(link) = links.get_mut(usize::from(to.0)) else {
                 return false;
             };
@@ -305,15 +305,15 @@ impl Plane {
                 any = true;
             }
             // The next group may have to abandon the operations retained for a disconnected peer.
-            link.in_hand = speaks || !link.up && !link.is_idle();
-            link.in_hand
+            link.flush_due = speaks || !link.up && !link.is_idle();
+            link.flush_due
         });
         any
     }
 
     /// Passes each peer's output buffer to `send`.
     pub fn write(&mut self, mut send: impl FnMut(NodeIndex, &mut Vec<u8>)) {
-        for to in &self.in_hand {
+        for to in &self.flush_due {
             if let Some(link) = self.links.get_mut(usize::from(to.0)) {
                 send(*to, &mut link.out);
             }
@@ -332,7 +332,7 @@ impl Plane {
             stage.parts.forget();
         }
         noted.append(&mut self.refused);
-        for owner in &self.in_hand {
+        for owner in &self.flush_due {
             // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
             let known = view.node(*owner);
             let is_dialled = known.is_some_and(|known| known.linked && known.reachable);

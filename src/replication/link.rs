@@ -118,7 +118,7 @@ pub struct Link {
     /// The connection is established.
     pub(crate) up: bool,
     /// The next flush visits this link. See `Plane::link`.
-    pub(super) in_hand: bool,
+    pub(super) flush_due: bool,
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
     /// Bytes that the driver has taken but not yet written, including those of abandoned requests.

@@ -34,7 +34,7 @@ impl Plane {
         };
         self.view.condition(to).impairment.is_some()
             // Half of the limit, so that a large group does not cross it.
-            && self.link_of(to).is_some_and(|link| link.is_full(self.on_their_way_max / 2))
+            && self.link_of(to).is_some_and(|link| link.is_full(self.in_flight_bytes_max / 2))
             && self.view.nodes.iter().filter(is_unwell).count() == 1
     }
 }

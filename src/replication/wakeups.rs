@@ -91,7 +91,7 @@ impl Plane {
     ) -> Poll<()> {
         self.let_count();
         let late = now >= deadline
-            && now >= deadline + self.respite()
+            && now >= deadline + self.timeout_extension()
             && pass.is_out_of_time(self, now, deadline);
         if pass.advance(self, late) {
             return Poll::Ready(());
@@ -141,9 +141,9 @@ impl Plane {
     /// unsent request, or the local commit of a restamped write.
     pub fn wake_due(&mut self, now: Instant) {
         self.let_count();
-        let respite = self.respite();
+        let timeout_extension = self.timeout_extension();
         self.wake_those(|plane, one| {
-            let is_due = one.hedges_from_us.is_some() || now >= one.deadline + respite;
+            let is_due = one.hedges_from_us.is_some() || now >= one.deadline + timeout_extension;
             is_due || plane.has_come(&one.awaited)
         });
     }
@@ -174,7 +174,7 @@ impl Plane {
             }),
             // A restamped write is acknowledged under other operation numbers.
             Awaited::Copy(sent, copies) => {
-                self.copies(sent) != *copies || sent.iter().any(|one| self.again.is_minted(*one))
+                self.copies(sent) != *copies || sent.iter().any(|one| self.again.is_restamped(*one))
             }
         }
     }

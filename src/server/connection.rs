@@ -11,7 +11,7 @@ use crate::commands::end_trials;
 use crate::env::net::Stream;
 use crate::session::Session;
 use crate::worker::Worker;
-use crate::worker::inbox::Luggage;
+use crate::worker::inbox::MigratingConnection;
 
 pub(crate) struct Connection {
     worker: Rc<Worker>,
@@ -29,20 +29,24 @@ enum Exit {
 }
 
 impl Connection {
-    pub(crate) fn new(worker: Rc<Worker>, stream: Stream, luggage: Luggage) -> Self {
-        let mut pipeline = Pipeline::new(Rc::clone(&worker), luggage.input);
-        (pipeline.reader, pipeline.request) = (luggage.reader, luggage.request);
-        pipeline.next_bytes = luggage.next_bytes;
+    pub(crate) fn new(
+        worker: Rc<Worker>,
+        stream: Stream,
+        connection_state: MigratingConnection,
+    ) -> Self {
+        let mut pipeline = Pipeline::new(Rc::clone(&worker), connection_state.input);
+        (pipeline.reader, pipeline.request) = (connection_state.reader, connection_state.request);
+        pipeline.next_bytes = connection_state.next_bytes;
         let socket = Socket {
             worker: Rc::clone(&worker),
             stream,
-            backlog: luggage.ahead,
+            backlog: connection_state.ahead,
             is_gone: false,
         };
         Self {
             worker,
             socket,
-            session: luggage.session,
+            session: connection_state.session,
             pipeline,
         }
     }

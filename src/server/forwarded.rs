@@ -131,7 +131,7 @@ impl Forwarded {
                 None => tokio::task::yield_now().await,
             }
             batch = batch.successor(left.len());
-            self.until_taken().await;
+            self.until_replies_drain().await;
             batch = self.execute(&mut left, batch);
         }
     }

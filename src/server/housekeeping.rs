@@ -45,12 +45,12 @@ const CALM: Duration = Duration::from_secs(10);
 const CALM_TO_END: Duration = Duration::from_mins(1);
 
 /// Tracks how long the routing table has been unchanged.
-struct Calm {
+struct StablePeriod {
     number: u64,
     since: Instant,
 }
 
-impl Calm {
+impl StablePeriod {
     /// Whether the routing table has been unchanged for `long`, with all members reachable and no layout change in
     /// progress.
     fn is_for(&mut self, long: Duration, node: &Node) -> bool {
@@ -211,7 +211,7 @@ const SILENT_STEPS: u64 = 100;
 pub(super) async fn housekeeping(worker: Rc<Worker>) {
     let node = Rc::clone(&worker).node.clone();
     let (mut own, mut age) = (Own::default(), Age::default());
-    let mut calm = Calm {
+    let mut calm = StablePeriod {
         number: 0,
         since: node.clock.now(),
     };
@@ -334,7 +334,7 @@ mod tests {
         let worker = Worker::alone();
         let node = &worker.node;
         let since = node.clock.now().checked_sub(CALM_TO_END);
-        let mut calm = Calm {
+        let mut calm = StablePeriod {
             number: node.view.load().number,
             since: since.expect("time goes back that far"),
         };
@@ -379,7 +379,7 @@ mod tests {
         view.routes = vec![route; view.routes.len()].into();
         node.view.store(Arc::new(view.clone()));
         let now = node.clock.now();
-        let calm = |number| Calm {
+        let calm = |number| StablePeriod {
             number,
             since: now.checked_sub(CALM).expect("the machine runs for longer"),
         };

@@ -44,12 +44,12 @@ fn judge(handle: &ClientHandle, now: u64, timeout_ms: u64) {
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
         || handle.blocked.load(Ordering::Relaxed);
-    if is_stranger_for_long(handle, now) || (timeout_ms > 0 && !listens && silent > timeout_ms) {
+    if is_auth_overdue(handle, now) || (timeout_ms > 0 && !listens && silent > timeout_ms) {
         handle.kill();
     }
 }
 
-fn is_stranger_for_long(handle: &ClientHandle, now: u64) -> bool {
+fn is_auth_overdue(handle: &ClientHandle, now: u64) -> bool {
     let since = handle.stranger_ms.load(Ordering::Relaxed);
     since > 0 && now.saturating_sub(since) >= UNAUTHENTICATED_MS
 }
@@ -105,16 +105,16 @@ mod tests {
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = Arc::new(ClientHandle::new(1, nowhere, nowhere, 0, 1_000));
         let last = UNAUTHENTICATED_MS - 1;
-        assert!(!is_stranger_for_long(&handle, 1_000 + last));
-        assert!(is_stranger_for_long(&handle, 1_001 + last));
+        assert!(!is_auth_overdue(&handle, 1_000 + last));
+        assert!(is_auth_overdue(&handle, 1_001 + last));
         let mut session = Session::new(Arc::clone(&handle), true);
         publish_state(&session, 0, WallMs(2_000));
-        assert!(!is_stranger_for_long(&handle, 100_000));
+        assert!(!is_auth_overdue(&handle, 100_000));
         session.authenticated = false;
         for batch in [100_000, 105_000] {
             publish_state(&session, 0, WallMs(batch));
         }
-        assert!(!is_stranger_for_long(&handle, 100_000 + last));
-        assert!(is_stranger_for_long(&handle, 100_001 + last));
+        assert!(!is_auth_overdue(&handle, 100_000 + last));
+        assert!(is_auth_overdue(&handle, 100_001 + last));
     }
 }

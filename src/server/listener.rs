@@ -32,7 +32,7 @@ use crate::repair::hints::give_back;
 use crate::session::ClientHandle;
 use crate::worker::Worker;
 use crate::worker::inbox::WorkerMessage;
-use crate::worker::pool::{Spread, Workers};
+use crate::worker::pool::{WorkerPool, Workers};
 
 /// The listen backlog, Redis's default.
 const BACKLOG: i32 = 511;
@@ -73,7 +73,7 @@ impl Server {
         let (large, receiver) = mpsc::channel(HANDOVER);
         let ways = (0..count.clamp(2, SCRIPT_WORKERS_MAX)).map(|_| mpsc::channel(HANDOVER));
         let (scripts, script_receivers): (Vec<_>, Vec<_>) = ways.unzip();
-        let spread = Spread::over(&workers, wanted != 0)
+        let spread = WorkerPool::over(&workers, wanted != 0)
             .with_large(&large)
             .with_scripts(&scripts);
         spread.show(&node);
@@ -167,7 +167,7 @@ impl Drop for Accepting {
 struct Shared {
     node: Arc<Node>,
     workers: Workers,
-    spread: Arc<Spread>,
+    spread: Arc<WorkerPool>,
 }
 
 async fn accept_on(listener: &TcpListener, shared: &Shared) {
@@ -190,7 +190,7 @@ async fn accept_failed(error: &std::io::Error) {
 }
 
 /// Registers a new client and hands it to a worker, or refuses it.
-async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
+async fn admit(node: &Node, spread: &WorkerPool, stream: Stream, peer: SocketAddr) {
     node.stats.connections.fetch_add(1, Ordering::Relaxed);
     if let Some(refusal) = refusal(node, peer) {
         node.stats
@@ -208,7 +208,7 @@ async fn admit(node: &Node, spread: &Spread, stream: Stream, peer: SocketAddr) {
 
 async fn hand_to_worker(
     node: &Node,
-    spread: &Spread,
+    spread: &WorkerPool,
     stream: Stream,
     (peer, local): (SocketAddr, SocketAddr),
 ) {
@@ -225,9 +225,9 @@ async fn hand_to_worker(
     let worker = spread.to(spread.or_substitute(spread.worker_of(id), &node.keyspace.long_scripts));
     let arrived = match (worker, net::hand_over(stream)) {
         (Some(worker), Ok(stream)) => {
-            let luggage = Box::new(welcome(node, handle).into());
+            let connection_state = Box::new(welcome(node, handle).into());
             worker
-                .send(WorkerMessage::Client(stream, luggage))
+                .send(WorkerMessage::Client(stream, connection_state))
                 .await
                 .is_ok()
         }
@@ -256,7 +256,7 @@ fn start_worker(
     node: &Arc<Node>,
     number: usize,
     mut receiver: mpsc::Receiver<WorkerMessage>,
-    spread: &Arc<Spread>,
+    spread: &Arc<WorkerPool>,
 ) -> std::io::Result<()> {
     let (node, spread) = (Arc::clone(node), Arc::clone(spread));
     let run = move || {
@@ -280,7 +280,7 @@ fn start_worker(
 }
 
 /// Creates a worker and starts its permanent tasks.
-pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<Worker> {
+pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Worker> {
     let worker = Worker::new(node, number, spread);
     task::local("committer", Rc::clone(&worker).committer());
     task::local("silent", close_silent(Rc::clone(&worker)));
@@ -304,16 +304,16 @@ pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<W
 pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
     let worker = &repair.worker;
     match arrival {
-        WorkerMessage::Client(stream, mut luggage) => match net::take_over(stream) {
+        WorkerMessage::Client(stream, mut connection_state) => match net::take_over(stream) {
             Ok(stream) => {
-                let connection = Connection::new(Rc::clone(worker), stream, *luggage);
+                let connection = Connection::new(Rc::clone(worker), stream, *connection_state);
                 task::local("connection", connection.run());
             }
             Err(error) => {
                 tracing::debug!(%error, "connection lost while moving between workers");
                 let worker = Rc::clone(worker);
                 task::local("goodbye", async move {
-                    goodbye(&worker.node, &mut luggage.session).await;
+                    goodbye(&worker.node, &mut connection_state.session).await;
                 });
             }
         },

@@ -161,7 +161,7 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
     if any {
         plane.wake_concerned();
         if plane.is_waited_for() {
-            worker.look_again();
+            worker.start_ticker();
         }
         // The next group commits the merged records and sends the repairs.
         worker.want_fan_out();

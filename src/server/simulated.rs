@@ -26,7 +26,7 @@ use crate::node::{Node, Part};
 use crate::repair::Repair;
 use crate::session::ClientHandle;
 use crate::worker::Worker;
-use crate::worker::pool::{Spread, Workers};
+use crate::worker::pool::{WorkerPool, Workers};
 
 /// The capacity of the worker's inbox, more than a small cluster needs.
 const ARRIVALS: usize = 1_024;
@@ -73,7 +73,7 @@ where
     let node = Node::open_on(&entered.identity, config, clock, whole, storage)
         .map_err(|error| error.to_string())?;
     let (arrivals, mut arriving) = mpsc::channel(ARRIVALS);
-    let spread = Spread::over(std::slice::from_ref(&arrivals), true);
+    let spread = WorkerPool::over(std::slice::from_ref(&arrivals), true);
     let worker = begin(Arc::clone(&node), 0, Arc::new(spread));
     let port = Listener::Simulated(listen(&peer_address));
     let workers = Workers {

@@ -16,7 +16,7 @@ use crate::types::{Actor, Hlc, NodeId, PartitionId};
 #[derive(Debug)]
 pub(crate) enum WorkerMessage {
     /// A client connection, new or from another worker.
-    Client(Handed, Box<Luggage>),
+    Client(Handed, Box<MigratingConnection>),
     /// An incoming connection from a peer's worker.
     Peer(Handed, NodeId, Actor),
     /// The channel on which the worker reports the state of its peer connections.
@@ -37,7 +37,7 @@ pub(crate) enum WorkerMessage {
 
 /// The state of a connection that moves between workers, apart from its socket.
 #[derive(Debug)]
-pub(crate) struct Luggage {
+pub(crate) struct MigratingConnection {
     pub(crate) session: Session,
     pub(crate) reader: RequestReader,
     pub(crate) request: Request,
@@ -47,7 +47,7 @@ pub(crate) struct Luggage {
     pub(crate) next_bytes: usize,
 }
 
-impl From<Session> for Luggage {
+impl From<Session> for MigratingConnection {
     fn from(session: Session) -> Self {
         Self {
             session,

@@ -61,7 +61,7 @@ impl Long {
 
 impl Worker {
     /// Does another worker send records of this length?
-    pub(crate) fn hands_on(&self, record_bytes: usize) -> bool {
+    pub(crate) fn uses_bulk_link(&self, record_bytes: usize) -> bool {
         record_bytes > AHEAD_BYTES && self.spread.large_beside(self.number).is_some()
     }
 

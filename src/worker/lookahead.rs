@@ -28,7 +28,7 @@ pub(crate) struct Due<'a> {
 
 /// The requests parsed ahead. Each worker has one, for the connection that it is serving.
 #[derive(Debug, Default)]
-pub(crate) struct Coming {
+pub(crate) struct RequestLookahead {
     /// Each with its length.
     requests: [(Request, usize); TOGETHER - 1],
     /// The indexes of the requests that have not run yet.
@@ -36,7 +36,7 @@ pub(crate) struct Coming {
     places: Foreseen,
 }
 
-impl Coming {
+impl RequestLookahead {
     /// Discards the parsed requests.
     pub(crate) fn forget(&mut self) {
         self.left = 0..0;
@@ -98,7 +98,7 @@ mod tests {
 
     /// The number of requests that the lookahead parses from these bytes.
     fn read(bytes: &[u8]) -> usize {
-        let mut coming = Coming::default();
+        let mut coming = RequestLookahead::default();
         coming.read(bytes, &Limits::unauthenticated());
         coming.left.len()
     }
@@ -122,7 +122,7 @@ mod tests {
         let keyspace = &worker.node.keyspace;
         let present = crate::resp::OwnedArgv::from_words([b"GET".as_slice(), b"a"]);
         let behind = [GET, b"ECHO c\n\n", GET, b"set d 1\n"].concat();
-        let mut coming = Coming::default();
+        let mut coming = RequestLookahead::default();
         coming.read(&behind, &Limits::unauthenticated());
         let first = coming.look(keyspace, (present.argv(), &behind), Database(0), None);
         let (mut places, mut pending) = (vec![first], behind.as_slice());

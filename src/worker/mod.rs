@@ -36,9 +36,9 @@ use crate::node::{Committed, Node, Stage, Waiter};
 use crate::peer::Class;
 use crate::replication::{Pass, Plane};
 use crate::session::Turn;
-use lookahead::Coming;
+use lookahead::RequestLookahead;
 use net::shared_writer::Wire;
-use pool::Spread;
+use pool::WorkerPool;
 
 /// What the connections of one worker share. Never leaves its thread.
 pub(super) struct Worker {
@@ -46,12 +46,12 @@ pub(super) struct Worker {
     /// This worker's number.
     pub(super) number: usize,
     /// Assigns connections to workers.
-    pub(super) spread: Arc<Spread>,
+    pub(super) spread: Arc<WorkerPool>,
     pub(super) stats: Arc<WorkerStats>,
     /// Writes since the last group.
     pub(super) stage: RefCell<Stage>,
     /// The requests parsed ahead of the running one.
-    pub(super) coming: RefCell<Coming>,
+    pub(super) coming: RefCell<RequestLookahead>,
     /// The group now being filled; committed groups have smaller numbers.
     group: Cell<u64>,
     /// Groups up to here are committed.
@@ -86,26 +86,26 @@ pub(super) struct Worker {
 
 /// The limit on unacknowledged operations or unanswered requests per peer, in bytes. Further requests get `-TRYAGAIN`,
 /// so that a slow peer cannot exhaust this node's memory.
-const ON_THEIR_WAY_MAX: usize = 32 << 20;
+const LINK_IN_FLIGHT_MAX: usize = 32 << 20;
 
 /// The same for large requests: a few of them, or one of any length.
-const LARGE_ON_THEIR_WAY_MAX: usize = 256 << 20;
+const BULK_LINK_IN_FLIGHT_MAX: usize = 256 << 20;
 
 /// Buffers kept for reuse, and the largest worth keeping.
 const BUFFERS_KEPT: usize = 64;
 const BUFFER_KEPT_BYTES: usize = 256 * 1024;
 
 impl Worker {
-    pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<Spread>) -> Rc<Self> {
+    pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Self> {
         let stats = Arc::new(WorkerStats::new(Registry::get().len()));
         node.stats.add_worker(Arc::clone(&stats));
         let stage = RefCell::new(node.keyspace.stage(node.is_logged()));
-        let on_their_way_max = if spread.is_large(number) {
-            LARGE_ON_THEIR_WAY_MAX
+        let in_flight_bytes_max = if spread.is_large(number) {
+            BULK_LINK_IN_FLIGHT_MAX
         } else {
-            ON_THEIR_WAY_MAX
+            LINK_IN_FLIGHT_MAX
         };
-        let plane = RefCell::new(Plane::new(Arc::clone(&node), on_their_way_max));
+        let plane = RefCell::new(Plane::new(Arc::clone(&node), in_flight_bytes_max));
         Rc::new(Self {
             plane,
             invited: RefCell::default(),
@@ -234,7 +234,7 @@ impl Worker {
     }
 
     /// Starts the ticker, which checks waiting requests and held acknowledgements.
-    pub(super) fn look_again(&self) {
+    pub(super) fn start_ticker(&self) {
         self.waited_for.notify_one();
     }
 
@@ -260,7 +260,7 @@ impl Worker {
                 self.want_fan_out();
             }
             if polled.is_pending() {
-                self.look_again();
+                self.start_ticker();
             }
             polled
         })
@@ -334,7 +334,7 @@ impl Worker {
     pub(super) fn of(config: crate::config::Config) -> Rc<Self> {
         let node = Node::open(config, crate::env::Clock::System);
         let (arrivals, _) = tokio::sync::mpsc::channel(1);
-        let spread = Spread::over(std::slice::from_ref(&arrivals), true);
+        let spread = WorkerPool::over(std::slice::from_ref(&arrivals), true);
         Self::new(node.expect("it opens"), 0, Arc::new(spread))
     }
 }

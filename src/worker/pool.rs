@@ -70,7 +70,7 @@ impl Workers {
 
 /// Assigns connections to workers. All workers share it.
 #[derive(Debug)]
-pub(crate) struct Spread {
+pub(crate) struct WorkerPool {
     /// Weak, so that workers do not keep each other alive after the server ends.
     workers: Vec<WeakSender<WorkerMessage>>,
     /// Numbered after the regular workers.
@@ -84,7 +84,7 @@ pub(crate) struct Spread {
     times: Vec<OnceLock<Option<ProcessorTime>>>,
 }
 
-impl Spread {
+impl WorkerPool {
     /// Creates a pool of these workers. With `fixed`, all are always active.
     pub(crate) fn over(workers: &[Sender<WorkerMessage>], fixed: bool) -> Self {
         Self {
@@ -288,7 +288,7 @@ mod tests {
     fn a_connection_is_assigned_to_an_active_worker() {
         let (sender, _receiver) = tokio::sync::mpsc::channel(1);
         let workers = vec![sender; 4];
-        let spread = Spread::over(&workers, false);
+        let spread = WorkerPool::over(&workers, false);
         assert!(spread.follows_load() && (0..9).all(|id| spread.worker_of(id) == 0));
         spread.serving.store(3, Ordering::Relaxed);
         assert_eq!([4, 5, 6, 7].map(|id| spread.worker_of(id)), [0, 1, 2, 0]);
@@ -304,7 +304,7 @@ mod tests {
             1,
             "who is alone does everything"
         );
-        let all = Spread::over(&workers, true);
+        let all = WorkerPool::over(&workers, true);
         assert_eq!([4, 5, 6, 7].map(|id| all.worker_of(id)), [0, 1, 2, 3]);
         assert!(!all.follows_load());
     }

@@ -74,7 +74,7 @@ impl Worker {
                 return Poll::Ready(());
             }
             plane.wake_on_any_frame(context.waker());
-            self.look_again();
+            self.start_ticker();
             Poll::Pending
         });
         tokio::select! {

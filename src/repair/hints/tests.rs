@@ -26,7 +26,7 @@ use crate::store::tree::MemoryTree;
 use crate::types::{Database, Hlc};
 use crate::version::Floor;
 use crate::version::wire::put_varint;
-use crate::worker::pool::Spread;
+use crate::worker::pool::WorkerPool;
 
 const PARTITIONS: u16 = 4;
 const OTHER: NodeId = NodeId(2);
@@ -71,7 +71,7 @@ fn run_by<F: Future<Output = ()>>(clock: Clock, act: impl FnOnce(Rc<Worker>) -> 
         .expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
         let (sender, _receiver) = tokio::sync::mpsc::channel(1);
-        let spread = Spread::over(&[sender], true);
+        let spread = WorkerPool::over(&[sender], true);
         let worker = Worker::new(node(clock), 0, Arc::new(spread));
         task::local("committer", Rc::clone(&worker).committer());
         act(worker).await;

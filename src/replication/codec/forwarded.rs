@@ -54,10 +54,10 @@ impl Ask {
         ))
     }
 
-    /// How much longer the sender will wait. `shipped_ms` is the default timeout.
-    pub(in crate::replication) fn left_ms(&self, now_us: u64, shipped_ms: u64) -> u64 {
+    /// How much longer the sender will wait. `cluster_timeout_ms` is the default timeout.
+    pub(in crate::replication) fn left_ms(&self, now_us: u64, cluster_timeout_ms: u64) -> u64 {
         let waited_ms = now_us.saturating_sub(self.since_us) / 1_000;
-        let time_ms = self.quorum.timeout_ms.unwrap_or(shipped_ms);
+        let time_ms = self.quorum.timeout_ms.unwrap_or(cluster_timeout_ms);
         time_ms.saturating_sub(waited_ms)
     }
 }

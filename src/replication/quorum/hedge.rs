@@ -32,7 +32,7 @@ pub fn travel_ms(bytes: usize) -> u64 {
 impl Plane {
     /// The current extension of all timeouts, for data in flight. A set of a million members takes seconds to
     /// replicate.
-    pub(in crate::replication) fn respite(&self) -> Duration {
+    pub(in crate::replication) fn timeout_extension(&self) -> Duration {
         Duration::from_millis(travel_ms(self.most_unacknowledged_bytes()))
     }
 

@@ -17,7 +17,7 @@ use crate::replication::link::Hidden;
 const KEPT: usize = 10_000;
 
 /// A hidden write cannot be restamped: its deadline has passed, or its key has left the table or cannot be read.
-struct NotAtHand;
+struct CannotRestamp;
 
 /// Shadowed writes and their restamped replacements.
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ impl Again {
     }
 
     /// Whether this operation has been restamped.
-    pub(in crate::replication) fn is_minted(&self, sent: (NodeIndex, u64)) -> bool {
+    pub(in crate::replication) fn is_restamped(&self, sent: (NodeIndex, u64)) -> bool {
         self.minted.contains_key(&sent)
     }
 
@@ -138,41 +138,41 @@ impl Again {
 
 impl Plane {
     /// Restamps the shadowed writes into the group that is being filled.
-    pub(in crate::replication) fn mint_hidden(&mut self, stage: &mut Stage) {
+    pub(in crate::replication) fn restamp_shadowed(&mut self, stage: &mut Stage) {
         for (from, (number, entry, until_us)) in std::mem::take(&mut self.again.hidden) {
-            match self.mint_one(stage, &entry, until_us) {
+            match self.restamp_one(stage, &entry, until_us) {
                 Ok(Some(copies)) => self.again.stand((from, number), copies),
                 // A later local write supersedes it, and is itself restamped if it is shadowed.
                 Ok(None) => self.link(from).let_count(number),
                 // The acknowledgement never counts, because readers may see the sibling.
-                Err(NotAtHand) => {}
+                Err(CannotRestamp) => {}
             }
         }
     }
 
-    fn mint_one(
+    fn restamp_one(
         &mut self,
         stage: &mut Stage,
         entry: &[u8],
         until_us: u64,
-    ) -> Result<Option<Copies>, NotAtHand> {
-        let (named, place, sent) = record_entry(entry).ok_or(NotAtHand)?;
+    ) -> Result<Option<Copies>, CannotRestamp> {
+        let (named, place, sent) = record_entry(entry).ok_or(CannotRestamp)?;
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
         let mut locked = Locked::new(&node.keyspace, named.database, now, stage);
         locked.lock_at(place.partition);
         locked.pin_timestamps();
         if node.mono_us() > until_us {
-            return Err(NotAtHand);
+            return Err(CannotRestamp);
         }
         self.again.limit(until_us);
         locked.stage.fan_out(true);
         let minted = locked.mint_again(place, named.key, sent);
         locked.stage.fan_out(false);
         drop(locked);
-        let fanout = stage.fanout.as_mut().ok_or(NotAtHand)?;
+        let fanout = stage.fanout.as_mut().ok_or(CannotRestamp)?;
         fanout.touched.clear();
-        if !minted.ok_or(NotAtHand)? {
+        if !minted.ok_or(CannotRestamp)? {
             return Ok(None);
         }
         node.stats

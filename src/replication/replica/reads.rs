@@ -68,7 +68,7 @@ fn is_locked(plane: &Plane, keys: &Locked<'_>, item: &ReadItem<'_>) -> bool {
 }
 
 /// What a node that does not own a key knows of it.
-enum StoodIn {
+enum HintMatch {
     /// There is no hint, so the answer does not count.
     Nothing,
     /// The hint matches the digest.
@@ -78,27 +78,27 @@ enum StoodIn {
 }
 
 /// Compares a digest with the hints stored for unreachable owners.
-fn stood_in(plane: &Plane, item: &ReadItem<'_>) -> StoodIn {
+fn stood_in(plane: &Plane, item: &ReadItem<'_>) -> HintMatch {
     let route = plane.view.route(item.place.partition);
     let owners = route.keepers().filter_map(|owner| plane.view.node(owner));
     let owners = owners.map(|known| known.id);
     let kept = &plane.node.keyspace.handoff;
     let Some(hint) = kept.latest_of(owners, item.database, item.key, item.place) else {
-        return StoodIn::Nothing;
+        return HintMatch::Nothing;
     };
     let heard = if hint.is_delta {
         Delta::decode(&hint.record).map(|delta| delta.history)
     } else if digest_of(&hint.record, &plane.actors) == Some(item.digest) {
-        return StoodIn::Equal;
+        return HintMatch::Equal;
     } else {
         record::decode(&hint.record).map(|record| record.history().clone())
     };
     let Ok(heard) = heard else {
-        return StoodIn::Nothing;
+        return HintMatch::Nothing;
     };
     let mut clock = Vec::new();
     record::encode(&Record::from_parts(heard, Vec::new()), &mut clock);
-    StoodIn::Heard(entry_of(item, &clock))
+    HintMatch::Heard(entry_of(item, &clock))
 }
 
 /// Encodes a record as a log entry.
@@ -226,12 +226,12 @@ impl Served {
             if digest == Some(0) && !plane.view.route(item.place.partition).kept() {
                 drop(locked);
                 match stood_in(plane, &item) {
-                    StoodIn::Nothing => {
+                    HintMatch::Nothing => {
                         unheard.push(number);
                         codec::put_said(&mut answers, number, Said::Equal);
                     }
-                    StoodIn::Equal => codec::put_said(&mut answers, number, Said::Equal),
-                    StoodIn::Heard(entry) => {
+                    HintMatch::Equal => codec::put_said(&mut answers, number, Said::Equal),
+                    HintMatch::Heard(entry) => {
                         codec::put_said(&mut answers, number, Said::Heard);
                         codec::put_bytes(&mut answers, &entry);
                     }

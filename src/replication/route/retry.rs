@@ -44,7 +44,7 @@ impl Hook<'_> {
 
     /// Sets the time that remains for a command that has already waited.
     pub fn set_left(&mut self, left: Duration) {
-        self.left_ms = (left + self.plane.respite()).as_millis() as u64;
+        self.left_ms = (left + self.plane.timeout_extension()).as_millis() as u64;
     }
 
     /// Forwards a command with as much of its time as is left, and returns its number.

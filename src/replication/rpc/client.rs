@@ -52,7 +52,7 @@ impl Plane {
     /// The nodes that receive a published message, this node first. It skips unreachable nodes, and those whose link
     /// has used half of its in-flight limit: there, messages would take memory and leave no room for writes.
     pub fn whom_to_tell(&self) -> Vec<NodeIndex> {
-        let most = self.on_their_way_max / 2;
+        let most = self.in_flight_bytes_max / 2;
         let is_behind = |to: &NodeIndex| self.link_of(*to).is_some_and(|link| link.is_behind(most));
         let mut whom = self.whom().up;
         whom.retain(|to| !is_behind(to));

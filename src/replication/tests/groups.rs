@@ -28,9 +28,9 @@ fn a_flush_visits_only_the_links_in_use() {
     while peer.plane.flush(&mut peer.stage) {
         peer.plane.write(|_, out| out.clear());
     }
-    assert_eq!(peer.plane.in_hand, []);
+    assert_eq!(peer.plane.flush_due, []);
     peer.execute(&["GET", "k"], Some(&mut Pass::default()), &mut Vec::new());
-    assert_eq!(peer.plane.in_hand, [index(0, 1)]);
+    assert_eq!(peer.plane.flush_due, [index(0, 1)]);
 }
 
 /// The peer is disconnected when the operations are queued, and nothing else uses its link.

@@ -50,7 +50,7 @@ fn a_write_that_cannot_have_w_copies_is_refused_at_once() {
 #[test]
 fn writes_are_refused_when_a_peers_link_is_full() {
     let mut world = World::of_three();
-    world.peers[0].plane.on_their_way_max = 1_000;
+    world.peers[0].plane.in_flight_bytes_max = 1_000;
     world.cut.insert((0, 1));
     assert_eq!(
         world.run(0, &["SET", "long", &"v".repeat(2_000)]),

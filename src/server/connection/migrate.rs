@@ -9,7 +9,7 @@ use super::{Connection, Pipeline, Session, Step, Worker};
 use crate::env::net;
 use crate::server::goodbye;
 use crate::session::Offer;
-use crate::worker::inbox::{Luggage, WorkerMessage};
+use crate::worker::inbox::{MigratingConnection, WorkerMessage};
 use crate::worker::pool::LARGE_REQUEST_BYTES;
 
 /// The number of the worker that is to serve this client from now on, if it is another.
@@ -57,7 +57,7 @@ pub(super) fn script_destination(worker: &Worker, session: &Session) -> Option<u
 impl Connection {
     pub(super) async fn move_to(self, worker: usize) {
         let (here, stream) = (self.worker, self.socket.stream);
-        let mut luggage = Box::new(Luggage {
+        let mut connection_state = Box::new(MigratingConnection {
             session: self.session,
             reader: self.pipeline.reader,
             request: self.pipeline.request,
@@ -66,12 +66,15 @@ impl Connection {
             next_bytes: self.pipeline.next_bytes,
         });
         if let (Some(inbox), Ok(stream)) = (here.spread.to(worker), net::hand_over(stream)) {
-            match inbox.send(WorkerMessage::Client(stream, luggage)).await {
-                Err(SendError(WorkerMessage::Client(_, back))) => luggage = back,
+            match inbox
+                .send(WorkerMessage::Client(stream, connection_state))
+                .await
+            {
+                Err(SendError(WorkerMessage::Client(_, back))) => connection_state = back,
                 _ => return,
             }
         }
         // The node is stopping.
-        goodbye(&here.node, &mut luggage.session).await;
+        goodbye(&here.node, &mut connection_state.session).await;
     }
 }

@@ -12,12 +12,12 @@ use tokio::net::{TcpStream, UnixStream};
 use super::{Server, hand_to_worker, refusal};
 use crate::env::net::Stream;
 use crate::node::Node;
-use crate::worker::pool::Spread;
+use crate::worker::pool::WorkerPool;
 
 /// Opens client connections without a port.
 pub(crate) struct Connector {
     pub(crate) node: Arc<Node>,
-    spread: Arc<Spread>,
+    spread: Arc<WorkerPool>,
 }
 
 impl Server {
@@ -76,7 +76,7 @@ mod tests {
             let (worker, mut arrivals) = mpsc::channel(1);
             let connector = Connector {
                 node: Node::open(config, Clock::System).unwrap(),
-                spread: Arc::new(Spread::over(std::slice::from_ref(&worker), true)),
+                spread: Arc::new(WorkerPool::over(std::slice::from_ref(&worker), true)),
             };
             let local = "127.0.0.1:8379".parse().unwrap();
             let connected = connector.connect(peer.parse().unwrap(), local).await;

@@ -17,7 +17,7 @@ use crate::env::clock::sleep;
 use crate::env::net::tls::{self, Port};
 use crate::env::task;
 use crate::node::Node;
-use crate::worker::pool::Spread;
+use crate::worker::pool::WorkerPool;
 
 /// Handshakes in progress. Each holds a file descriptor, and up to 64 KiB of input.
 const HANDSHAKES_MAX: usize = 256;
@@ -33,7 +33,7 @@ const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 pub(super) fn start(
     listeners: Vec<std::net::TcpListener>,
     node: Arc<Node>,
-    spread: Arc<Spread>,
+    spread: Arc<WorkerPool>,
 ) -> io::Result<oneshot::Sender<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -54,7 +54,7 @@ pub(super) fn start(
     Ok(running)
 }
 
-async fn accept_on(mut listeners: Vec<TcpListener>, node: &Arc<Node>, spread: &Arc<Spread>) {
+async fn accept_on(mut listeners: Vec<TcpListener>, node: &Arc<Node>, spread: &Arc<WorkerPool>) {
     let mut handshakes = Handshakes::default();
     loop {
         let (socket, peer) = match accept_any(&mut listeners).await {
@@ -83,7 +83,7 @@ async fn accept_any(listeners: &mut [TcpListener]) -> io::Result<(TcpStream, Soc
     .await
 }
 
-async fn handshake(node: Arc<Node>, spread: Arc<Spread>, socket: TcpStream, peer: SocketAddr) {
+async fn handshake(node: Arc<Node>, spread: Arc<WorkerPool>, socket: TcpStream, peer: SocketAddr) {
     let credentials = node.config.load().tls.credentials.clone();
     let (Some(credentials), Ok(stream)) = (credentials, prepare(socket)) else {
         return;

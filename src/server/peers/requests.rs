@@ -68,7 +68,7 @@ impl<'a> Requests<'a> {
     }
 
     async fn read(&mut self) -> Result<(), Broken> {
-        self.forwarded.until_taken().await;
+        self.forwarded.until_replies_drain().await;
         more(&mut self.reader, &self.wire.stream).await
     }
 
