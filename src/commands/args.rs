@@ -17,12 +17,12 @@ impl<'a> Args<'a> {
         Self { argv, next: from }
     }
 
-    /// How many are left.
+    /// The number of remaining arguments.
     pub fn left(&self) -> usize {
         self.argv.len().saturating_sub(self.next)
     }
 
-    /// Is none left?
+    /// Whether all arguments have been consumed.
     pub fn is_done(&self) -> bool {
         self.left() == 0
     }
@@ -47,7 +47,7 @@ impl<'a> Args<'a> {
         integer(self.bytes()?)
     }
 
-    /// Takes the next argument when it is this word, in any case.
+    /// Consumes the next argument if it equals `word`, ignoring case.
     pub fn take(&mut self, word: &str) -> bool {
         let is = self
             .peek()
@@ -56,7 +56,7 @@ impl<'a> Args<'a> {
         is
     }
 
-    /// Nothing may be left.
+    /// Returns a syntax error if any argument remains.
     pub fn finish(&self) -> Result<(), CommandError> {
         if self.is_done() {
             Ok(())
@@ -76,8 +76,8 @@ pub fn double(text: &[u8]) -> Result<f64, CommandError> {
     parse_f64(text).ok_or(CommandError::NotFloat)
 }
 
-/// The places from `start` to `stop`, both included, among so many; negative ones count from the end.
-/// What is out of range is cut off, as LRANGE and ZRANGE do.
+/// Converts inclusive indexes to a range within `len` elements. As in LRANGE and ZRANGE, negative indexes count from
+/// the end and the range is clamped.
 pub fn span(start: i64, stop: i64, len: usize) -> std::ops::Range<usize> {
     let whole = len as i64;
     let from_end = |at: i64| {

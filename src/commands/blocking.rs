@@ -1,5 +1,4 @@
-//! What commands that wait for their keys have in common: the time-out, what they wait for, and how one on
-//! several keys becomes one for each.
+//! Helpers for blocking commands: timeouts, wait conditions, and splitting a command by key.
 
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use crate::types::WallMs;
 const NEGATIVE: CommandError = CommandError::text("ERR timeout is negative");
 const BEYOND: CommandError = CommandError::text("ERR timeout is out of range");
 
-/// A time-out in seconds, as Redis 7.2 reads it. `None`: for ever.
+/// Parses a timeout in seconds as Redis 7.2 does. `None` means no timeout.
 pub fn timeout(text: &[u8], now: WallMs) -> Result<Option<Duration>, CommandError> {
     let seconds = parse_f64(text).ok_or(CommandError::text(
         "ERR timeout is not a float or out of range",
@@ -32,7 +31,7 @@ pub fn timeout(text: &[u8], now: WallMs) -> Result<Option<Duration>, CommandErro
     Ok((millis > 0.0).then(|| Duration::from_millis(millis as u64)))
 }
 
-/// The same in milliseconds: of WAIT and CLIENT PAUSE.
+/// Parses a timeout in milliseconds, as for WAIT and CLIENT PAUSE.
 pub fn timeout_ms(text: &[u8], now: WallMs) -> Result<u64, CommandError> {
     let millis = parse_i64(text).ok_or(CommandError::text(
         "ERR timeout is not an integer or out of range",
@@ -46,11 +45,11 @@ pub fn timeout_ms(text: &[u8], now: WallMs) -> Result<u64, CommandError> {
 /// What a command waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Awaited {
-    /// Something in one of these.
+    /// The keys, any of which can unblock the command.
     pub keys: Vec<Box<[u8]>>,
-    /// Of this type.
+    /// The type that the key must have.
     pub kind: Kind,
-    /// For so long; `None`: for ever.
+    /// The timeout, or `None` to wait indefinitely.
     pub timeout: Option<Duration>,
 }
 
@@ -100,12 +99,12 @@ pub(crate) fn consumer_group(argv: Argv<'_>) -> Option<&[u8]> {
     Some(Request::parse(argv, WallMs(0)).ok()?.reader?.0)
 }
 
-/// Does it take from its first key and put into its second?
+/// Whether the command moves an element from its first key to its second.
 pub fn moves(command: &Command) -> bool {
     matches!(command.spec.keys, KeySpec::Range { last: 2, .. })
 }
 
-/// A command that takes from the first of its keys that has something, as one for each key.
+/// Splits a command that pops from its first non-empty key into one command per key.
 pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
     let keys: Vec<&[u8]> = command.keys(argv).collect();
     let (from, count) = match command.spec.keys {
@@ -127,7 +126,7 @@ pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
     keys.iter().map(one).collect()
 }
 
-/// A connection that waited has what it waited for: what is left is for the next one, and at once.
+/// Removes a served client from its keys' wait queues, so that the next waiter can take any remaining elements at once.
 pub(super) fn leave_lines(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
     let waiter = Waiter {
         node: context.node.id,

@@ -1,8 +1,7 @@
-//! What the commands on collections share: the arguments of HSCAN, SSCAN and ZSCAN, and the draws of
-//! HRANDFIELD, SRANDMEMBER, SPOP and ZRANDMEMBER.
+//! Helpers for collection commands: the arguments of HSCAN, SSCAN and ZSCAN, and random sampling for HRANDFIELD,
+//! SRANDMEMBER, SPOP and ZRANDMEMBER.
 //!
-//! What is always true: a count that a client sends allocates no more than the collection holds, or
-//! `REPEATED_MAX` draws.
+//! A client's count never causes an allocation beyond the collection's size, or `REPEATED_MAX` samples.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +18,16 @@ use crate::resp::Argv;
 /// COUNT when none is given.
 const SCAN_COUNT: usize = 10;
 
-/// Draws with repetition in one command: Redis has no bound, and a count of −2^63 + 1 keeps it busy
-/// for ever.
+/// The largest sample with repetition. Redis has no limit, so a count of −2^63 + 1 hangs it.
 const REPEATED_MAX: u64 = 1 << 20;
 
-/// Counts a look-up of a read command.
+/// Counts a keyspace hit or miss.
 pub fn looked_up(stats: &WorkerStats, found: bool) {
     let counter = if found { &stats.hits } else { &stats.misses };
     counter.add(1);
 }
 
-/// A cursor as `strtoul` reads it: up to the first zero byte, a sign is allowed, and a negative one is
-/// far behind the end.
+/// Parses a cursor as `strtoul` does: it stops at a zero byte and allows a sign. A negative cursor wraps around.
 pub fn cursor(text: &[u8]) -> Result<u64, CommandError> {
     let invalid = CommandError::text("ERR invalid cursor");
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -42,7 +39,7 @@ pub fn cursor(text: &[u8]) -> Result<u64, CommandError> {
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
     if text.is_empty() {
-        // Redis takes the empty text for 0.
+        // Redis reads an empty cursor as 0.
         return Ok(0);
     }
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -55,17 +52,17 @@ pub fn cursor(text: &[u8]) -> Result<u64, CommandError> {
     }
 }
 
-/// What stands behind the cursor of HSCAN, SSCAN or ZSCAN.
+/// The options after the cursor of HSCAN, SSCAN or ZSCAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanOptions<'a> {
     /// MATCH.
     pub pattern: Option<&'a [u8]>,
-    /// COUNT: about so many elements are looked at.
+    /// COUNT: the approximate number of elements to examine.
     pub count: usize,
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Reads all that is left.
+    /// Parses the remaining arguments.
     pub fn read(mut args: Args<'a>) -> Result<Self, CommandError> {
         let (mut pattern, mut count) = (None, SCAN_COUNT);
         while !args.is_done() {
@@ -82,7 +79,7 @@ impl<'a> ScanOptions<'a> {
         Ok(Self { pattern, count })
     }
 
-    /// Is an element of this name shown? `*` is for every name, the empty one too.
+    /// Whether the name passes MATCH. `*` also matches the empty name.
     pub fn shows(&self, name: &[u8]) -> bool {
         match self.pattern {
             None | Some(b"*") => true,
@@ -91,12 +88,12 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// The kind that a collection on the disk shows: that of the command, or it is refused.
+/// The visible type of an on-disk collection. A command for another type fails anyway.
 fn kind_of(asking: Asking<'_>) -> Kind {
     asking.collection.kinds().next().unwrap_or(Kind::Set)
 }
 
-/// What a step of HSCAN, SSCAN or ZSCAN needs.
+/// The elements to load for one call of HSCAN, SSCAN or ZSCAN.
 pub fn reach_of_step(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut args = Args::new(asking.argv, 2);
     let cursor = cursor(args.bytes()?)?;
@@ -104,14 +101,14 @@ pub fn reach_of_step(asking: Asking<'_>) -> Result<Reach, CommandError> {
     Ok(scan_reach(kind_of(asking), cursor, count))
 }
 
-/// What a command needs that draws as many elements as its second argument says, or one.
+/// The elements to load for a random sample. Its size is the second argument, or 1.
 pub fn reach_of_draws(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let count = asking.argv.get(2).map_or(Ok(1), integer)?;
     let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     Ok(Reach::Draws(kind_of(asking), count))
 }
 
-/// How many elements a command takes whose last argument, behind its key, may be a count.
+/// The count in the last argument after the key, or 1 if there is none.
 pub fn last_count(argv: Argv<'_>) -> usize {
     let count = argv
         .from(2)
@@ -131,17 +128,17 @@ pub fn reach_of_ranks(kind: Kind, (start, stop): (i64, i64), asking: Asking<'_>)
     Reach::Ranks(kind, within(start, 0)..within(stop, 1))
 }
 
-/// How many elements a command draws.
+/// The size and kind of a random sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draw {
-    /// So many, each at most once.
+    /// Sampling without repetition.
     Distinct(u64),
-    /// So many, drawn anew each time.
+    /// Sampling with repetition.
     Repeated(u64),
 }
 
 impl Draw {
-    /// The count of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER: negative with repetition.
+    /// Parses the count of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER. A negative count allows repetition.
     pub fn read(text: &[u8]) -> Result<Self, CommandError> {
         let count = integer(text)?;
         if count == i64::MIN {
@@ -157,7 +154,7 @@ impl Draw {
         })
     }
 
-    /// With WITHVALUES or WITHSCORES: Redis takes half of the numbers only.
+    /// Checks the count for WITHVALUES or WITHSCORES, where Redis accepts only half the integer range.
     pub fn in_pairs(self) -> Result<Self, CommandError> {
         let (Self::Distinct(count) | Self::Repeated(count)) = self;
         if count > i64::MAX.unsigned_abs() / 2 {
@@ -166,7 +163,7 @@ impl Draw {
         Ok(self)
     }
 
-    /// Ranks of elements of a key's collection, which has `len`, in its own order.
+    /// Samples the key's collection of `len` elements. Returns ranks in the collection's own order.
     pub fn among(
         self,
         keys: &mut Locked<'_>,
@@ -178,7 +175,7 @@ impl Draw {
         Ok(ranks)
     }
 
-    /// Ranks below `len`: every choice is as likely as any other. The distinct ones ascend.
+    /// Samples ranks below `len` uniformly. Distinct ranks are returned in ascending order.
     pub(super) fn ranks(
         self,
         len: usize,
@@ -198,7 +195,7 @@ impl Draw {
     }
 }
 
-/// Floyd's algorithm: `count` draws for `count` ranks, however many there are to choose from.
+/// Floyd's algorithm: picks `count` distinct ranks with `count` random numbers, regardless of `len`.
 fn distinct(count: usize, len: usize, sampler: &mut Sampler) -> Vec<usize> {
     let mut drawn = BTreeSet::new();
     for last in len.saturating_sub(count)..len {

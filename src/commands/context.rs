@@ -1,4 +1,4 @@
-//! What a command's code is given, and how it ends.
+//! The input and the result of a command handler.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::resp::Reply;
 use crate::session::Session;
 use crate::types::{Database, Slot};
 
-/// What a command works with. Its keys are locked and resident; it writes exactly one reply.
+/// The environment of a command handler. The keys are locked and in memory. The handler writes exactly one reply.
 pub struct Context<'a> {
     /// The keys of the command.
     pub keys: Locked<'a>,
@@ -26,17 +26,17 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Bytes to which a string may grow: `proto-max-bulk-len`, as for one that comes whole.
+    /// The maximum length that a string may grow to: `proto-max-bulk-len`, as for an argument.
     pub fn longest_string(&self) -> usize {
         self.node.config.load().client.max_bulk_bytes as usize
     }
 
-    /// Are its keys copies (`scratch`)? Then nothing that is done here is written yet.
+    /// Whether the command runs on copies of its keys (`scratch`), so that its writes are not stored yet.
     pub fn is_on_copies(&self) -> bool {
         !std::ptr::eq(self.keys.keyspace(), &raw const *self.node.keyspace)
     }
 
-    /// Answers with a count or OK: at once, or when what was said for the whole cluster is kept.
+    /// Replies with `count` or OK. With a `ticket`, the reply waits until the cluster-wide change is persisted.
     pub fn once_kept(&mut self, ticket: Option<u64>, count: Option<i64>) -> Flow {
         if let Some(ticket) = ticket {
             return Flow::Wait(Wait::Kept { ticket, count });
@@ -54,57 +54,56 @@ pub type Outcome = Result<Flow, CommandError>;
 pub enum Flow {
     /// The reply is written.
     Done,
-    /// The reply is written by the connection once this has come to pass.
+    /// The connection waits for this event and then writes the reply.
     Wait(Wait),
     /// The reply is written; close the connection after it.
     Close,
-    /// Nothing was done: it wants this key too, which is to be loaded before it runs again.
+    /// Nothing was done. The caller must load this key and run the command again.
     Load(Database, Box<[u8]>),
     /// Nothing was done: the command is to run again.
     Hold,
 }
 
-/// What a connection may wait for without holding anything.
+/// An event that a connection waits for without holding locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// WAIT: acknowledgements by other nodes of this connection's writes, or the time-out (`None`:
-    /// for ever).
+    /// WAIT: other nodes have acknowledged this connection's writes.
     Replicas {
-        /// Wanted.
+        /// The required number of replicas.
         count: u64,
-        /// At most so long.
+        /// The timeout, or `None` to wait indefinitely.
         timeout: Option<Duration>,
     },
     /// WAITAOF: an fsync here, and on other nodes.
     Fsync {
-        /// Wanted here, 0 or 1.
+        /// Required local fsyncs: 0 or 1.
         local: u64,
-        /// Wanted on others.
+        /// Required fsyncs on other nodes.
         others: u64,
-        /// At most so long.
+        /// The timeout, or `None` to wait indefinitely.
         timeout: Option<Duration>,
     },
-    /// BLPOP and its kin: something in one of the keys. Nothing was done: the command runs again.
+    /// A blocking command, such as BLPOP: one of its keys has data. Nothing was done, and the command runs again.
     Keys(Nothing),
-    /// SAVE: everything logged so far is in the tree.
+    /// SAVE: all logged writes have been flushed to the LSM tree.
     Drain,
-    /// A walk that may have to read the tree.
+    /// A keyspace scan that may have to read from disk.
     Walk {
-        /// Which.
+        /// The scan and its progress.
         walk: Walk,
-        /// In which database.
+        /// The database to scan.
         database: Database,
     },
-    /// CONFIG SET, POLICY: what was said for the whole cluster is to outlive a restart.
+    /// CONFIG SET, POLICY: the cluster-wide change has been persisted.
     Kept {
-        /// When it does.
+        /// Identifies the change to wait for.
         ticket: u64,
-        /// The answer; `None`: OK.
+        /// The integer reply, or `None` for OK.
         count: Option<i64>,
     },
     /// FUNCTION LOAD: the library is to outlive a restart.
     Loaded {
-        /// When it does.
+        /// Identifies the change to wait for.
         ticket: u64,
         /// The library's name, which is the reply.
         name: Box<[u8]>,
@@ -113,25 +112,25 @@ pub enum Wait {
     Tracking,
     /// DEBUG SLEEP.
     Sleep(Duration),
-    /// RING STAGE and the like: the control task does it.
+    /// The control task has run an admin request, such as RING STAGE.
     Operate(crate::node::control::admin_queue::Request),
-    /// RING BACKUP: a page is read where it may block.
+    /// RING BACKUP: a thread that may block has read the page.
     Backup(crate::node::backup::Ask),
     /// SYNC: the connection sends an RDB file, and ends.
     Snapshot,
     /// SHUTDOWN: the node stops.
     Shutdown {
-        /// NOSAVE: without a drain.
+        /// NOSAVE: skip the final flush.
         no_save: bool,
     },
 }
 
-/// What a command that would wait for its keys answers where it may not.
+/// The reply of a blocking command that finds no data and may not block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nothing {
-    /// No element.
+    /// A null in place of an element.
     Null,
-    /// No key with its elements.
+    /// A null array in place of a key and its elements.
     NullArray,
 }
 
@@ -145,7 +144,7 @@ impl Nothing {
     }
 }
 
-/// A walk over the keyspace, and how far it has come: it goes step by step.
+/// The state of an incremental keyspace scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Walk {
     /// RANDOMKEY.
@@ -161,16 +160,16 @@ pub enum Walk {
     },
     /// KEYS.
     Keys {
-        /// Which.
+        /// The glob pattern.
         pattern: Vec<u8>,
-        /// Where it goes on.
+        /// Where the scan continues.
         cursor: u64,
         /// Keys so far.
         found: Found,
     },
     /// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
     Slot {
-        /// Which.
+        /// The hash slot to scan.
         slot: Slot,
         /// Where it continues.
         cursor: u64,
@@ -194,7 +193,7 @@ pub enum Walk {
     },
     /// SCAN.
     Scan {
-        /// Where it goes on.
+        /// Where the scan continues.
         cursor: u64,
         /// MATCH.
         pattern: Option<Vec<u8>>,
@@ -207,7 +206,7 @@ pub enum Walk {
     },
 }
 
-/// Keys that a walk has found, as they stand in its reply.
+/// The keys that a scan has found, encoded as RESP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// The two numbers are short because the result of every command has room for a walk.
@@ -219,7 +218,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// None yet; beyond so many bytes it is full, and the walk over.
+    /// Creates an empty result. The scan ends once it exceeds `most` bytes.
     pub fn upto(most: usize) -> Self {
         Self {
             count: 0,
@@ -237,7 +236,7 @@ impl Found {
         self.filter.as_ref().is_none_or(|user| user.sees(key))
     }
 
-    /// One more.
+    /// Adds a key, if the user may see it.
     pub fn add(&mut self, key: &[u8]) {
         if !self.is_visible(key) {
             return;
@@ -250,12 +249,12 @@ impl Found {
         self.count += 1;
     }
 
-    /// Is there to be no more?
+    /// Whether the size limit has been exceeded.
     pub fn is_full(&self) -> bool {
         self.names.len() > self.most as usize
     }
 
-    /// Writes them as an array.
+    /// Writes the keys as an array.
     pub fn write(&self, reply: &mut Reply<'_>) {
         reply.array(self.count as usize);
         reply.raw(&self.names);

@@ -1,5 +1,5 @@
-//! From arguments to a reply: look up, check, lock, run, count. The same way for a single command and
-//! for each command of an EXEC.
+//! Dispatch: looks a command up, checks it, locks its keys, runs it and updates statistics. The commands of an EXEC
+//! take the same steps.
 
 mod batch;
 mod cold;
@@ -39,24 +39,24 @@ use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
 use crate::session::Session;
 use crate::types::{Database, WallMs};
 
-/// What a worker lends to each command.
+/// The worker state that dispatch borrows to run commands.
 pub struct Dispatch<'a, E = Alone> {
     /// The node.
     pub node: &'a Node,
-    /// The worker's staged writes.
+    /// The worker's write batch.
     pub stage: &'a mut Stage,
     /// The worker's counters.
     pub stats: &'a WorkerStats,
-    /// The other nodes; `None` in a cluster of one.
+    /// The router, or `None` on a single node.
     pub elsewhere: Option<&'a mut E>,
     /// Wall clock of this batch.
     pub now: WallMs,
-    /// When the command before this one ended, or the batch began: one look at the clock serves as
-    /// the end of one command and the beginning of the next.
+    /// When the previous command ended, or the batch began. It doubles as the next command's start time, to save a
+    /// clock read.
     pub instant: Instant,
 }
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// Its reply is in the buffer.
@@ -65,15 +65,15 @@ pub enum Ended {
     Close,
     /// The connection waits, then writes the reply.
     Wait(Wait),
-    /// This key is not in the table: load it and run the command again. Nothing was done or written.
+    /// This key is not in memory. The caller must load it and run the command again. Nothing was done or written.
     Load(Database, Box<[u8]>),
-    /// Another node has been asked: its reply takes this place.
+    /// The command was forwarded to another node, which supplies the reply.
     Sent,
-    /// The command concerns several nodes: the connection takes it apart. Nothing was done or written.
+    /// The command spans several nodes, so the connection must split it. Nothing was done or written.
     Split,
     /// CLIENT PAUSE, too much unflushed data, or a script: try again later. Nothing was done or written.
     Hold,
-    /// To be run again, once what it has asked other nodes for has come. Nothing was done or written.
+    /// The caller must run the command again once other nodes have replied. Nothing was done or written.
     Again,
 }
 
@@ -94,7 +94,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.execute_placed(session, (argv, None), out)
     }
 
-    /// The same of one whose first key's place may have been [foreseen](foresee()).
+    /// Like `execute`, but reuses the first key's location if the [prefetch](foresee()) has computed it.
     #[inline]
     pub fn execute_placed(
         &mut self,
@@ -119,14 +119,14 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let ended = self.tracked(session, placed, out);
         self.stage.ahead.clear();
         self.stage.published.clear();
-        // What waits is answered, or run again, by the connection; what was sent leaves nothing here.
+        // The connection replies to a waiting command, or reruns it, later. A forwarded command has no reply yet.
         if matches!(ended, Ended::Replied | Ended::Close | Ended::Sent) {
             session.settle_reply(start, out);
         }
         ended
     }
 
-    /// The command to run now. One that is refused, or queued for EXEC, is answered.
+    /// Looks up and checks the command. If it is rejected or queued for EXEC, writes the reply and returns `Err`.
     fn admitted(
         &mut self,
         session: &mut Session,
@@ -149,7 +149,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             return Err(self.refuse(session, Some(command), &moved, out));
         }
         if session.queue.is_some() && !command.is(Trait::NotQueued) {
-            // Among several nodes the memory of those that hold the keys counts: EXEC looks there.
+            // In a cluster, EXEC checks memory on the nodes that hold the keys.
             let room = if self.elsewhere.is_none() {
                 self.may_write(command, argv.span())
             } else {
@@ -231,7 +231,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.run_here(session, command, (argv, place), out)
     }
 
-    /// Locks the keys of a command, and runs it if it has all that it needs.
+    /// Locks the command's keys, and runs it unless data must be fetched first.
     fn run_here(
         &mut self,
         session: &mut Session,
@@ -289,7 +289,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         let waits = self.elsewhere.is_some();
         let ended = run_timed(command, &mut context, argv, (&mut self.instant, waits));
-        // A script that wants another key first has not run.
+        // A script that must load another key first has not run.
         if let Some(elsewhere) = &mut self.elsewhere
             && !command.own_copy
             && !matches!(ended, Ended::Load(..) | Ended::Hold)
@@ -301,7 +301,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         ended
     }
 
-    /// What a transaction does is looked at only where something is held at all.
+    /// Whether the command must be held back. EXEC's queue is inspected only while the node holds any commands back.
     fn held(&self, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
         let held = |(command, argv): (&Command, Argv<'_>)| {
             self.node.holds(command.write, command.tells)
@@ -313,7 +313,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 || transaction::is_exec(command) && transaction::queued(session).any(held))
     }
 
-    /// May a write of this length be taken: memory, disk, log?
+    /// Checks that memory, disk and the commit log can accept a write of this length.
     pub fn may_write(&mut self, command: &Command, length: usize) -> Result<(), CommandError> {
         if !command.write {
             return Ok(());
@@ -324,7 +324,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// Large arguments of a write are copied before its partitions are locked: nobody waits for that.
+/// Copies a write's large arguments before its partitions are locked, so that the copy blocks no other command.
 #[inline]
 pub(super) fn copy_ahead(stage: &mut Stage, argv: Argv<'_>) {
     #[cold]
@@ -336,7 +336,7 @@ pub(super) fn copy_ahead(stage: &mut Stage, argv: Argv<'_>) {
     }
 }
 
-/// Runs a command whose keys are locked; an error takes the place of whatever it had replied.
+/// Runs a command whose keys are locked. An error replaces any partial reply.
 pub fn run(
     command: &'static Command,
     context: &mut Context<'_>,
@@ -385,7 +385,7 @@ fn run_timed(
         }
         Ok(Flow::Close) => Ended::Close,
         Ok(Flow::Load(database, key)) => {
-            // It is run again, and answers then.
+            // The command replies when it runs again.
             context.reply.truncate(before);
             return Ended::Load(database, key);
         }

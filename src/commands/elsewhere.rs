@@ -1,5 +1,5 @@
-//! What the cluster adds to a command: whether it runs here, and what its reply waits for. Commands and
-//! dispatch know no more of the cluster than this; in a cluster of one there is nobody to ask.
+//! The routing interface: decides whether a command runs on this node, and what its reply waits for. It is all that
+//! dispatch knows of the cluster. A single node has no router.
 
 use super::error::CommandError;
 use super::registry::Command;
@@ -10,7 +10,7 @@ use crate::resp::Argv;
 use crate::session::{Queue, Session, Watched};
 use crate::types::Database;
 
-/// May this call write, as far as its words tell? SORT without STORE does not, nor a script that says so.
+/// Whether this call may write, judging by its arguments. SORT without STORE and a script declared read-only do not.
 pub fn is_to_write(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     let writes = match command.spec.keys {
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } => command.keys(argv).count() > 1,
@@ -24,42 +24,42 @@ pub fn is_to_write(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
 pub enum Routed {
     /// On this node.
     Here,
-    /// On another, which has been asked; its reply takes this place.
+    /// The command was forwarded to another node, which supplies the reply.
     Sent,
-    /// On several: the connection takes the command apart.
+    /// The command spans several nodes, so the connection must split it.
     Split,
-    /// Nowhere: nothing was done.
+    /// The command was rejected, and nothing was done.
     Refused(CommandError),
-    /// Not yet: it is routed anew once what came before it is done.
+    /// The command must be routed again after the earlier ones have finished.
     Again,
 }
 
-/// Whether a command that was routed here may run, its partitions locked.
+/// Whether a local command may run, decided while its partitions are locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Before {
-    /// It may.
+    /// The command may run.
     Run,
-    /// Not yet: it is to be run again, routed anew. What has to be read first has been asked for.
+    /// The command must be routed and run again. Any reads that it needs first have been requested.
     Again,
 }
 
-/// See the module's head.
+/// The router that dispatch calls before and after a command.
 pub trait Elsewhere {
-    /// Before anything is locked: where does it run?
+    /// Decides where a command runs. Called before anything is locked.
     fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed;
 
-    /// The same for EXEC and what it runs.
+    /// Like `route`, for EXEC and its queued commands.
     fn route_exec(&mut self, session: &Session) -> Routed;
 
-    /// Its partitions are locked and its keys are in the table: may it run, on what is `named`? Only `write`s are asked for,
-    /// and units that publish or have something under WATCH.
+    /// Decides whether a command may run on the `named` keys, which are locked and in memory. Called only for writes,
+    /// and for transactions that publish or watch keys.
     fn before(
         &mut self,
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before;
 
-    /// The same for a command that only reads. It waits while a transaction has locked one of its keys.
+    /// Like `before`, for a read-only command. It waits while a transaction has locked one of its keys.
     fn before_read(
         &mut self,
         _keys: &mut Locked<'_>,
@@ -83,7 +83,8 @@ pub trait Elsewhere {
         self.ran(session, keys, &mut read.map(|(_, key)| key), false);
     }
 
-    /// It has run here, its partitions still locked; `wrote`: it changed something, or published.
+    /// Called after a local command, while its partitions are still locked. `wrote` means that it changed data or
+    /// published.
     fn ran(
         &mut self,
         session: &Session,
@@ -92,12 +93,11 @@ pub trait Elsewhere {
         wrote: bool,
     );
 
-    /// An EXEC has run, here or elsewhere, and its session has nothing queued any more: what it ran, in
-    /// case that it is to be made anew.
+    /// Takes the queue and the watched keys of an EXEC that has run or been forwarded, in case it must be retried.
     fn keep(&mut self, queue: Queue, watched: Vec<Watched>);
 }
 
-/// A cluster of one: every command runs here, and nobody is told.
+/// The router type of a single node, where every command runs locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alone {}
 

@@ -43,7 +43,7 @@ impl CommandError {
         }
     }
 
-    /// AUTH first.
+    /// The client has not authenticated.
     pub const NO_AUTH: Self = Self::text("NOAUTH Authentication required.");
 
     /// An integer that C's `int` does not hold.

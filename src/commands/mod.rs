@@ -1,5 +1,5 @@
-//! Redis's commands: one folder per family, its table on top. Code here sees keys, sessions and
-//! replies; it knows no socket, and nothing of how keys are stored or replicated.
+//! Redis commands, with one folder and command table per family. This code sees keys, sessions and replies. It knows
+//! nothing of sockets, or of how keys are stored and replicated.
 
 pub mod args;
 pub mod blocking;
@@ -108,7 +108,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     scripting::COMMANDS,
 ];
 
-/// What runs a container called without a known subcommand; dispatch answers that before.
+/// The placeholder handler of a container command. Dispatch rejects unknown subcommands before it is reached.
 pub fn container(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     Err(CommandError::Syntax)
 }

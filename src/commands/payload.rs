@@ -51,7 +51,7 @@ impl Value {
     }
 }
 
-/// What a key holds; `None`: there is no such key.
+/// Serializes a key's value in DUMP format. Returns `None` for a missing key.
 pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     Ok(match keys.kind(key)? {
         None => None,
@@ -73,7 +73,7 @@ pub(super) fn dump(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>,
     })
 }
 
-/// Puts a value in the place of whatever the key holds, to end at `expiry` or never.
+/// Replaces the key's value and its expiry time.
 pub(super) fn put(
     keys: &mut Locked<'_>,
     key: &[u8],

@@ -6,10 +6,10 @@ use super::resolve;
 use crate::config::{Idle, settings};
 use crate::resp::{Argv, OwnedArgv};
 
-/// What stands in a secret's place.
+/// The replacement for a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Settings whose values nobody may see who happens to watch.
+/// Settings whose values are redacted.
 const SECRET_SETTINGS: [&str; 3] = ["client.password", "peer.secret", "peer.other_secret"];
 
 /// An unknown name counts as secret. It may be a misspelt `requirepass`, or Redis's `masterauth`.
@@ -36,7 +36,7 @@ pub(super) fn in_dry_run(argv: Argv<'_>, index: usize) -> bool {
     index > 3 && resolve(argv.from(3)).is_none_or(|tried| tried.secrets)
 }
 
-/// The arguments as others may see them; `None`: as they are.
+/// The arguments with secrets redacted. `None` if the command never has secrets.
 pub(super) fn redacted(command: &Command, argv: Argv<'_>) -> Option<OwnedArgv> {
     let is_secret = command.spec.secrets?;
     let show = |(at, word)| if is_secret(argv, at) { REDACTED } else { word };

@@ -1,5 +1,4 @@
-//! The table of all commands, numbered, with a look-up by name that neither allocates nor compares
-//! more than once.
+//! The numbered registry of all commands. A lookup by name does not allocate, and rarely compares strings.
 
 mod keys;
 mod name;
@@ -11,7 +10,7 @@ use self::name::Head;
 use super::FAMILIES;
 use super::spec::{CommandSpec, Flag, KeySpec, Trait};
 
-/// A command in the table: its spec, with what dispatch asks on every call worked out beforehand.
+/// A registered command: its spec, and precomputed properties that dispatch needs on every call.
 pub struct Command {
     /// The spec.
     pub spec: &'static CommandSpec,
@@ -23,23 +22,23 @@ pub struct Command {
     pub container: Option<&'static str>,
     /// May change a key.
     pub write: bool,
-    /// PUBLISH: it changes no key, and cannot be taken back all the same.
+    /// Publishes a message. That changes no key, but cannot be undone either.
     pub publishes: bool,
-    /// Changes no key, and is held by CLIENT PAUSE WRITE all the same: PUBLISH reaches others, PFCOUNT may
-    /// write in Redis.
+    /// Held by CLIENT PAUSE WRITE although it changes no key: PUBLISH reaches other clients, and PFCOUNT may write in
+    /// Redis.
     pub tells: bool,
-    /// Keys whose look-ups dispatch counts, of those that a call names: so many are passed over, and so many
-    /// are counted. Commands that are mostly called count for themselves, as they look up.
+    /// The keys whose hits and misses dispatch counts, as (skip, take). The most frequent commands count their own
+    /// during the lookup.
     pub looked_up: (usize, usize),
     /// Refused when memory is full.
     pub denyoom: bool,
     /// Allowed before AUTH.
     pub no_auth: bool,
-    /// May wait for something to come into its keys.
+    /// May block until one of its keys has data.
     pub waits: bool,
     /// Exactly one key, at this position.
     pub only_key: Option<usize>,
-    /// Shows this node's own copy of its key: no other owner is asked.
+    /// Reads only this node's copy of its key, without a quorum.
     pub own_copy: bool,
     /// May name a key of a database that is not the selected one: COPY, MOVE.
     pub crosses_databases: bool,
@@ -72,7 +71,7 @@ impl Command {
 /// All commands.
 pub struct Registry {
     commands: Vec<Command>,
-    /// Open addressing over how names begin, each with its command's number.
+    /// An open-addressing hash table from name prefixes to command numbers.
     slots: Vec<Option<(Head, u16)>>,
 }
 
@@ -81,7 +80,7 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::build);
 const SLOTS: usize = 1_024;
 
 impl Registry {
-    /// The one table of this process.
+    /// The process-wide registry.
     pub fn get() -> &'static Self {
         &REGISTRY
     }
@@ -163,7 +162,7 @@ impl Registry {
         number
     }
 
-    /// A command by name, in any case.
+    /// Finds a command by name, ignoring case.
     #[inline]
     pub fn find(&self, name: &[u8]) -> Option<&Command> {
         let head = Head::of(name);
@@ -180,7 +179,7 @@ impl Registry {
         }
     }
 
-    /// A subcommand by name, in any case.
+    /// Finds a subcommand by name, ignoring case.
     pub fn find_subcommand(&self, container: &Command, name: &[u8]) -> Option<&Command> {
         container
             .subcommands
@@ -199,19 +198,19 @@ impl Registry {
         &self.commands
     }
 
-    /// All commands that are no subcommands.
+    /// All commands except subcommands.
     pub fn top_level(&self) -> impl Iterator<Item = &Command> {
         self.commands
             .iter()
             .filter(|command| command.container.is_none())
     }
 
-    /// How many, subcommands included.
+    /// The number of commands, including subcommands.
     pub fn len(&self) -> usize {
         self.commands.len()
     }
 
-    /// Never: for clippy's sake.
+    /// Always false. Clippy requires it alongside `len`.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
@@ -240,7 +239,7 @@ mod tests {
         assert!(registry.find(b"").is_none());
     }
 
-    /// RING RESTORE answered before any other owner had what it had written.
+    /// A write with `own_copy` would reply before any other owner had it.
     #[test]
     fn whoever_writes_waits_for_the_other_owners() {
         let all = Registry::get().all();

@@ -1,6 +1,5 @@
-//! A command on copies of its keys: a keyspace of one partition that holds nothing else, made for one
-//! run. What the command replies, and what it has changed, is then the caller's to carry out: the way
-//! for commands whose keys live on several nodes.
+//! Runs a multi-node command on copies of its keys, in a temporary keyspace with one partition. The caller then writes
+//! the changes back and sends the reply.
 
 mod again;
 pub(crate) mod replaced;
@@ -25,58 +24,58 @@ use crate::session::Session;
 use crate::types::{Database, WallMs};
 use crate::version::Floor;
 
-/// A key as it was read.
+/// A copy of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Where.
+    /// The key's database.
     pub database: Database,
-    /// Its name.
+    /// The key.
     pub key: Box<[u8]>,
-    /// As DUMP gives it, or an excerpt; `None`: there is none.
+    /// A DUMP payload or a partial collection. `None` for a missing key.
     pub payload: Option<Vec<u8>>,
-    /// When it ends, in Unix milliseconds; 0: never.
+    /// The expiry time in Unix milliseconds, or 0 for none.
     pub deadline_ms: u64,
 }
 
-/// What became of a key.
+/// A change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Touched {
     /// It was written.
     Set {
-        /// Where.
+        /// The key's database.
         database: Database,
-        /// Its name.
+        /// The key.
         key: Box<[u8]>,
-        /// As DUMP gives it.
+        /// The value in DUMP format.
         payload: Vec<u8>,
-        /// When it ends, in Unix milliseconds; 0: never.
+        /// The expiry time in Unix milliseconds, or 0 for none.
         deadline_ms: u64,
     },
-    /// Elements of a large collection were written, or its deadline.
+    /// Elements or the expiry time of a large collection changed.
     Changed {
-        /// Where.
+        /// The key's database.
         database: Database,
-        /// Its name.
+        /// The key.
         key: Box<[u8]>,
-        /// As RESTOREPART takes them.
+        /// The changes in the format of RESTOREPART.
         changes: Vec<u8>,
-        /// When it ends, in Unix milliseconds; 0: never.
+        /// The expiry time in Unix milliseconds, or 0 for none.
         deadline_ms: u64,
     },
-    /// A string that is to be united with whatever is there by then: PFMERGE's.
+    /// The result of PFMERGE, to be merged with the key's value at the time of the write.
     United {
-        /// Where.
+        /// The key's database.
         database: Database,
-        /// Its name.
+        /// The key.
         key: Box<[u8]>,
-        /// The union with what was read.
+        /// The union of the sketches that were read.
         value: Vec<u8>,
     },
-    /// It was there and is no more.
+    /// The key was deleted.
     Gone {
-        /// Where.
+        /// The key's database.
         database: Database,
-        /// Its name.
+        /// The key.
         key: Box<[u8]>,
     },
 }
@@ -93,18 +92,18 @@ impl Touched {
     }
 }
 
-/// What a run has made.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Made {
     /// The command's reply.
     pub reply: Vec<u8>,
-    /// What it changed, whatever it replied: a script that ends with an error has written what it wrote before.
+    /// The changes, even after an error: a failed script keeps its earlier writes.
     pub touched: Vec<Touched>,
-    /// What it publishes, as PUBLISH has it. Nobody has heard of it: that is for when the rest is written.
+    /// PUBLISH commands to run once the changes are written.
     pub published: Vec<OwnedArgv>,
 }
 
-/// See the module's head.
+/// Runs commands on copies of their keys.
 pub struct Scratch;
 
 /// The keys of a command, in the databases that they are in: COPY may name another one.
@@ -125,8 +124,8 @@ pub fn keys_of(
         .collect()
 }
 
-/// Does a command write back what it has made of a key? Scripts do, and SUNIONSTORE a a b. Others replace a
-/// destination that they have not read.
+/// Whether a command may write a key that it has read, like a script or `SUNIONSTORE a a b`. Other commands overwrite
+/// their destination without reading it.
 pub fn amends(command: &Command, argv: Argv<'_>) -> bool {
     let mut named = BTreeSet::new();
     let is_script = command.spec.group == Group::Scripting;
@@ -135,8 +134,8 @@ pub fn amends(command: &Command, argv: Argv<'_>) -> bool {
 }
 
 impl Scratch {
-    /// Runs a command on copies. `None`: an excerpt lacks something, which `again` has noted. The error is its reply: a copy
-    /// that does not parse.
+    /// Runs a command on copies. Returns `None` if a partial collection lacks elements, which are then recorded in
+    /// `again`. An invalid copy yields an error for the client.
     pub fn run(
         (node, stats): (&Node, &WorkerStats),
         session: &mut Session,
@@ -194,7 +193,7 @@ impl Scratch {
     }
 }
 
-/// Puts the copies in; what each is like, to see whether it changes.
+/// Inserts the copies, and returns a fingerprint of each for detecting changes.
 fn fill(
     keyspace: &Keyspace,
     now: WallMs,

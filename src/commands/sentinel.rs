@@ -28,7 +28,6 @@ const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) 
 
 const NO_REPLICAS: &str = "Returns an empty list: every node is a master.";
 
-/// The table.
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sentinel",
     group: Group::Server,

@@ -19,7 +19,7 @@ use super::CommandError;
 use super::context::{Context, Outcome};
 use crate::resp::Argv;
 
-/// What runs a command: reads its arguments, acts on the keys it holds, writes one reply.
+/// A command handler. It parses its arguments, acts on the locked keys and writes one reply.
 pub type Run = fn(&mut Context<'_>, Argv<'_>) -> Outcome;
 
 /// One command or subcommand.
@@ -28,21 +28,21 @@ pub struct CommandSpec {
     pub name: &'static str,
     /// Redis's group in COMMAND DOCS.
     pub group: Group,
-    /// The Redis version that brought it; ours for commands that Redis does not have.
+    /// The Redis version that introduced it, or our version for our own commands.
     pub since: &'static str,
-    /// Number of arguments with the name; negative: at least so many.
+    /// The number of arguments, including the name. A negative arity is a minimum.
     pub arity: i16,
-    /// What dispatch and clients need to know.
+    /// The flags that dispatch and clients use.
     pub flags: &'static [Flag],
     /// Where the keys are.
     pub keys: KeySpec,
-    /// How the keys behind the first are used, where that is another way than the first.
+    /// The usage flags of the keys after the first, if they differ.
     pub others: &'static [&'static str],
-    /// What it needs of the collections under its keys.
+    /// The collection elements to load before it runs.
     pub cells: Cells,
     /// ACL categories beyond those that follow from the flags.
     pub acl: &'static [Acl],
-    /// One sentence, for people.
+    /// A one-sentence description.
     pub summary: &'static str,
     /// Redis's own wording of time complexity.
     pub complexity: &'static str,
@@ -52,7 +52,7 @@ pub struct CommandSpec {
     pub tips: &'static [&'static str],
     /// Subcommands of a container.
     pub subcommands: &'static [CommandSpec],
-    /// What the cluster does for it.
+    /// How the command runs in a cluster.
     pub semantics: Semantics,
     /// Where it differs from Redis, in one sentence.
     pub divergence: Option<&'static str>,
@@ -68,12 +68,12 @@ pub struct CommandSpec {
     pub check_options: fn(Argv<'_>) -> Result<(), CommandError>,
     /// How a call depends on what its keys hold.
     pub dependence: fn(Argv<'_>) -> Dependence,
-    /// The code.
+    /// The handler.
     pub run: Run,
 }
 
 impl CommandSpec {
-    /// What a spec has unless it says otherwise; for struct update syntax in tables.
+    /// Defaults for struct update syntax in the command tables.
     pub const DEFAULT: Self = Self {
         name: "",
         group: Group::Generic,
@@ -140,7 +140,7 @@ pub enum Group {
     Set,
     /// Sorted sets.
     SortedSet,
-    /// Places, kept in sorted sets.
+    /// Geospatial indexes.
     Geo,
     /// Counts of distinct elements.
     HyperLogLog,
@@ -152,13 +152,13 @@ pub enum Group {
     Connection,
     /// The server.
     Server,
-    /// MULTI and its kin.
+    /// MULTI, EXEC and related commands.
     Transactions,
-    /// EVAL and its kin.
+    /// EVAL and related commands.
     Scripting,
     /// Publish and subscribe.
     PubSub,
-    /// Versions, contexts, quorums, the ring: what Redis does not have.
+    /// Our own commands: versions, contexts, quorums and the ring.
     Dynamo,
 }
 
@@ -186,7 +186,7 @@ impl Group {
     }
 }
 
-/// Redis's command flags, those that we have a use for.
+/// The subset of Redis's command flags that we use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
     /// May change a key.
@@ -199,7 +199,7 @@ pub enum Flag {
     Admin,
     /// Publishes or subscribes.
     Pubsub,
-    /// Not from scripts.
+    /// Not allowed in scripts.
     Noscript,
     /// May block the connection.
     Blocking,
@@ -215,7 +215,7 @@ pub enum Flag {
     Fast,
     /// Allowed before AUTH.
     NoAuth,
-    /// Its keys can't be told from the table alone.
+    /// Its key positions depend on the arguments.
     Movablekeys,
     /// It may name no keys at all.
     NoMandatoryKeys,
@@ -223,7 +223,7 @@ pub enum Flag {
     NoMulti,
     /// Allowed while another client blocks the server.
     AllowBusy,
-    /// Not by asynchronous loading.
+    /// Not allowed during asynchronous loading.
     NoAsyncLoading,
 }
 
@@ -253,13 +253,12 @@ impl Flag {
     }
 }
 
-/// Where the keys stand among the arguments.
+/// The positions of the keys among the arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySpec {
     /// No key, and no need of the keyspace.
     None,
-    /// Arguments `first` to `last` (negative: from the end), every `step`th; with the flags that
-    /// COMMAND INFO gives of how the keys are used.
+    /// Every `step`th argument from `first` to `last`. A negative `last` counts from the end.
     Range {
         /// First key.
         first: u8,
@@ -270,25 +269,24 @@ pub enum KeySpec {
         /// How they are used: `RO access`, `RW update`, ...
         usage: &'static [&'static str],
     },
-    /// As many keys as the argument at `count` says, right behind it; before them, for the STORE
-    /// forms, one that is written. A call whose count does not fit has no keys, and ends in an error.
+    /// The argument at `count` gives the number of keys that follow it. STORE forms have a destination before them. A
+    /// call with an invalid count has no keys, and fails.
     Counted {
-        /// The key that is written; 0: none.
+        /// The position of the destination, or 0 for none.
         destination: u8,
-        /// Where the number of keys stands.
+        /// The position of the key count.
         count: u8,
         /// How the counted keys are used.
         usage: &'static [&'static str],
     },
-    /// SORT: the first argument, and if it `stores` what stands behind STORE; what BY and GET name besides
-    /// is told by the content of the first.
+    /// SORT: the first argument, and the STORE destination. The keys of BY and GET depend on the first key's content.
     Sorted {
-        /// May it store?
+        /// Whether the command accepts STORE.
         stores: bool,
     },
-    /// GEORADIUS: the first argument, and behind each of some words a key that is written.
+    /// GEORADIUS: the first argument, and a destination after each of some keywords.
     Storing {
-        /// The words.
+        /// The keywords.
         words: &'static [&'static str],
         /// The first argument that may be one of them.
         from: u8,
@@ -300,7 +298,7 @@ pub enum KeySpec {
     },
     /// MIGRATE: the third argument, or all that follow KEYS. Dispatch leaves the command to the connection.
     Migrated,
-    /// The whole keyspace (SCAN, FLUSHALL, ...): it locks what it visits by itself.
+    /// The entire keyspace, as for SCAN and FLUSHALL. The handler locks the partitions that it visits.
     All,
 }
 
@@ -316,7 +314,7 @@ impl KeySpec {
     }
 }
 
-/// What the cluster does for a command.
+/// How the command runs in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Semantics {
     /// Answered by the node that has the connection.
@@ -327,7 +325,7 @@ pub enum Semantics {
     QuorumWrite,
     /// Read, changed and written at the key's seat.
     ReadModifyWrite,
-    /// Asked of a covering set of partitions.
+    /// Sent to enough nodes to cover all partitions.
     Coverage,
     /// Done on every node.
     NodeWide,

@@ -1,5 +1,4 @@
-//! A node and one connection to it, for tests of commands: a line of words goes
-//! through the dispatcher, its reply comes back as text.
+//! A test harness with one node and one connection. It dispatches a command line and renders the reply as text.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +16,7 @@ use crate::session::{ClientHandle, Session};
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
 use crate::types::{ActorIndex, MAX_BULK_BYTES};
 
-/// A node with one connection, its clock moved by hand.
+/// A node with one connection and a manual clock.
 pub(super) struct Bench {
     pub(super) node: Arc<Node>,
     pub(super) session: Session,
@@ -34,7 +33,7 @@ impl Bench {
         Self::of(config)
     }
 
-    /// A node as it is configured, with few partitions.
+    /// A node with this configuration and 16 partitions.
     pub(super) fn of(mut config: Config) -> Self {
         config.cluster.partitions = 16;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
@@ -51,7 +50,7 @@ impl Bench {
         }
     }
 
-    /// Lets milliseconds pass.
+    /// Advances the clock.
     pub(super) fn pass(&self, millis: u64) {
         self.time.fetch_add(millis, Ordering::Relaxed);
     }
@@ -76,7 +75,7 @@ impl Bench {
         removed
     }
 
-    /// Two empty nodes that hear of each other's writes only when told to.
+    /// Two empty nodes that exchange their writes only when the test requests it.
     pub(super) fn apart() -> [Self; 2] {
         let mut pair = [Self::new(), Self::new()];
         for bench in &mut pair {
@@ -85,7 +84,7 @@ impl Bench {
         pair
     }
 
-    /// Each of two nodes takes in what the other has written since the last time.
+    /// Merges each node's new writes into the other.
     pub(super) fn meet([a, b]: &mut [Self; 2]) {
         let (from_a, from_b) = (a.stage.log.clone(), b.stage.log.clone());
         b.take_in(&from_a, a);
@@ -95,7 +94,7 @@ impl Bench {
         }
     }
 
-    /// Takes in what another has staged.
+    /// Merges the log entries that `from` has written.
     pub(super) fn take_in(&mut self, log: &[u8], from: &Self) {
         let keyspace = &self.node.keyspace;
         let theirs = from.node.keyspace.actors.lock().clone();
@@ -107,7 +106,7 @@ impl Bench {
             let entry = entry.expect("what was staged");
             let (key, record, is_delta) = match entry.body {
                 Body::Record { key, record, .. } => (key, record, false),
-                // For this node's log alone.
+                // These entries are local and are not replicated.
                 Body::Opaque(_) if entry.kind == EntryKind::BESIDE => continue,
                 Body::Opaque(bytes) => {
                     let delta = DeltaRef::parse(bytes).expect("a delta");
@@ -132,8 +131,8 @@ impl Bench {
         }
     }
 
-    /// Runs words apart by blanks, `''` standing for the empty one, and renders the reply: `+OK`,
-    /// `-ERR ...`, `:1`, `nil`, `[a, b]`, and the bytes of a bulk string as they are.
+    /// Runs a space-separated command, where `''` is an empty argument. Renders the reply as `+OK`, `-ERR ...`, `:1`,
+    /// `nil`, `[a, b]`, or the content of a bulk string.
     pub(super) fn run(&mut self, line: &str) -> String {
         let words = line
             .split_whitespace()
@@ -141,7 +140,7 @@ impl Bench {
         self.run_words(&words.collect::<Vec<_>>())
     }
 
-    /// The same for words that hold blanks.
+    /// Like `run`, for arguments that contain spaces.
     pub(super) fn run_words(&mut self, words: &[&str]) -> String {
         let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         let out = self.run_bytes(&bytes);
@@ -150,14 +149,14 @@ impl Bench {
         text
     }
 
-    /// The same for words of any bytes; the reply as it is written.
+    /// Runs a command with binary arguments, and returns the raw reply.
     pub(super) fn run_bytes(&mut self, words: &[&[u8]]) -> Vec<u8> {
         let (ended, out) = self.end(words);
         assert_eq!(ended, Ended::Replied, "{words:?}");
         out
     }
 
-    /// What became of a command, and what it wrote.
+    /// Dispatches a command, and returns its outcome and raw output.
     pub(super) fn end(&mut self, words: &[&[u8]]) -> (Ended, Vec<u8>) {
         let mut wire = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
@@ -190,7 +189,7 @@ impl Bench {
     }
 }
 
-/// One RESP2 reply as text, and what stands behind it.
+/// Renders one RESP2 reply, and returns the remaining bytes too.
 pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
     fn text(value: &Value) -> String {
         match value {
@@ -210,8 +209,8 @@ pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
     (text(&value), &bytes[length..])
 }
 
-/// Two nodes that agree on what `before` has done part; each does its own; when they have met, both show the
-/// same. Whichever of the two made the beginning, and whichever is asked first.
+/// Checks a merge of concurrent writes. Two nodes share the writes in `before`, then run `one` and `other`
+/// independently. After merging, both must reply as in `shown`, whichever node ran `before`.
 pub(super) fn apart(before: &[&str], one: &[&str], other: &[&str], shown: &[(&str, &str)]) {
     for swapped in [false, true] {
         let mut pair = Bench::apart();
@@ -219,7 +218,7 @@ pub(super) fn apart(before: &[&str], one: &[&str], other: &[&str], shown: &[(&st
             pair[usize::from(swapped)].run(line);
         }
         Bench::meet(&mut pair);
-        // The other's writes are the later ones.
+        // The writes in `other` have later timestamps.
         for ((bench, lines), later) in pair.iter_mut().zip([one, other]).zip([5, 10]) {
             bench.pass(later);
             for line in lines {
@@ -231,7 +230,7 @@ pub(super) fn apart(before: &[&str], one: &[&str], other: &[&str], shown: &[(&st
         for bench in &mut pair {
             bench.check(shown);
         }
-        // Nothing changes by hearing it again, and both count on from there.
+        // Merging again changes nothing.
         Bench::meet(&mut pair);
         for bench in &mut pair {
             bench.check(shown);

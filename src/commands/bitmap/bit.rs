@@ -19,7 +19,7 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let shown = context.keys.get(key)?;
     let byte = shown.and_then(|shown| shown.value.get(at).copied());
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
-    // As it is already: nothing is written.
+    // Skip the write if nothing changes.
     if byte.is_none() || before != on {
         context.keys.put_part(key, at, &[changed])?;
         context.notify(('$', "setbit"), key);
@@ -53,8 +53,8 @@ fn unit(name: Option<&[u8]>) -> Result<Unit, CommandError> {
     })
 }
 
-/// As Redis 7.0 does, a missing key is answered before the range is looked at, and a range that is
-/// empty by its signs alone before its unit.
+/// Validates in the order of Redis 7.0: a missing key returns 0 before the range is parsed, and a reversed range of
+/// negative indexes returns 0 before the unit is parsed.
 pub(super) fn bitcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let Some(shown) = context.keys.get(argv.get(1).unwrap_or_default())? else {
         context.reply.integer(0);
@@ -88,7 +88,7 @@ pub(super) fn bitpos(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let range = match (argv.len(), argv.get(3)) {
         (3, _) => None,
-        // In Redis's order: the unit is looked at before the end.
+        // Redis validates the unit before the end.
         (6, Some(start)) => {
             let unit = integer(start).and_then(|_| unit(argv.get(5)))?;
             Some(Range {

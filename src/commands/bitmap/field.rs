@@ -17,7 +17,7 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
         let written = fields::written(&operations);
         let before = value.get(written.clone()).map(<[u8]>::to_vec);
         let results = fields::run(&mut value, &operations);
-        // What failed, or left all as it was, is no change.
+        // Skip the write if the operations failed or changed nothing.
         if before.as_deref() != value.get(written.clone()) {
             context.keys.set_part(key, &value, written)?;
             context.notify(('$', "setbit"), key);

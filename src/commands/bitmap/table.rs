@@ -1,10 +1,9 @@
-//! Bitmaps: the table.
+//! Command table for bitmaps.
 
 use super::{bit, field};
 use crate::commands::args::has_word;
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "setbit",

@@ -39,7 +39,7 @@ fn counting() {
         ("BITCOUNT k 1", SYNTAX),
         ("BITCOUNT k 1 2 NIBBLE", SYNTAX),
         ("BITCOUNT k x 2", NOT_INTEGER),
-        // Empty by its signs alone: answered before the unit is looked at, as Redis 7.0 does.
+        // As in Redis 7.0, a reversed range of negative indexes returns 0 before the unit is parsed.
         ("BITCOUNT k -1 -2 NIBBLE", ":0"),
         ("BITCOUNT k 2 1 NIBBLE", SYNTAX),
     ]);
@@ -141,7 +141,7 @@ fn strings_grow_as_long_as_one_may_be_that_comes_whole() {
     ]);
 }
 
-/// It broke a WATCH, and went to all owners.
+/// A write would abort a WATCH and be sent to all owners.
 #[test]
 fn a_field_that_stays_as_it_was_is_no_change() {
     Bench::new().check(&[

@@ -1,5 +1,5 @@
-//! DUMPPART and RESTOREPART: how a command or a script over keys of several nodes gets excerpts of large collections, and gives back what
-//! it has changed of them ([`crate::record::collection::excerpt`]).
+//! DUMPPART and RESTOREPART. A multi-node command or script uses them to fetch part of a large collection, and to write
+//! its changes back ([`crate::record::collection::excerpt`]).
 
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome, payload};
@@ -14,7 +14,7 @@ fn lacks(argv: Argv<'_>) -> Result<Vec<Lack>, CommandError> {
     Lack::decode(Args::new(argv, 2).bytes()?).map_err(|_| BAD_PART)
 }
 
-/// What DUMPPART needs.
+/// The elements to load for DUMPPART.
 pub(super) fn reach_of_dump(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let lacks = lacks(asking.argv)?;
     let kind = asking.collection.excerpt_kind(&lacks);
@@ -35,7 +35,7 @@ pub(super) fn dumppart(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// What RESTOREPART needs.
+/// The elements to load for RESTOREPART.
 pub(super) fn reach_of_restore(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let changes = Args::new(asking.argv, 3).bytes()?;
     let (kind, changes) = decode_changes(changes).map_err(|_| BAD_PART)?;

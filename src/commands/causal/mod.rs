@@ -1,4 +1,4 @@
-//! What Redis does not have: versions, contexts, conflict policies, quorums.
+//! Commands that Redis does not have: versions, contexts, conflict policies and quorums.
 
 mod excerpts;
 mod export;

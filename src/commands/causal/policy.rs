@@ -1,4 +1,4 @@
-//! POLICY: what concurrent versions mean, by key prefix.
+//! POLICY: sets how concurrent versions are resolved, by key prefix.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! QUORUM READONLY READWRITE: how many must answer this connection. On one node every quorum is
-//! clipped to one; what is asked for is kept for when there are more.
+//! QUORUM, READONLY and READWRITE: per-connection quorums. A single node caps every quorum at one, but keeps the
+//! requested value in case the cluster grows.
 
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};

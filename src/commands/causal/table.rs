@@ -1,4 +1,4 @@
-//! Versions, contexts, policies, quorums: the table.
+//! Command table for versions, contexts, policies and quorums.
 
 use super::{excerpts, export, policy, quorum, versions};
 use crate::commands::generic::walks;
@@ -51,7 +51,6 @@ const NUMBERS: &[Arg] = &[
     READS,
 ];
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "getversions",

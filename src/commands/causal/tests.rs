@@ -1,4 +1,4 @@
-//! Siblings as an application meets them: made, shown, resolved, refused.
+//! Tests of how clients create, read and resolve siblings, and of the related errors.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,7 +13,7 @@ fn token(reply: &str) -> String {
     if token.is_empty() { "''" } else { token }.to_owned()
 }
 
-/// What stands behind the context.
+/// The part of the reply after the context.
 fn rest(reply: &str) -> &str {
     let (_, rest) = reply.split_once(", ").expect("a reply with a context");
     rest.strip_suffix(']').expect("an array")
@@ -84,7 +84,7 @@ fn a_delete_supersedes_only_what_it_has_seen() {
     assert_eq!(bench.run("GET k"), "nil");
 }
 
-/// What a RENAME over several nodes stands on: of the source goes no more than was copied.
+/// A multi-node RENAME relies on this to delete only what it has copied.
 #[test]
 fn a_context_of_a_collection_deletes_what_it_has_seen() {
     let mut bench = Bench::new();
@@ -99,8 +99,7 @@ fn a_context_of_a_collection_deletes_what_it_has_seen() {
     bench.check(&[("EXISTS s", ":0"), ("DBSIZE", ":0")]);
 }
 
-/// A SET and an HSET that have not seen each other: the string shows, the fields stay below it until somebody
-/// decides.
+/// After a concurrent SET and HSET, the string is visible. The fields stay hidden until a client resolves the conflict.
 #[test]
 fn a_conflict_of_types_is_shown_and_resolved() {
     for (gone, left) in [("string", "hash"), ("hash", "string")] {
@@ -129,7 +128,7 @@ fn a_conflict_of_types_is_shown_and_resolved() {
     }
 }
 
-/// F2: one name as an element, a field and a member is four cells.
+/// The same name in a list, a hash, a set and a sorted set yields four separate cells.
 #[test]
 fn f2_collections_of_one_key_are_shown_in_the_order_of_their_types() {
     let writes = [
@@ -338,7 +337,7 @@ fn policies_are_set_shown_and_removed() {
         ),
         ("SET cart:1 x", "+OK"),
         ("TTL cart:1", ":60"),
-        // Whoever makes a key without naming an expiry, and nobody who finds one.
+        // The policy's TTL applies when a key is created without one, but not when it is updated.
         ("INCR cart:2", ":1"),
         ("TTL cart:2", ":60"),
         ("PERSIST cart:2", ":1"),
@@ -360,7 +359,7 @@ fn policies_are_set_shown_and_removed() {
     ]);
 }
 
-/// WAIT forgot what was written under an earlier one.
+/// WAIT must also cover writes made with an earlier, smaller W.
 #[test]
 fn the_smallest_w_of_a_connection_is_remembered() {
     let mut bench = Bench::new();
@@ -374,7 +373,7 @@ fn the_smallest_w_of_a_connection_is_remembered() {
         bench.check(&[(line, "+OK")]);
         assert_eq!(bench.session.least_w, least, "{line}");
     }
-    // What was written stays as it is.
+    // RESET does not affect earlier writes.
     bench.check(&[("RESET", "+RESET")]);
     assert_eq!(bench.session.least_w, 2);
 }
@@ -407,7 +406,7 @@ fn quorums_are_kept_for_the_connection() {
     ]);
 }
 
-/// The cluster would not have taken it on.
+/// A longer prefix would not fit the name of a gossiped setting.
 #[test]
 fn a_prefix_has_a_bound() {
     let mut bench = Bench::new();

@@ -1,5 +1,5 @@
-//! GETVERSIONS MGETVERSIONS PUTCTX DELCTX: reply shapes are the same arrays in
-//! RESP2 and RESP3, and a key that is missing is an empty answer, never nil.
+//! GETVERSIONS, MGETVERSIONS, PUTCTX and DELCTX. Replies are the same arrays in RESP2 and RESP3. A missing key yields
+//! an empty result, never nil.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,7 +17,7 @@ use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ContextKey, History, decode_context, encode_context, lww_order};
 
-/// The token of a history of this key.
+/// Encodes a history of this key as a context token.
 fn token(context: &Context<'_>, key: &[u8], history: &History) -> String {
     let keyspace = context.keys.keyspace();
     let actors = keyspace.actors.lock();
@@ -25,12 +25,11 @@ fn token(context: &Context<'_>, key: &[u8], history: &History) -> String {
     encode_context(history, context.keys.database, key, &actors, &secret)
 }
 
-/// The history that a client's token stands for; a foreign or forged one changes nothing.
+/// Decodes a client's context token. A foreign or forged token has no side effects.
 fn seen(context: &Context<'_>, key: &[u8], token: &[u8]) -> Result<History, CommandError> {
     let keyspace = context.keys.keyspace();
     let secret = ContextKey(keyspace.context_key);
-    // An actor that is new here is kept before a record names it; a log that has failed takes no
-    // write that would.
+    // Persist a new actor before any record refers to it. If the log has failed, it rejects such a record too.
     let intern = |actor| {
         let kept = (!context.is_on_copies()).then(|| context.node.intern_actor(actor).ok());
         kept.flatten()
@@ -47,7 +46,7 @@ fn seen(context: &Context<'_>, key: &[u8], token: &[u8]) -> Result<History, Comm
     })
 }
 
-/// The versions whose values may be seen, the one that GET shows first.
+/// The live versions, starting with the one that GET returns.
 fn shown(context: &Context<'_>, record: &Record) -> Vec<Version> {
     let actors = context.keys.keyspace().actors.lock();
     let mut versions: Vec<Version> = record.live_siblings(context.keys.now).cloned().collect();
@@ -71,7 +70,7 @@ fn write_versions(context: &mut Context<'_>, key: &[u8], record: &Record, histor
     }
 }
 
-/// Every version with what is known of it, tombstones too; of a collection what stands side by side in it.
+/// Writes the WITHMETA reply: all versions with their metadata, including tombstones and a collection's conflicts.
 fn write_meta(context: &mut Context<'_>, key: &[u8], record: &Record, history: &History) {
     let (types, divided) = context.keys.conflicts(key);
     let token = token(context, key, history);
@@ -117,7 +116,7 @@ fn write_meta(context: &mut Context<'_>, key: &[u8], record: &Record, history: &
     }
 }
 
-/// Six fields of a map: what is known of a version, whose value is shown so.
+/// Writes the six map fields that describe a version, with `value` as its value.
 fn write_version(
     context: &mut Context<'_>,
     (kind, version): (Kind, &Version),
@@ -160,7 +159,7 @@ fn read(context: &mut Context<'_>, key: &[u8]) -> Result<(Record, History), Comm
     Ok((record.into_read(), history))
 }
 
-/// What GETVERSIONS needs: what stands side by side is looked for among all elements.
+/// The elements to load for GETVERSIONS. WITHMETA searches all of them for conflicts.
 pub(super) fn reach(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut options = asking.argv.from(2).iter();
     let meta = options.any(|word| word.eq_ignore_ascii_case(b"WITHMETA"));
@@ -218,7 +217,7 @@ pub(super) fn mgetversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     Ok(Flow::Done)
 }
 
-/// What PUTCTX and DELCTX need: of a collection that their context has seen all of, nothing.
+/// The key to load before PUTCTX or DELCTX can run. No elements are needed if the context covers the entire collection.
 pub(super) fn first_cold<'a>(
     keys: &mut Locked<'_>,
     argv: Argv<'a>,
@@ -230,7 +229,7 @@ pub(super) fn first_cold<'a>(
         let mut options = argv.from(3 + usize::from(puts)).iter();
         options.any(|word| word.eq_ignore_ascii_case(option))
     };
-    // With KEEPTTL it is refused for the type.
+    // With KEEPTTL, the command fails with WRONGTYPE.
     let is_refused = has(b"KEEPTTL") && keys.partly(key).is_some() && keys.exists(key) == Ok(true);
     let reach = |collection: &Collection| {
         let mut actors = keyspace.actors.lock().clone();
@@ -297,7 +296,7 @@ pub(super) fn delctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(written(context, key, &history, siblings))
 }
 
-/// The short reply of a write: the context to go on with, and how many siblings are left.
+/// Writes the short reply to a write: the new context and the number of remaining siblings.
 fn written(context: &mut Context<'_>, key: &[u8], history: &History, siblings: usize) -> Flow {
     let token = token(context, key, history);
     context.reply.array(2);
@@ -306,7 +305,7 @@ fn written(context: &mut Context<'_>, key: &[u8], history: &History, siblings: u
     Flow::Done
 }
 
-/// DELCTX of a large collection, of which something may stay. The context that it returns names none of that.
+/// Runs DELCTX on a large collection. Some elements may survive, and the returned context does not cover them.
 fn delete_of_many(context: &mut Context<'_>, key: &[u8], mut seen: History) -> Flow {
     let deleted = if context.session.may_begin_again() {
         context.keys.delete_seen(key, &seen)

@@ -166,7 +166,6 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     refused("setslot", -4),
 ];
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster",

@@ -51,7 +51,7 @@ pub(super) fn quit(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     Ok(Flow::Close)
 }
 
-/// Everything but the connection itself is as it was at the beginning.
+/// Resets the session to its initial state, and keeps the connection open.
 pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     use std::sync::atomic::Ordering::Relaxed;
     let session = &mut *context.session;

@@ -25,7 +25,7 @@ fn is_plain(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
-/// A name as CLIENT SETNAME and HELLO take it.
+/// Validates a name for CLIENT SETNAME or HELLO.
 pub(super) fn checked_name(name: &[u8]) -> Result<&[u8], CommandError> {
     if is_plain(name) {
         Ok(name)

@@ -1,4 +1,4 @@
-//! CLIENT KILL PAUSE UNPAUSE UNBLOCK: what one client does to others.
+//! CLIENT KILL, PAUSE, UNPAUSE and UNBLOCK, which act on other clients.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, ClientKind};
 
-/// A type that was asked for; `None`: one that this node never has.
+/// The TYPE filter. `None` is a client type that this server never has.
 #[derive(Clone, Copy)]
 struct Kind(Option<ClientKind>);
 
@@ -126,7 +126,7 @@ pub(super) fn client_pause(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     if argv.len() > 4 {
         return Err(wrong_subcommand("CLIENT", argv.get(1).unwrap_or_default()));
     }
-    // In Redis's order: the mode is looked at first.
+    // Redis validates the mode first.
     let all = match argv.get(3) {
         None => true,
         Some(mode) if mode.eq_ignore_ascii_case(b"all") => true,
@@ -139,7 +139,7 @@ pub(super) fn client_pause(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     };
     let millis = timeout_ms(argv.get(2).unwrap_or_default(), context.keys.now)?;
     let until = context.node.mono_ms().saturating_add(millis);
-    // As in Redis: no pause makes one milder that still lasts.
+    // As in Redis, a new pause never weakens an active one.
     if all || !context.node.is_paused() {
         context.node.paused_all.store(all, Ordering::Relaxed);
     }

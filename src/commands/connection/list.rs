@@ -1,4 +1,4 @@
-//! CLIENT INFO and CLIENT LIST: a line a connection, fields as Redis 7.2 orders them.
+//! CLIENT INFO and CLIENT LIST: one line per connection, with the fields in the order of Redis 7.2.
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,4 +1,4 @@
-//! The connection itself: handshake, database, what others see of it.
+//! Connection commands: handshake, database selection and CLIENT.
 
 mod basic;
 mod hello;

@@ -1,9 +1,8 @@
-//! The connection: the table.
+//! Command table for connections.
 
 use super::{basic, hello, identity, kill, list, tracking};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, Trait, redact};
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hello",

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::commands::dispatch::Ended;
 use crate::commands::testing::Bench;
 
-/// Words apart by blanks, as bytes.
 fn words(line: &str) -> Vec<&[u8]> {
     line.split(' ').map(str::as_bytes).collect()
 }
@@ -18,7 +17,7 @@ fn a_skipped_reply_is_that_of_the_command_that_runs_and_not_of_its_first_try() {
     bench.check(&[("CLIENT PAUSE 1000000 WRITE", "+OK")]);
     let silent = (Ended::Replied, Vec::new());
     assert_eq!(bench.end(&words("CLIENT REPLY SKIP")), silent);
-    // Held back by the pause, it runs again: what is skipped is the reply to come.
+    // The pause defers the command, and SKIP still applies when it runs.
     assert_eq!(bench.end(&words("SET a 1")), (Ended::Hold, Vec::new()));
     bench.node.paused_until.store(0, Relaxed);
     assert_eq!(bench.end(&words("SET a 1")), silent);
@@ -29,7 +28,7 @@ fn a_skipped_reply_is_that_of_the_command_that_runs_and_not_of_its_first_try() {
     bench.check(&[("CLIENT REPLY ON", "+OK"), ("GET a", "1")]);
 }
 
-/// Clients count their subscriptions by what they are told of them.
+/// Client libraries count their subscriptions from the confirmations.
 #[test]
 fn a_subscription_is_confirmed_whatever_client_reply_says() {
     let mut bench = Bench::new();
@@ -55,7 +54,7 @@ fn a_subscription_is_confirmed_whatever_client_reply_says() {
     );
 }
 
-/// It came behind the last word of a subscription, and every later reply was taken for that of the command before.
+/// A client would mistake a later message for a reply, and match all further replies to the wrong commands.
 #[test]
 fn what_was_published_comes_before_the_end_of_a_subscription() {
     let mut bench = Bench::new();
@@ -81,7 +80,6 @@ fn what_was_published_comes_before_the_end_of_a_subscription() {
     assert!(reply.starts_with(b"*1\r\n>3\r\n$11\r\nunsubscribe"));
 }
 
-/// The last word was that of whoever wanted less.
 #[test]
 fn a_pause_for_writes_ends_none_for_all() {
     let mut bench = Bench::new();
@@ -96,7 +94,7 @@ fn a_pause_for_writes_ends_none_for_all() {
     bench.check(&[("CLIENT PAUSE 1000 WRITE", "+OK"), ("GET a", "nil")]);
 }
 
-/// A second's pause lasted for hours.
+/// With the wall clock, a short pause could last for hours.
 #[test]
 fn a_pause_ends_though_the_clock_was_set_back() {
     let mut bench = Bench::new();
@@ -126,7 +124,7 @@ fn reset_puts_everything_back() {
     );
 }
 
-/// AUTH and WAIT in one packet: the client was closed as a stranger while it waited.
+/// With AUTH and WAIT in one packet, the authentication timeout must not close the waiting client.
 #[test]
 fn whoever_authenticates_is_no_stranger_from_then_on() {
     let mut bench = Bench::new();
@@ -152,8 +150,8 @@ fn databases_are_those_of_the_setting() {
     ]);
 }
 
-/// For commands over several nodes a connection asks in RESP2 for a client that speaks RESP3: its PUBLISH was
-/// refused, and nobody heard the message.
+/// A multi-node command runs its subrequests in RESP2, even for a RESP3 client. RESP2's restrictions on subscribers
+/// must not apply to them.
 #[test]
 fn a_subscriber_of_resp3_may_do_everything_whatever_its_connection_asks_in() {
     let mut bench = Bench::new();

@@ -1,5 +1,4 @@
-//! What must be read from the disk before a command may run: its keys, and of large collections the cells
-//! that it needs.
+//! Finds what must be loaded from disk before a command runs: its keys, and the required elements of large collections.
 
 mod walked;
 
@@ -18,8 +17,8 @@ use crate::record::collection::Reach;
 use crate::resp::Argv;
 use crate::types::Database;
 
-/// The keys that earlier commands of a transaction write, and whether they leave nothing of what is there. What a command
-/// needs of those is known when its turn has come.
+/// The keys that earlier commands of a transaction write, and whether they overwrite them entirely. What a later
+/// command needs of such a key is known only when it runs.
 #[derive(Debug, Default)]
 pub(in crate::commands) struct Earlier<'a>(BTreeMap<(Database, &'a [u8]), bool>);
 
@@ -71,7 +70,7 @@ pub(crate) fn add_cold_keys(
     }
 }
 
-/// [`first_cold`], or a key that the command names by the content of others.
+/// Like [`first_cold`], but includes the keys that SORT derives from its patterns.
 pub(in crate::commands) fn next_cold(
     node: &Node,
     keys: &mut Locked<'_>,
@@ -120,7 +119,7 @@ fn is_of_strings(group: Group) -> bool {
     matches!(group, Group::String | Group::Bitmap | Group::HyperLogLog)
 }
 
-/// Does it look at elements of this kind? Otherwise it is refused.
+/// Whether the command accepts a collection of this type.
 fn takes(command: &Command, kind: Kind) -> bool {
     let combines = matches!(command.spec.cells, Cells::All | Cells::Walked { .. });
     match command.spec.group {
@@ -133,7 +132,7 @@ fn takes(command: &Command, kind: Kind) -> bool {
     }
 }
 
-/// The first of these of which the table does not even have the head.
+/// The first of these keys whose header is not in memory.
 fn first_headless<'a>(
     keys: &mut Locked<'_>,
     mut all: impl Iterator<Item = (Database, &'a [u8])>,
@@ -147,7 +146,7 @@ fn first_headless<'a>(
     cold
 }
 
-/// The first that lacks something of the keys whose elements a command shows, moves or combines. Their heads are here.
+/// The first source key with elements that the command needs and that are not in memory. The headers must be loaded.
 fn first_source<'a>(
     node: &Node,
     keys: &mut Locked<'_>,
@@ -175,14 +174,14 @@ fn first_source<'a>(
         Cells::Walked { smallest, .. } => {
             first_unwalked(keys, &sources, smallest, limit(command, argv))
         }
-        // One that has expired has nothing.
+        // An expired key has nothing to load.
         _ => sources
             .into_iter()
             .find(|key| keys.exists(key) == Ok(true) && keys.lacks_reach(key, |_| Reach::All)),
     }
 }
 
-/// Is it a RENAME, a COPY or a MOVE that does nothing: its destination is its source, or exists and is to be spared?
+/// Whether a RENAME, COPY or MOVE is a no-op: its destination is its source, or exists and may not be replaced.
 fn is_idle(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>) -> bool {
     if !command.is(Trait::Transfers) {
         return false;
@@ -207,7 +206,7 @@ fn crossing<'a>(node: &Node, command: &Command, argv: Argv<'a>) -> Option<(Datab
     generic::destination(argv).filter(|(database, _)| database.0 < databases)
 }
 
-/// The keys of a command that runs in this database, each where it is.
+/// The command's keys with their databases, if it runs in `database`.
 pub(in crate::commands) fn named<'a>(
     node: &Node,
     command: &Command,

@@ -224,11 +224,11 @@ fn time_call(stats: &WorkerStats, number: u16, nanos: u64, failed: bool) {
     }
 }
 
-/// Before the command runs: it may delete what it reads.
+/// Counts keyspace hits and misses. Call it before the command runs, since that may delete its keys.
 pub(super) fn count_look_ups(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
     let (passed_over, counted) = command.looked_up;
     for key in command.keys(argv).skip(passed_over).take(counted) {
-        // What cannot be told is refused by the command itself.
+        // The command itself reports a failed lookup.
         let is_found = context.keys.exists(key).unwrap_or(true);
         looked_up(context.stats, is_found);
     }

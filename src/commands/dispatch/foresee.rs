@@ -1,5 +1,5 @@
-//! Where the keys of several commands live, worked out before their turn comes: once, and with a look at
-//! what the table has of them ([`Keyspace::glance`]).
+//! Prefetching for pipelines: locates the keys of upcoming commands once, and warms the CPU cache with their memtable
+//! entries ([`Keyspace::glance`]).
 
 use smallvec::SmallVec;
 
@@ -12,7 +12,7 @@ use crate::resp::Argv;
 use crate::resp::number::parse_f64;
 use crate::types::{Database, PartitionId};
 
-/// The places of the first keys of some commands, in their order.
+/// The location of each upcoming command's first key, in order.
 #[derive(Debug, Default)]
 pub struct Foreseen {
     places: [Option<Place>; TOGETHER],
@@ -20,7 +20,8 @@ pub struct Foreseen {
 }
 
 impl Foreseen {
-    /// Of the next command; `None`: it has no key there, runs elsewhere, or was not foreseen.
+    /// The location for the next command. `None` if its first argument is no key, it runs elsewhere, or it was not
+    /// prefetched.
     #[inline]
     pub fn take(&mut self) -> Option<Place> {
         let place = *self.places.get(self.next)?;
@@ -29,8 +30,8 @@ impl Foreseen {
     }
 }
 
-/// Of the first [`TOGETHER`] of these commands, those that run here. A key that several have one after the other is
-/// looked at once.
+/// Prefetches for those of the first [`TOGETHER`] commands that run on this node. Consecutive commands on one key share
+/// a lookup.
 pub fn foresee<'a>(
     keyspace: &Keyspace,
     commands: impl Iterator<Item = (Database, Argv<'a>)>,
@@ -39,7 +40,7 @@ pub fn foresee<'a>(
     let mut foreseen = Foreseen::default();
     let mut keys: SmallVec<[(Database, Place); TOGETHER]> = SmallVec::new();
     let mut last: Option<(&[u8], Place)> = None;
-    // Of the last key: what its first command names, and its commands.
+    // For the latest key: where its first command names an element, and all its commands.
     let (mut named, mut following) = (None, SmallVec::<[Argv<'_>; TOGETHER]>::new());
     let (mut last_name, mut command): (&[u8], Option<&Command>) = (&[], None);
     for (slot, (database, argv)) in foreseen.places.iter_mut().zip(commands) {
@@ -93,9 +94,9 @@ pub fn foresee<'a>(
     foreseen
 }
 
-/// Looks at the first element that each of these calls names, as one does that has it at this place.
+/// Prefetches the element in argument `at` of each call.
 fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_>]) {
-    // In a sorted set's the last argument is a member, and a score may stand before it.
+    // In a sorted set command, the last argument is a member, and a score may precede it.
     let is_sorted = kind == Kind::SortedSet;
     let names = calls
         .iter()

@@ -1,5 +1,5 @@
-//! What may run: commands that there are, called as they are to be, by whom they are for. In Redis's order, so
-//! that a stranger hears of a wrong call before he hears that he is one.
+//! Checks a command's name, its arity and the connection's state. As in Redis, an unauthenticated client gets the
+//! errors for name and arity before NOAUTH.
 
 use super::unknown::{unknown_command, unknown_subcommand};
 use crate::commands::error::CommandError;
@@ -24,7 +24,7 @@ pub(super) fn look_up(argv: Argv<'_>) -> Result<&'static Command, CommandError> 
     }
 }
 
-/// May this connection run it, with so many arguments?
+/// Checks the argument count, and that the connection may run the command.
 #[inline]
 pub(super) fn check(
     session: &Session,

@@ -1,18 +1,18 @@
-//! What is refused before it runs: in which words, and how it is counted.
+//! Tests the error texts and statistics of commands that are rejected before they run.
 
 use std::sync::Arc;
 
 use super::Ended;
 use crate::commands::testing::Bench;
 
-/// A node whose INFO tells of this connection.
+/// A node whose INFO includes this connection's counters.
 fn counted() -> Bench {
     let bench = Bench::new();
     bench.node.stats.add_worker(Arc::clone(&bench.stats));
     bench
 }
 
-/// The fields of a line of INFO, but for times.
+/// The fields of an INFO line, without timings.
 fn told(bench: &mut Bench, name: &str) -> String {
     let info = bench.run("INFO everything");
     let line = info.split("\r\n").find_map(|line| {
@@ -24,7 +24,7 @@ fn told(bench: &mut Bench, name: &str) -> String {
     fields.collect::<Vec<_>>().join(",")
 }
 
-/// None of these was in `errorstat_*` or `rejected_calls`. The figures are those of redis-server 7.0.15.
+/// The expected counts are those of redis-server 7.0.15.
 #[test]
 fn refusals_are_counted() {
     let mut bench = counted();
@@ -46,7 +46,7 @@ fn refusals_are_counted() {
     assert_eq!(told(&mut bench, "cmdstat_set"), set);
 }
 
-/// They were all NOAUTH. Answers of redis-server 7.0.15.
+/// The expected replies are those of redis-server 7.0.15.
 #[test]
 fn a_stranger_hears_of_a_wrong_call_first() {
     let mut bench = counted();
@@ -79,7 +79,7 @@ fn a_stranger_hears_of_a_wrong_call_first() {
     assert_eq!(told(&mut bench, "errorstat_NOAUTH"), "count=2");
 }
 
-/// PUBLISH and PFCOUNT went through, and every EXEC, whatever it wrote.
+/// This includes PUBLISH, PFCOUNT and an EXEC that writes.
 #[test]
 fn a_pause_for_writes_holds_what_redis_holds() {
     let mut bench = Bench::new();
@@ -113,7 +113,7 @@ fn a_pause_for_writes_holds_what_redis_holds() {
     }
 }
 
-/// Most reads were in neither figure. Those of redis-server 7.0.15, on a key that is there and one that is not.
+/// The expected counts are those of redis-server 7.0.15, for an existing key and a missing one.
 #[test]
 fn look_ups_are_counted_as_redis_counts_them() {
     let mut bench = counted();

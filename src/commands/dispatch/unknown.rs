@@ -1,9 +1,9 @@
-//! How Redis names what it does not know.
+//! Redis's errors for unknown commands and subcommands.
 
 use crate::commands::CommandError;
 use crate::resp::Argv;
 
-/// As a C program prints it: at most `limit` bytes, up to the first zero.
+/// Truncates like C's `%.*s`: at `limit` bytes or the first zero byte.
 pub(in crate::commands) fn printed(bytes: &[u8], limit: usize) -> &[u8] {
     let shown = bytes.get(..limit).unwrap_or(bytes);
     shown.split(|byte| *byte == 0).next().unwrap_or_default()
@@ -29,7 +29,7 @@ pub(super) fn unknown_command(argv: Argv<'_>) -> CommandError {
     CommandError::Quoted(text.concat())
 }
 
-/// A subcommand that takes fewer arguments.
+/// The error for a subcommand with too many arguments.
 pub(in crate::commands) fn wrong_subcommand(container: &str, sub: &[u8]) -> CommandError {
     let text: [&[u8]; 5] = [
         b"ERR unknown subcommand or wrong number of arguments for '",

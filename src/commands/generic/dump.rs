@@ -59,7 +59,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         None
     } else {
         let base = if absolute { 0 } else { context.keys.now.0 };
-        // Beyond the end of time it is in the past, as in Redis.
+        // As in Redis, an expiry time that overflows lies in the past.
         let at = (base as i64).wrapping_add(ttl);
         Some(WallMs(u64::try_from(at).unwrap_or(0)))
     };

@@ -31,7 +31,7 @@ pub(super) fn exists(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Marks the keys as used; answers how many there are.
+/// Marks the keys as used, and replies with the number that exist.
 pub(super) fn touch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut found = 0;
     for key in argv.from(1).iter() {
@@ -61,7 +61,7 @@ pub(super) fn renamenx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// First the destination, then the source goes: a failure in between leaves a copy, never a loss.
+/// Writes the destination before it deletes the source, so that a failure in between loses nothing.
 fn rename_to(
     context: &mut Context<'_>,
     argv: Argv<'_>,
@@ -129,8 +129,8 @@ pub(super) fn move_key(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// The key that a COPY or MOVE writes in a database it names; `None` when it names none, or when its
-/// arguments are wrong, as the command will say itself.
+/// The destination of a COPY or MOVE that names a database. `None` if it names none, or has invalid arguments, which
+/// the command itself reports.
 pub(in crate::commands) fn destination(argv: Argv<'_>) -> Option<(Database, &[u8])> {
     let database = |text| u8::try_from(integer(text).ok()?).ok().map(Database);
     if argv.get(0)?.eq_ignore_ascii_case(b"move") {
@@ -161,7 +161,7 @@ fn database_in(context: &Context<'_>, text: &[u8]) -> Result<Database, CommandEr
         .ok_or(CommandError::text("ERR DB index is out of range"))
 }
 
-/// Copies a value with its deadline, perhaps into another database of the same partition's lock.
+/// Copies a value and its expiry time, possibly to another database. A partition's lock covers all databases.
 fn transfer(
     context: &mut Context<'_>,
     from: &[u8],

@@ -10,13 +10,13 @@ use crate::types::WallMs;
 /// Conditions of EXPIRE.
 #[derive(Clone, Copy, Debug, Default)]
 struct Conditions {
-    /// Only without a deadline.
+    /// Only if the key has no TTL.
     nx: bool,
-    /// Only with one.
+    /// Only if the key has a TTL.
     xx: bool,
-    /// Only later than the present one.
+    /// Only if the new expiry time is later.
     gt: bool,
-    /// Only sooner.
+    /// Only if the new expiry time is earlier.
     lt: bool,
 }
 
@@ -142,7 +142,7 @@ pub(super) fn pexpiretime(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
     tell(context, argv, |at, _| at)
 }
 
-/// −2: no such key; −1: it never expires.
+/// Replies with `of(expiry, now)`, −2 for a missing key, or −1 for a key without a TTL.
 fn tell(context: &mut Context<'_>, argv: Argv<'_>, of: impl FnOnce(u64, u64) -> u64) -> Outcome {
     let now = context.keys.now.0;
     let answer = match context.keys.expiry_of(argv.get(1).unwrap_or_default())? {

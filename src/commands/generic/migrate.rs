@@ -12,7 +12,6 @@ use crate::resp::Argv;
 /// The timeout of a call that gives 0 or less.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "migrate",
     since: "2.6.0",

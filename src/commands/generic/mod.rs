@@ -1,4 +1,4 @@
-//! Keys, whatever their type.
+//! Commands for keys of any type.
 
 mod dump;
 mod existing;

@@ -7,7 +7,7 @@ use crate::record::collection::Reach;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
 
-/// What OBJECT ENCODING needs.
+/// The elements to load for OBJECT ENCODING.
 pub(super) fn reach_of_encoding(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut kinds = asking.collection.kinds();
     let is_large =
@@ -24,7 +24,7 @@ pub(super) fn object_encoding(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
 }
 
 pub(super) fn object_refcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    // Redis shares small integers between keys and says so.
+    // Redis shares small integers between keys, and its reference count shows that.
     let is_shared = |value| parse_i64(value).is_some_and(|n| (0..10_000).contains(&n));
     let count = match context.keys.peek(argv.get(2).unwrap_or_default()) {
         Ok(None) => {

@@ -1,11 +1,10 @@
-//! Deadlines.
+//! Command table for key expiry.
 
 use super::expiry;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "expire",

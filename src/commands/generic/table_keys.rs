@@ -1,4 +1,4 @@
-//! Keys of any type: whether they are there, under which name, and all of them.
+//! Command table for checking, deleting, renaming and listing keys of any type.
 
 use super::{existing, walks};
 use crate::commands::{
@@ -6,7 +6,6 @@ use crate::commands::{
     Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "del",

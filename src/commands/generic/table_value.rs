@@ -1,11 +1,10 @@
-//! What a value is inside, its serialized form, and waiting for its replicas.
+//! Command table for inspecting and serializing values, and for waiting on replication.
 
 use super::{dump, object, wait};
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "object",

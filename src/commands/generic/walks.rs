@@ -1,5 +1,5 @@
-//! SCAN KEYS RANDOMKEY CONFLICTS: walks over the keyspace. When keys may be in the tree only, the walk runs on a
-//! thread where it may block, and the connection waits.
+//! Keyspace scans: SCAN, KEYS, RANDOMKEY and CONFLICTS. If keys may be only on disk, the scan runs on a thread that may
+//! block, and the connection waits.
 
 use crate::commands::acl::key_filter;
 use crate::commands::args::{Args, integer};
@@ -12,13 +12,13 @@ use crate::record::Kind;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Reply};
 use crate::types::{Database, PartitionId, WallMs, slot_of};
 
-/// Keys that a walk looks for in one step. Between two, others have their turn.
+/// Keys per step of a scan. Other work can run between steps.
 const STEP_KEYS: usize = 1_000;
 
 /// SCAN's COUNT when none is given.
 const SCAN_COUNT: usize = 10;
 
-/// A reply of SCAN ends with so many bytes of names, whatever its COUNT: the next one goes on from there.
+/// A SCAN reply ends after this many bytes of keys, regardless of COUNT. The next call continues from there.
 pub const SCAN_BYTES: usize = 64 << 20;
 
 pub(super) fn randomkey(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
@@ -127,7 +127,7 @@ pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Ou
     Ok(Flow::Done)
 }
 
-/// Takes a walk one step on, on a thread where it may block. True: it is over, and its reply is written.
+/// Runs one step of a scan, and may block. Returns true once the scan has ended and its reply is written.
 pub fn step_blocking(
     node: &Node,
     walk: &mut Walk,
@@ -140,12 +140,13 @@ pub fn step_blocking(
     step(walk, &mut locked, node, reply)
 }
 
-/// KEYS and SCAN take `*` for every key, the empty one too.
+/// Matches a key against a pattern. In KEYS and SCAN, `*` also matches the empty key.
 fn fits(pattern: &[u8], key: &[u8]) -> bool {
     pattern == b"*" || glob::matches(pattern, key)
 }
 
-/// Over what this node owns, and has not lost: the walk of a cluster goes from one to the next.
+/// Runs one step over the partitions that this node owns and is not rebuilding. A cluster-wide scan visits the nodes in
+/// turn.
 fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply<'_>) -> bool {
     let (view, durable) = (node.view.load(), node.durable.as_deref());
     let mine = |id| view.route(id).mine && (view.alone || !node.wholeness.lacks(id));
@@ -178,7 +179,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             let fitting = names.filter(|key| fits(pattern, key));
             fitting.for_each(|key| found.add(&key));
             *cursor = step.cursor;
-            // What is longer than any reply is refused when it is written: nobody looks for the rest.
+            // An oversized reply is rejected when it is written, so stop searching once it is full.
             if *cursor != 0 && !found.is_full() {
                 return false;
             }
@@ -311,8 +312,7 @@ mod tests {
         names.map(str::to_owned).collect()
     }
 
-    /// One KEYS over keys on disk, or SCAN with a large COUNT, kept a reader's thread until its end: two of them, and
-    /// nobody else could read from the disk.
+    /// Without steps, two KEYS or large SCAN calls could occupy the loader threads and block all other disk reads.
     #[test]
     fn a_long_walk_goes_in_steps_and_finds_everything() {
         let node = filled();
@@ -342,7 +342,7 @@ mod tests {
         }
     }
 
-    /// KEYS over more keys than fit a reply had the names of all in memory before it was refused.
+    /// KEYS must not collect all keys in memory for a reply that will be rejected as too large.
     #[test]
     fn a_walk_ends_with_as_much_as_a_reply_may_hold() {
         let node = filled();

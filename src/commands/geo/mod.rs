@@ -1,4 +1,4 @@
-//! Places: sorted sets whose scores are positions.
+//! Geospatial commands, on sorted sets whose scores encode coordinates.
 
 mod places;
 mod radius;

@@ -1,4 +1,4 @@
-//! GEOADD GEOPOS GEODIST GEOHASH; how places and distances are read and written.
+//! GEOADD, GEOPOS, GEODIST and GEOHASH, and the parsing and formatting of coordinates and distances.
 
 use smallvec::SmallVec;
 
@@ -11,7 +11,7 @@ use crate::record::Kind;
 use crate::record::collection::Reach;
 use crate::resp::{Argv, Protocol, Reply};
 
-/// Longitude and latitude, as arguments.
+/// Parses a longitude and a latitude.
 pub(super) fn place(args: &mut Args<'_>) -> Result<Place, CommandError> {
     let place = Place {
         longitude: double(args.bytes()?)?,
@@ -24,7 +24,7 @@ pub(super) fn place(args: &mut Args<'_>) -> Result<Place, CommandError> {
     Err(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into())
 }
 
-/// How many metres a unit has.
+/// Parses a unit and returns its length in metres.
 pub(super) fn unit(text: &[u8]) -> Result<f64, CommandError> {
     Ok(match text.to_ascii_lowercase().as_slice() {
         b"m" => 1.0,
@@ -39,12 +39,12 @@ pub(super) fn unit(text: &[u8]) -> Result<f64, CommandError> {
     })
 }
 
-/// A distance, to four digits; a text in RESP3, too.
+/// Writes a distance with four decimals. It is a string even in RESP3.
 pub(super) fn show_distance(reply: &mut Reply<'_>, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
-/// Longitude and latitude, to seventeen digits without the zeros at the end.
+/// Writes longitude and latitude with 17 decimals, without trailing zeros.
 pub(super) fn show_place(reply: &mut Reply<'_>, place: Place) {
     reply.array(2);
     for degrees in [place.longitude, place.latitude] {
@@ -131,7 +131,7 @@ pub(super) fn geodist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// What GEOADD needs: each third argument from the last one on is a member.
+/// The elements to load for GEOADD. Counting from the end, every third argument is a member.
 pub(super) fn reach_of_added(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let places = (4..asking.argv.len()).rev().step_by(3);
     let members = places.filter_map(|place| asking.argv.get(place).map(Box::from));

@@ -1,4 +1,4 @@
-//! GEORADIUS, GEORADIUSBYMEMBER and their `_RO` forms: what GEOSEARCH has replaced, for whoever still asks so.
+//! GEORADIUS, GEORADIUSBYMEMBER and their `_RO` forms, the predecessors of GEOSEARCH.
 
 use super::places::place;
 use super::search::{Centre, Query, Use, reach_of_centre};
@@ -12,7 +12,7 @@ use crate::resp::Argv;
 
 type Find = fn(&mut Args<'_>, Option<SortedSetView<'_>>) -> Result<Centre, CommandError>;
 
-/// The words behind which a key stands that is written. The last of them says what is stored there.
+/// The options that take a destination key. The last one in a call decides what is stored.
 pub(super) const STORE: &[&str] = &["STORE", "STOREDIST"];
 
 fn radius(context: &mut Context<'_>, argv: Argv<'_>, centre: Find, stores: bool) -> Outcome {
@@ -41,12 +41,12 @@ fn radius(context: &mut Context<'_>, argv: Argv<'_>, centre: Find, stores: bool)
     }
 }
 
-/// What those need that search around a point.
+/// The elements to load for a search around a point.
 pub(super) fn reach_of_point(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach(asking, at_point)
 }
 
-/// What those need that search around a member.
+/// The elements to load for a search around a member.
 pub(super) fn reach_of_member(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let centre = reach_of_centre(asking, asking.argv.get(2).into_iter());
     centre.map_or_else(|| reach(asking, at_member), Ok)

@@ -1,4 +1,4 @@
-//! GEOSEARCH GEOSEARCHSTORE: what is within a circle or a box.
+//! GEOSEARCH and GEOSEARCHSTORE: find the members within a circle or a box.
 
 use super::places::{place, show_distance, show_place, unit};
 use crate::commands::args::{Args, double};
@@ -11,11 +11,11 @@ use crate::record::Kind;
 use crate::record::collection::Reach;
 use crate::resp::{Argv, Reply};
 
-/// Whence distances count.
+/// The point from which distances are measured.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Centre {
     At(Place),
-    /// FROMMEMBER of a key that is missing: only the call itself is checked.
+    /// FROMMEMBER on a missing key. The command only validates its arguments.
     Nowhere,
 }
 
@@ -37,7 +37,7 @@ impl Centre {
 /// Members that are to be stored, with their scores.
 pub(super) type Scored = Vec<(Box<[u8]>, f64)>;
 
-/// What becomes of that which is found.
+/// Whether the results are returned or stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Show,
@@ -47,21 +47,20 @@ pub(super) enum Use {
     StoreOption,
 }
 
-/// In which order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     Nearest,
     Farthest,
 }
 
-/// A call as it is read.
+/// The parsed arguments of a search.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Query {
     member: Option<Centre>,
     location: Option<Place>,
     circle: Option<Shape>,
     rectangle: Option<Shape>,
-    /// Metres of the unit of the shape.
+    /// The length of the shape's unit in metres.
     metres: f64,
     order: Option<Order>,
     count: Option<usize>,
@@ -69,11 +68,10 @@ pub(super) struct Query {
     with_distance: bool,
     with_hash: bool,
     with_place: bool,
-    /// What is stored are distances, not places.
+    /// Store distances as scores, instead of coordinates.
     pub(super) store_distance: bool,
 }
 
-/// A place that was found.
 #[derive(Clone, Debug)]
 struct Found<'m> {
     member: &'m [u8],
@@ -83,14 +81,14 @@ struct Found<'m> {
 }
 
 impl Query {
-    /// One whose centre is known; its radius comes next.
+    /// Starts a query around `centre`, and parses its radius.
     pub(super) fn around(centre: Centre, args: &mut Args<'_>) -> Result<Self, CommandError> {
         let mut query = Self {
             member: Some(centre),
             ..Self::default()
         };
         if matches!(centre, Centre::Nowhere) {
-            // As in Redis, nobody looks at the radius and its unit then.
+            // Like Redis, do not validate the radius and unit for a missing key.
             args.bytes()?;
             args.bytes()?;
             query.circle = Some(Shape::Circle { radius: 0.0 });
@@ -119,7 +117,7 @@ impl Query {
         Ok(query)
     }
 
-    /// What is to be shown, how much of it and in which order, if that comes next.
+    /// Parses an output, limit or order option. Returns false if the next argument is none of these.
     pub(super) fn read_option(&mut self, args: &mut Args<'_>) -> Result<bool, CommandError> {
         if args.take("WITHDIST") {
             self.with_distance = true;
@@ -179,7 +177,6 @@ impl Query {
         Ok(true)
     }
 
-    /// A radius and its unit.
     fn read_radius(&mut self, args: &mut Args<'_>) -> Result<(), CommandError> {
         let radius = number(args, "ERR need numeric radius")?;
         if radius < 0.0 {
@@ -191,7 +188,7 @@ impl Query {
         Ok(())
     }
 
-    /// Does it say all it must, and nothing that goes against the rest?
+    /// Checks for missing and conflicting options.
     fn check(&self, argv: Argv<'_>, to: Use) -> Result<(Centre, Shape), CommandError> {
         if self.with_distance || self.with_hash || self.with_place {
             let text = match to {
@@ -225,7 +222,7 @@ impl Query {
         Ok((centre, shape))
     }
 
-    /// What must be here for it to run.
+    /// The elements to load for this query.
     pub(super) fn reach(&self, argv: Argv<'_>) -> Result<Reach, CommandError> {
         let (Centre::At(centre), shape) = self.check(argv, Use::Show)? else {
             return Ok(Reach::Head);
@@ -234,7 +231,7 @@ impl Query {
         Ok(Reach::Scores(spans.collect()))
     }
 
-    /// What the shape holds, ordered and cut as the call says.
+    /// Finds the members within the shape, then sorts and limits them.
     fn run<'v>(&self, set: SortedSetView<'v>, centre: Place, shape: Shape) -> Vec<Found<'v>> {
         let enough = if self.any { self.count } else { None };
         let mut found = Vec::new();
@@ -254,7 +251,7 @@ impl Query {
                 }
             }
         }
-        // The first so many of no order at all are those of ANY.
+        // COUNT without ANY implies ASC.
         let nearest = self.count.is_some() && !self.any;
         match self.order.or(nearest.then_some(Order::Nearest)) {
             Some(Order::Nearest) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
@@ -278,7 +275,7 @@ impl Query {
         })
     }
 
-    /// The members that the shape holds, with the scores under which they are to be stored.
+    /// The members within the shape, with the scores to store.
     pub(super) fn scored(
         &self,
         set: Option<SortedSetView<'_>>,
@@ -298,7 +295,7 @@ impl Query {
         Ok(scored.collect())
     }
 
-    /// Answers with what the shape holds.
+    /// Replies with the members within the shape.
     pub(super) fn show(
         &self,
         set: Option<SortedSetView<'_>>,
@@ -328,13 +325,13 @@ impl Query {
     }
 }
 
-/// The bounds of the scores among which is all that a shape holds.
+/// The score ranges that cover a shape.
 fn covered(centre: Place, shape: Shape) -> impl Iterator<Item = (ScoreBound, ScoreBound)> {
     let cover = shape.cover(centre).into_iter();
     cover.map(|of| (ScoreBound::Included(of.start), ScoreBound::Excluded(of.end)))
 }
 
-/// What must be here before a call can be read that may have these members for its centre; `None`: nothing more.
+/// The first possible centre among `members` that must be loaded before the query can be parsed, if any.
 pub(super) fn reach_of_centre<'m>(
     asking: Asking<'_>,
     mut members: impl Iterator<Item = &'m [u8]>,
@@ -343,7 +340,7 @@ pub(super) fn reach_of_centre<'m>(
     Some(Reach::Named(Kind::SortedSet, vec![member.into()]))
 }
 
-/// What GEOSEARCH needs, and GEOSEARCHSTORE.
+/// The elements to load for GEOSEARCH and GEOSEARCHSTORE.
 pub(super) fn reach(asking: Asking<'_>, stores: bool) -> Result<Reach, CommandError> {
     let argv = asking.argv;
     let pairs = argv.iter().zip(argv.from(1).iter());

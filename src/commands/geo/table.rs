@@ -1,4 +1,4 @@
-//! Places: the table.
+//! Command table for geospatial indexes.
 
 use super::{places, search};
 use crate::commands::{
@@ -6,7 +6,6 @@ use crate::commands::{
 };
 use crate::record::Kind;
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "geoadd",

@@ -1,4 +1,4 @@
-//! Places within a radius, as they were asked for before GEOSEARCH: the table.
+//! Command table for GEORADIUS and its variants.
 
 use super::radius;
 use crate::commands::{
@@ -66,7 +66,7 @@ const AROUND_A_MEMBER: &[Arg] = &[
     TO,
 ];
 
-/// All but where to store.
+/// The arguments without the final STORE option.
 const fn shown(args: &'static [Arg]) -> &'static [Arg] {
     match args {
         [shown @ .., _] => shown,
@@ -84,14 +84,13 @@ const SHOWN: CommandSpec = CommandSpec {
     ..CommandSpec::DEFAULT
 };
 
-/// Either shows what it finds or stores it: a write in any case, as in Redis.
+/// The variants that accept STORE. As in Redis, they are flagged as writes even without it.
 const STORED: CommandSpec = CommandSpec {
     flags: &[Flag::Write, Flag::Denyoom, Flag::Movablekeys],
     semantics: Semantics::ReadModifyWrite,
     ..SHOWN
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "georadius",

@@ -99,7 +99,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The same among options, from argument `first` on. `option` takes one option, or returns false.
+    /// Parses FIELDS among other options, from argument `first` on. `option` takes one option, or returns false.
     fn among(
         (argv, first): (Argv<'a>, usize),
         syntax: &Syntax,

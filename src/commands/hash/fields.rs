@@ -7,7 +7,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::record::Kind;
 use crate::resp::Argv;
 
-/// Puts the pairs behind the key; how many fields are new.
+/// Sets the field-value pairs after the key, and returns the number of new fields.
 fn put_pairs(
     context: &mut Context<'_>,
     argv: Argv<'_>,

@@ -1,4 +1,4 @@
-//! HINCRBY HINCRBYFLOAT: a field is added to; one that holds a fraction is read, added to and put.
+//! HINCRBY and HINCRBYFLOAT. An integer increment is a counter update. A float increment is a read-modify-write.
 
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -30,7 +30,7 @@ pub(super) fn hincrby(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 pub(super) fn hincrbyfloat(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (key, field, by) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    // The increment by itself: its errors come before the key's.
+    // Validate the increment first: its errors take precedence over the key's.
     float::increment_by_float(b"0", by).map_err(|error| match error {
         FloatError::NotAFloat => CommandError::NotFloat,
         FloatError::NotFinite => CommandError::text("ERR value is NaN or Infinity"),

@@ -1,4 +1,4 @@
-//! HKEYS HVALS HGETALL HSCAN HRANDFIELD: many fields of a hash, all of them or by chance.
+//! HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD: list or sample the fields of a hash.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) fn hgetall(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// The half of a field and its value that is shown.
+/// Selects the field or the value of a pair.
 type Side = for<'v> fn((&'v [u8], &'v [u8])) -> &'v [u8];
 
 pub(super) fn hkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -47,7 +47,7 @@ pub(super) fn hscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let hash = context.keys.hash(key)?;
     looked_up(context.stats, hash.is_some());
     context.reply.array(2);
-    // As in Redis, nobody looks at the options when there is nothing to show.
+    // Like Redis, do not validate the options for a missing key.
     let Some(hash) = hash else {
         context.reply.bulk(b"0");
         context.reply.array(0);
@@ -160,7 +160,6 @@ fn one_by_chance(context: &mut Context<'_>, key: &[u8]) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// A value, or that there is none.
 pub(super) fn bulk_or_null(reply: &mut Reply<'_>, value: Option<&[u8]>) {
     match value {
         Some(value) => reply.bulk(value),

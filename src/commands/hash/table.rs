@@ -1,4 +1,4 @@
-//! Hashes: the table.
+//! Command table for hashes.
 
 use super::{fields, numbers, show};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
@@ -8,7 +8,6 @@ use crate::commands::{
 use crate::record::Kind;
 use crate::record::collection::Reach;
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hset",

@@ -51,7 +51,6 @@ const READ: CommandSpec = CommandSpec {
     ..WRITE
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hexpire",

@@ -299,7 +299,7 @@ fn fields_by_chance() {
     assert_eq!(pairs, b"*1\r\n*2\r\n$1\r\na\r\n$1\r\n1\r\n");
 }
 
-/// Every step's fields and values, to the end of the scan.
+/// The fields and values of a full HSCAN.
 fn scanned(bench: &mut Bench, options: &str) -> Vec<String> {
     let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
     loop {
@@ -350,7 +350,7 @@ fn a_scan_shows_every_field_once() {
     ]);
 }
 
-/// What was done on either side of a cut, and what both show once they have met: `docs/types.md`.
+/// Each case has the writes on each side of a network partition, and the merged result from `docs/types.md`.
 #[test]
 fn changes_on_both_sides_of_a_cut_merge() {
     let cases: &[(&[&str], &[&str], &str, &str)] = &[

@@ -1,5 +1,5 @@
-//! PFADD PFCOUNT PFMERGE. A `HyperLogLog` is a string, read and written as one; several that were changed
-//! apart are read as their union (`record/hyperloglog.rs`).
+//! PFADD, PFCOUNT and PFMERGE. A `HyperLogLog` is stored as a string. Concurrent versions are read as their union
+//! (`record/hyperloglog.rs`).
 
 mod table;
 #[cfg(test)]
@@ -17,7 +17,7 @@ fn text(error: impl std::fmt::Display) -> CommandError {
     error.to_string().into()
 }
 
-/// A key without elements is made if it is missing, as in Redis.
+/// As in Redis, PFADD without elements creates a missing key.
 fn pfadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = argv.get(1).unwrap_or_default();
     let (mut sketch, mut changed) = match context.keys.get(key)? {

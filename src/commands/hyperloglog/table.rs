@@ -1,10 +1,9 @@
-//! `HyperLogLogs`: the table.
+//! Command table for `HyperLogLog`.
 
 use crate::commands::{
     Acl, Arg, ArgKind, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "pfadd",

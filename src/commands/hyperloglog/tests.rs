@@ -1,4 +1,4 @@
-//! `HyperLogLogs` through the dispatcher, on one node and on two that meet.
+//! Tests `HyperLogLog` commands on one node, and on two nodes that merge their writes.
 
 use crate::commands::testing::{Bench, apart};
 
@@ -25,7 +25,7 @@ fn elements_are_counted_once() {
         ("PFMERGE new", "+OK"),
         ("PFCOUNT new", ":0"),
     ]);
-    // As a string it goes anywhere, and is one again.
+    // A copy made with GET and SET is still a valid sketch.
     let value = bench.run_bytes(&[b"GET", b"k"]);
     let head = value.iter().position(|byte| *byte == b'\n').unwrap();
     bench.run_bytes(&[b"SET", b"copy", &value[head + 1..value.len() - 2]]);
@@ -55,7 +55,7 @@ fn other_values_are_refused() {
     ]);
 }
 
-/// Register by register the greater stays, whoever asks and in whatever type's words.
+/// The merge keeps each register's maximum. Both nodes return it, to string commands too.
 #[test]
 fn two_that_were_added_to_apart_are_one() {
     let mut pair = Bench::apart();
@@ -64,7 +64,7 @@ fn two_that_were_added_to_apart_are_one() {
     pair[0].pass(5);
     pair[0].run("PFADD k d e");
     pair[1].run("PFADD k e f");
-    // A policy that shows conflicts has none to show.
+    // Even the SIBLINGS policy reports no conflict.
     pair[1].run("POLICY SET k SIBLINGS");
     Bench::meet(&mut pair);
     let [first, second] = pair.each_mut().map(|bench| {
@@ -72,7 +72,7 @@ fn two_that_were_added_to_apart_are_one() {
         bench.run_bytes(&[b"GET", b"k"])
     });
     assert_eq!(first, second);
-    // The next write is over both.
+    // The next write supersedes both versions.
     pair[0].check(&[("PFADD k g", ":1"), ("PFCOUNT k", ":7")]);
     Bench::meet(&mut pair);
     pair[1].check(&[("PFCOUNT k", ":7"), ("DEL k", ":1")]);

@@ -1,5 +1,5 @@
-//! The forms that wait: BLPOP BRPOP BLMPOP BLMOVE BRPOPLPUSH. Each takes what is there; when nothing is, the
-//! connection waits and runs it again.
+//! BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH. If the lists are empty, the connection waits and runs the command
+//! again.
 
 use super::ends::{Several, Side, shift, take};
 use crate::commands::args::Args;

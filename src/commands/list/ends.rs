@@ -1,5 +1,4 @@
-//! What puts elements at the ends of lists and takes them away: LPUSH LPUSHX LPOP LMPOP LMOVE and their
-//! kin.
+//! Commands that push and pop list elements: LPUSH, LPUSHX, LPOP, LMPOP, LMOVE and their variants.
 
 use crate::commands::args::{Args, integer};
 use crate::commands::collection::last_count;
@@ -38,12 +37,12 @@ impl Side {
     }
 }
 
-/// What those need that put at an end, or take one element there: and its neighbour, beside which the next one goes.
+/// The elements to load for a push or a single pop: each end, and its neighbour, which positions a push after the pop.
 pub(super) fn reach_of_one(_: Asking<'_>) -> Result<Reach, CommandError> {
     Ok(Reach::Ends(Kind::List, 2, 2))
 }
 
-/// What those need that may have a count.
+/// The elements to load for a pop with an optional count.
 pub(super) fn reach_of_count(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let count = last_count(asking.argv);
     Ok(Reach::Ends(Kind::List, count, count))
@@ -141,7 +140,7 @@ fn pop(context: &mut Context<'_>, argv: Argv<'_>, side: Side, name: &'static str
     Ok(Flow::Done)
 }
 
-/// Takes at most so many elements of a list that is there, and replies with them.
+/// Pops up to `count` elements from an existing list, and replies with them.
 fn pop_many(
     context: &mut Context<'_>,
     key: &[u8],
@@ -215,7 +214,7 @@ impl<'a> Several<'a> {
         Ok(Self { keys, side, count })
     }
 
-    /// Takes from the first that is there, and replies. False: there is none.
+    /// Pops from the first existing list and replies. Returns false if none exists.
     pub(super) fn pop(&self, context: &mut Context<'_>) -> Result<bool, CommandError> {
         for key in &self.keys {
             if context.keys.list(key)?.is_none() {
@@ -237,8 +236,7 @@ pub(super) fn lmpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Takes an element off the end of a list and puts it at an end of another, or of
-/// the same. `None`: there is no source.
+/// Pops from `source` and pushes to `destination`, which may be the same list. Returns `None` if the source is missing.
 pub(super) fn shift(
     context: &mut Context<'_>,
     (source, from): (&[u8], Side),
@@ -247,7 +245,7 @@ pub(super) fn shift(
     if context.keys.list(source)?.is_none() {
         return Ok(None);
     }
-    // Before anything is taken: may it be put?
+    // Check the destination's type before popping.
     context.keys.list(destination)?;
     let mut change = context.keys.change(source, Kind::List)?;
     let Some(element) = take(&mut change, from) else {

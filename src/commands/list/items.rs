@@ -1,5 +1,4 @@
-//! What reads and changes elements in the middle of lists: LLEN LRANGE LINDEX LSET LINSERT LREM LTRIM
-//! LPOS.
+//! List access by index or value: LLEN, LRANGE, LINDEX, LSET, LINSERT, LREM, LTRIM and LPOS.
 
 use crate::commands::args::{Args, integer, span};
 use crate::commands::collection::reach_of_ranks;
@@ -29,7 +28,7 @@ pub(super) fn lrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// An index as Redis counts them, −1 being the last; `None`: out of range.
+/// Resolves an index, where −1 is the last element. Returns `None` if it is out of range.
 fn place(index: i64, len: usize) -> Option<usize> {
     let from_front = if index < 0 {
         index.checked_add(len as i64)?
@@ -100,7 +99,7 @@ pub(super) fn linsert(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// An integer whose negative is one too.
+/// Parses an integer that can be negated without overflow.
 fn signed(text: &[u8]) -> Result<i64, CommandError> {
     const RANGE: CommandError = CommandError::text(
         "ERR value is out of range, value must between -9223372036854775807 and \
@@ -118,7 +117,7 @@ pub(super) fn lrem(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     };
     let mut found = Sought::removed(element, count).find(list);
-    // The last first, so that the others keep their indexes.
+    // Remove from the back, so that the other indexes stay valid.
     found.sort_unstable_by(|a, b| b.cmp(a));
     let mut change = context.keys.change(key, Kind::List)?;
     for index in &found {
@@ -152,7 +151,7 @@ struct Sought<'a> {
     rank: i64,
     /// COUNT; `None`: the first match alone.
     count: Option<usize>,
-    /// Elements looked at.
+    /// The maximum number of elements to examine.
     at_most: usize,
 }
 
@@ -164,7 +163,7 @@ fn limit(text: &[u8], error: &'static str) -> Result<usize, CommandError> {
 }
 
 impl<'a> Sought<'a> {
-    /// Of LREM.
+    /// The search that LREM performs.
     fn removed(element: &'a [u8], count: i64) -> Self {
         let most = usize::try_from(count.unsigned_abs()).ok();
         Self {
@@ -211,7 +210,8 @@ impl<'a> Sought<'a> {
         found.skip(skipped).take(self.count.unwrap_or(1)).collect()
     }
 
-    /// What must be here for all that it finds: up to the last of that and its neighbour, or more than there is.
+    /// The elements to load: up to the last match and its neighbour or, if matches are missing, more than are loaded
+    /// now.
     fn reach(&self, asking: Asking<'_>) -> Reach {
         let (list, is_back) = (ListView(asking.collection), self.rank < 0);
         let (len, known) = (list.len(), list.known(is_back));
@@ -221,7 +221,7 @@ impl<'a> Sought<'a> {
             Some(index) if is_back => len - index + 1,
             Some(index) => index + 2,
             None if count == usize::MAX => usize::MAX,
-            // Each look begins at the end again.
+            // Each attempt searches from the list's end again, so extend the range in large steps.
             None => known + known.clamp(1, MOST_CELLS),
         };
         let far = far.min(self.at_most);
@@ -249,20 +249,20 @@ pub(super) fn lpos(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// What LRANGE needs.
+/// The elements to load for LRANGE.
 pub(super) fn reach_of_range(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut args = Args::new(asking.argv, 2);
     let ranks = (args.integer()?, args.integer()?);
     Ok(reach_of_ranks(Kind::List, ranks, asking))
 }
 
-/// What LINDEX and LSET need.
+/// The elements to load for LINDEX and LSET.
 pub(super) fn reach_of_index(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let index = Args::new(asking.argv, 2).integer()?;
     Ok(reach_of_ranks(Kind::List, (index, index), asking))
 }
 
-/// What LTRIM needs: all that goes.
+/// The elements to load for LTRIM: those that it removes.
 pub(super) fn reach_of_trim(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let (mut args, len) = (
         Args::new(asking.argv, 2),
@@ -272,20 +272,20 @@ pub(super) fn reach_of_trim(asking: Asking<'_>) -> Result<Reach, CommandError> {
     Ok(Reach::Ends(Kind::List, kept.start, len - kept.end))
 }
 
-/// What LINSERT needs.
+/// The elements to load for LINSERT.
 pub(super) fn reach_of_pivot(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let pivot = Args::new(asking.argv, 3).bytes()?;
     Ok(Sought::removed(pivot, 1).reach(asking))
 }
 
-/// What LREM needs.
+/// The elements to load for LREM.
 pub(super) fn reach_of_removed(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut args = Args::new(asking.argv, 2);
     let count = args.integer()?;
     Ok(Sought::removed(args.bytes()?, count).reach(asking))
 }
 
-/// What LPOS needs.
+/// The elements to load for LPOS.
 pub(super) fn reach_of_found(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut args = Args::new(asking.argv, 2);
     Ok(Sought::parse(args.bytes()?, &mut args)?.reach(asking))

@@ -1,11 +1,10 @@
-//! Lists: the table of what pushes, reads and changes elements; what takes them is in `table_ends`.
+//! Command table for pushing, reading and changing list elements. Pops are in `table_ends`.
 
 use super::{ends, items};
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "lpush",

@@ -1,4 +1,4 @@
-//! Lists: the table of what waits for an element.
+//! Command table for blocking list commands.
 
 use super::blocking;
 use super::ends;
@@ -9,7 +9,7 @@ const SEEN: &str =
 
 const SIDES: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
 
-/// What the two commands on any number of lists share.
+/// Fields shared by BLPOP and BRPOP.
 const POP: CommandSpec = CommandSpec {
     group: Group::List,
     since: "2.0.0",
@@ -30,7 +30,7 @@ const POP: CommandSpec = CommandSpec {
     ..CommandSpec::DEFAULT
 };
 
-/// What the two moves share.
+/// Fields shared by BLMOVE and BRPOPLPUSH.
 const MOVE: CommandSpec = CommandSpec {
     group: Group::List,
     flags: &[Flag::Write, Flag::Denyoom, Flag::Blocking],
@@ -48,7 +48,6 @@ const MOVE: CommandSpec = CommandSpec {
     ..CommandSpec::DEFAULT
 };
 
-/// The table.
 pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
     CommandSpec {
         name: "blpop",

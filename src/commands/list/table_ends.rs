@@ -1,11 +1,10 @@
-//! Lists: the table of what takes elements from an end.
+//! Command table for list pops, moves and conditional pushes.
 
 use super::ends;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
 };
 
-/// The table.
 pub(in crate::commands) const ENDS: &[CommandSpec] = &[
     CommandSpec {
         name: "lpushx",

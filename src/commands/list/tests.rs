@@ -257,7 +257,7 @@ fn with_nothing_there_they_wait_and_inside_multi_they_do_not() {
     );
 }
 
-/// What was done to a list of a, b and c on either side of a cut, and what both show once they have met:
+/// Each case has the writes to the list `a b c` on each side of a network partition, and the merged result from
 /// `docs/types.md`.
 #[test]
 fn changes_on_both_sides_of_a_cut_merge() {
@@ -326,15 +326,14 @@ fn changes_on_both_sides_of_a_cut_merge() {
     }
 }
 
-/// A list as one side of a cut has it: elements by the number that each got when it was put there, with how
-/// often and when it was last set.
+/// A model of one node's list. Each element has the step that inserted it, and the step that last set it.
 #[derive(Clone, Debug, Default)]
 struct Side {
     elements: Vec<(u32, u32)>,
 }
 
 impl Side {
-    /// Does one thing to the list in both worlds.
+    /// Applies one operation to both the node and the model.
     fn step(&mut self, bench: &mut Bench, (what, at): (u8, Index), next: &mut u32) {
         *next += 1;
         let (new, len) = (*next, self.elements.len());
@@ -411,8 +410,8 @@ impl Side {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// What an element is after two sides have changed their list without seeing each other follows from what
-    /// each did to it; the order of either side stays.
+    /// After concurrent changes, each element's state follows from what the two sides did to it. The merge preserves
+    /// the order of both sides.
     #[test]
     fn whatever_two_sides_do_to_a_list_merges(
         rounds in prop::collection::vec(prop::collection::vec((0..2usize, 0..11u8, any::<Index>()), 0..12), 1..6)
@@ -422,7 +421,7 @@ proptest! {
         for steps in rounds {
             let mut sides = [before.clone(), before.clone()];
             for (side, what, at) in steps {
-                // Steps follow each other in time, whichever side they are of.
+                // Advance both clocks, so that all steps are ordered in time.
                 pair.iter().for_each(|bench| bench.pass(1));
                 sides[side].step(&mut pair[side], (what, at), &mut next);
                 prop_assert_eq!(&Side::read(&mut pair[side]).elements, &sides[side].elements);
@@ -434,7 +433,7 @@ proptest! {
                 let [a, b] = [sides[0].set(id), sides[1].set(id)];
                 let lasts = match (a, b, before.set(id)) {
                     (Some(a), Some(b), _) => Some(a.max(b)),
-                    // Unseen by the other side, or removed there as it was before.
+                    // The element survives unless the other side removed this same version.
                     (one, other, known) => one.or(other).filter(|set| known != Some(*set)),
                 };
                 prop_assert_eq!(merged.set(id), lasts, "element {}", id);

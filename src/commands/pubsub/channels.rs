@@ -16,7 +16,7 @@ enum What {
     ShardChannel,
 }
 
-/// Tells of a subscription, whatever CLIENT REPLY says: what is published comes, too.
+/// Confirms a subscription change. Like published messages, confirmations ignore CLIENT REPLY.
 fn confirm(context: &mut Context<'_>, (what, word): (What, &[u8]), name: Option<&[u8]>) {
     let session = &context.session;
     let count = match what {
@@ -38,9 +38,9 @@ fn confirm(context: &mut Context<'_>, (what, word): (What, &[u8]), name: Option<
     }
 }
 
-/// What has been pushed to this client comes before it is told that it listens no more: in RESP2 it would take
-/// any later frame for a reply. Not into the array of an EXEC; and a client that CLIENT REPLY has muted is told
-/// behind all of it anyway.
+/// Writes pending pushes ahead of an unsubscribe confirmation, since a RESP2 client would mistake later ones for
+/// replies. Does nothing inside EXEC's array, or if CLIENT REPLY has muted the client, whose confirmation is queued
+/// after the pushes anyway.
 pub(in crate::commands) fn show_pushed(context: &mut Context<'_>) {
     if context.session.in_exec || context.session.is_muted() {
         return;
@@ -167,7 +167,7 @@ pub(super) fn publish(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 /// Delivers the message of such a command here, and queues it for the other nodes. Returns its receivers here.
 pub(in crate::commands) fn send(context: &mut Context<'_>, argv: Argv<'_>) -> usize {
     let node = context.node;
-    // What a script does on copies is not written yet: whoever hears of it is to find it.
+    // On copies, the script's writes are not stored yet. Defer the message, so that its receivers can read them.
     let is_early = context.is_on_copies();
     let listeners = if is_early {
         node.pubsub.receivers(argv)

@@ -1,4 +1,4 @@
-//! PUBSUB: who listens.
+//! PUBSUB: reports channels and subscriber counts.
 
 use bytes::Bytes;
 

@@ -1,9 +1,8 @@
-//! Publish and subscribe: the table.
+//! Command table for Pub/Sub.
 
 use super::{channels, inspect};
 use crate::commands::{Arg, ArgKind, Broadcast, CommandSpec, Flag, Group, Plan, Semantics, Trait};
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "subscribe",

@@ -5,19 +5,19 @@ use crate::commands::spec::KeySpec;
 use crate::commands::{generic, sort, stream};
 use crate::resp::Argv;
 
-/// The keys of a call, in the order of its fields. 0, where the name stands, means none.
+/// Iterates over a call's keys, in the order of these fields. Position 0 is the command name, and means no key.
 #[derive(Clone, Debug)]
 pub struct Keys<'a> {
     argv: Argv<'a>,
-    /// Written, and named before the others.
+    /// The position of a destination that precedes the other keys.
     destination: usize,
-    /// Those that stand together: the next one, where they end, and how far apart they are.
+    /// The range of evenly spaced keys: (next, end, step).
     together: (usize, usize, usize),
-    /// Written, and named behind the others.
+    /// The position of a destination that follows the other keys.
     stored: usize,
-    /// Words behind each of which a key stands,
+    /// Keywords that are each followed by a key.
     words: &'static [&'static str],
-    /// looked for from this argument on, and how far that has come for the first of them.
+    /// Where the search for each keyword starts, and where it continues for the current one.
     looked: (usize, usize),
 }
 
@@ -52,7 +52,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// The key at a place of its own, once.
+    /// Returns the key at the position in the given field, and clears the field.
     #[inline]
     fn named(&mut self, place: impl FnOnce(&mut Self) -> &mut usize) -> Option<&'a [u8]> {
         let at = std::mem::take(place(self));
@@ -76,8 +76,8 @@ impl<'a> Keys<'a> {
 }
 
 impl Command {
-    /// The keys of a call, by the key spec. One that counts a word as a key that must stand behind them has
-    /// none: it ends in an error, wherever it runs.
+    /// The keys of a call, according to the key spec. A call whose key count takes in a required trailing argument has
+    /// none, since it fails on any node.
     #[inline]
     pub fn keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
         match self.only_key {
@@ -88,7 +88,7 @@ impl Command {
 
     fn several_keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
         let behind = match self.spec.keys {
-            // The name, what is before the number, the number, one key.
+            // The minimum arity also covers the name, the arguments before the count, the count and one key.
             KeySpec::Counted { count, .. } => {
                 let least = usize::from(self.spec.arity.unsigned_abs());
                 least.saturating_sub(usize::from(count) + 1 + self.spec.key_step())
@@ -98,7 +98,7 @@ impl Command {
         self.keys_before(argv, behind)
     }
 
-    /// The same as COMMAND GETKEYS tells it: Redis does not look at what such a word is.
+    /// Like `keys`, for COMMAND GETKEYS. As in Redis, the count may take in trailing arguments.
     pub fn said_keys<'a>(&self, argv: Argv<'a>) -> Keys<'a> {
         self.keys_before(argv, 0)
     }
@@ -149,7 +149,7 @@ impl Command {
     }
 }
 
-/// How many words the keys of a call take; 0 when there are not so many before what stands `behind` them.
+/// The number of arguments that the counted keys take, or 0 if they leave no room for `behind` trailing arguments.
 fn counted(argv: Argv<'_>, (at, step): (usize, usize), behind: usize) -> usize {
     let said = argv.get(at).and_then(crate::resp::number::parse_i64);
     said.and_then(|said| usize::try_from(said).ok()?.checked_mul(step))
@@ -162,8 +162,7 @@ mod tests {
     use crate::commands::Registry;
     use crate::resp::OwnedArgv;
 
-    /// On a cluster `LMPOP 2 b LEFT` was taken apart into calls that nobody had made if LEFT had another
-    /// seat than b.
+    /// Otherwise a cluster would split `LMPOP 2 b LEFT` into bogus calls if LEFT and b had different seats.
     #[test]
     fn a_word_that_stands_behind_the_keys_is_none_of_them() {
         let keys = |line: &str| {

@@ -1,6 +1,6 @@
-//! How a name begins, as one number: nearly all commands are told apart by it, without a loop over letters.
+//! Packs the prefix of a command name into an integer, which identifies nearly every command without a loop.
 
-/// So many bytes of a name are in its head.
+/// The length of the prefix.
 const BYTES: usize = 8;
 
 /// A one in each byte.
@@ -18,7 +18,7 @@ impl Head {
     pub(super) fn of(name: &[u8]) -> Self {
         let four = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));
         let head = name.get(..BYTES).unwrap_or(name);
-        // The two halves overlap where it is shorter.
+        // The two halves overlap if the name is shorter than 8 bytes.
         let bytes = match (head.first_chunk(), head.last_chunk()) {
             (Some(first), Some(last)) => four(first) | four(last) << 32,
             _ => head.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)),
@@ -29,7 +29,7 @@ impl Head {
         }
     }
 
-    /// Is it all of the name?
+    /// Whether the prefix is the entire name.
     #[inline]
     pub(super) fn is_whole(self) -> bool {
         self.len as usize <= BYTES
@@ -42,7 +42,7 @@ impl Head {
     }
 }
 
-/// Of eight bytes at once. In each the top bit comes to say whether it is from `A` to `Z`.
+/// Lowercases eight bytes at once. The top bit of each byte of `is_upper` marks `A` to `Z`.
 #[inline]
 fn lower_case(bytes: u64) -> u64 {
     let seven = bytes & (EACH * 0x7F);

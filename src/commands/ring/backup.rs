@@ -25,7 +25,7 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Wait(Wait::Backup(ask)))
 }
 
-/// A page of a backup.
+/// Writes a backup page as the reply.
 pub fn write_page(reply: &mut Reply<'_>, page: &Page) {
     reply.map(6);
     number(reply, "records", page.count.into());

@@ -1,4 +1,4 @@
-//! RING CUT: cuts links of this node, in processes that were started for it.
+//! RING CUT: blocks this node's links, if the process was started with `--allow-faults`.
 
 use std::collections::BTreeMap;
 

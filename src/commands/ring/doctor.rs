@@ -1,4 +1,4 @@
-//! RING DOCTOR: what is not well, and what to do about it.
+//! RING DOCTOR: reports problems, with advice.
 
 use super::report::{Field as _, Finding};
 use crate::commands::acl::key_filter;

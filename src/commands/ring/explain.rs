@@ -1,4 +1,4 @@
-//! RING OWNERS EXPLAIN: one key, from its slot to this node's record of it.
+//! RING OWNERS and EXPLAIN: a key's placement, and this node's record of it.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ use crate::resp::Argv;
 use crate::types::{ActorIndex, NodeId, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 
-/// Versions that are shown: a key has no more siblings, and a large collection a version for each element.
+/// The most versions to show. This covers all siblings of a key, but a large collection has one version per element.
 const SHOWN_MAX: usize = 100;
 
 pub(super) fn owners(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -61,7 +61,8 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Why a dead record still stands: whose writes in it this node does not know to the end, or who may not know of it.
+/// Explains why a tombstone is retained: actors whose writes this node may not have fully seen, or nodes that may lack
+/// the delete.
 fn remembered(
     node: &Node,
     view: &View,
@@ -188,7 +189,7 @@ fn describe(
     }
 }
 
-/// Hints that this node keeps of the key, and owners that it knows to lack it.
+/// This node's hints for the key, and the owners known to have missed it.
 fn owed(view: &View, kept: &OfKey, now: WallMs) -> Owed {
     let hints = kept.hints.iter().map(|(owner, bytes, taken)| {
         let age = age_ms(now, taken.wall());

@@ -1,5 +1,5 @@
-//! RING: what an operator asks about the cluster, and of it. What is shown is this node's own view of this
-//! moment: only TRANSFERS and OTHERS ask other nodes.
+//! RING: commands that inspect and change the cluster. They report this node's current view. Only TRANSFERS and OTHERS
+//! query other nodes.
 
 mod backup;
 mod cut;
@@ -21,7 +21,7 @@ use crate::node::replication::routing_table::{Known, NodeIndex, View};
 use crate::resp::Reply;
 use crate::types::{NodeId, WallMs};
 
-/// A node's name; its id where it has none yet.
+/// A node's name, or its ID if it has no name yet.
 pub(crate) fn name(known: &Known) -> String {
     if known.name.is_empty() {
         known.id.to_string()
@@ -30,8 +30,7 @@ pub(crate) fn name(known: &Known) -> String {
     }
 }
 
-/// What a node is called where its name alone must tell it from others: by its id if it has left, and another
-/// one has its name.
+/// An unambiguous name for a node: its ID if it has left and another node has taken its name.
 fn told(view: &View, known: &Known) -> String {
     let has_taken = |other: &Known| !other.gone && other.name == known.name;
     if known.gone && view.nodes.iter().any(has_taken) {
@@ -46,7 +45,7 @@ fn name_at(view: &View, index: NodeIndex) -> String {
     known.map_or_else(String::new, |known| told(view, known))
 }
 
-/// Of a node that may not be in the view any more.
+/// The name of a node, or its ID if it is no longer in the routing table.
 fn name_of(view: &View, id: NodeId) -> String {
     let known = view.nodes.iter().find(|known| known.id == id);
     known.map_or_else(|| id.to_string(), |known| told(view, known))

@@ -1,5 +1,5 @@
-//! RING STAGE PLAN COMMIT CLEAR DRAIN UNDRAIN LOST TRANSFERS: how members change. The control task does it,
-//! so these commands wait for its answer.
+//! Membership changes: RING STAGE, PLAN, COMMIT, CLEAR, DRAIN, UNDRAIN, LOST and TRANSFERS. These commands send a
+//! request to the control task and wait for its reply.
 
 use super::report::{self, Field as _, Move, Planned, Transfer};
 use crate::commands::args::Args;
@@ -9,7 +9,7 @@ use crate::node::replication::routing_table::{Known, NodeIndex, View};
 use crate::resp::{Argv, Reply};
 use crate::types::{NodeId, Printable};
 
-/// Any node that this one has met, by its name or its id. Of several with one name that which is a member.
+/// Finds a known node by name or ID. If several share the name, prefers one that has not left.
 fn named(view: &View, name: &[u8]) -> Result<NodeId, CommandError> {
     let is_it =
         |known: &&Known| known.name.as_bytes() == name || known.id.to_string().as_bytes() == name;
@@ -25,7 +25,7 @@ fn ask(request: Request) -> Outcome {
     Ok(Flow::Wait(Wait::Operate(request)))
 }
 
-/// A weight as people write it, in thousandths.
+/// Parses a decimal weight into thousandths.
 fn weight(text: &[u8]) -> Result<u32, CommandError> {
     let text = std::str::from_utf8(text).ok();
     let weight = text.and_then(|text| text.parse::<f64>().ok());
@@ -76,7 +76,7 @@ pub(super) fn clear(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     ask(Request::Clear)
 }
 
-/// The node that is named, else this one.
+/// The node in the optional argument, or this node.
 fn one(context: &Context<'_>, argv: Argv<'_>) -> Result<NodeId, CommandError> {
     match argv.get(2) {
         Some(name) => named(&context.node.view.load(), name),
@@ -110,8 +110,8 @@ pub(super) fn lost(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     ask(Request::Lost(node))
 }
 
-/// Partitions of a node of which another owner does not answer. One that was given up counts until another has its
-/// place.
+/// Counts the partitions of `node` that have another owner that is unreachable. A lost owner counts until it is
+/// replaced.
 fn others_silent(view: &View, node: NodeId) -> usize {
     let index = view.nodes.iter().position(|known| known.id == node);
     let is_silent =
@@ -145,7 +145,7 @@ fn ranges(partitions: &[u16]) -> String {
     shown.collect::<Vec<String>>().join(",")
 }
 
-/// What a request has come to.
+/// Writes a plan as the reply.
 pub fn write_plan(reply: &mut Reply<'_>, plan: &Plan) {
     let moved = plan.transfers.iter().map(|row| row.partitions.len() as u64);
     let nodes = plan.members.iter().map(|member| Planned {
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(ranges(&[]), "");
     }
 
-    /// The first of two that are lost is still in the layout when the second is given up.
+    /// When a second node is declared lost, the first is still in the layout.
     #[test]
     fn who_was_given_up_has_no_copy_to_count_on() {
         let mut view = View::alone(NodeId(1), 2);

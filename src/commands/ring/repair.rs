@@ -67,14 +67,14 @@ pub(super) fn compared(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// A partition by its number.
+/// Validates a partition number.
 pub(super) fn known_partition(view: &View, id: i64) -> Result<PartitionId, CommandError> {
     let known = u16::try_from(id).ok().map(PartitionId);
     let known = known.filter(|id| usize::from(id.0) < view.routes.len());
     known.ok_or_else(|| format!("ERR there is no partition {id}").into())
 }
 
-/// Owners that a partition can be exchanged with now. The error names who keeps it.
+/// Counts the owners that this node can sync the partition with now. If it is no owner, the error lists the owners.
 fn partners(view: &View, partition: PartitionId) -> Result<usize, CommandError> {
     let route = view.route(partition);
     if !route.mine {

@@ -27,7 +27,7 @@ fn shares(view: &View) -> Vec<(u64, u64)> {
     shares
 }
 
-/// A quorum as it holds, and as it was asked for where the members are too few.
+/// The effective quorum, with the configured one if there are too few members for it.
 fn quorum(holds: u8, asked: u8) -> Quorum {
     if holds < asked {
         Quorum::Clipped(format!(
@@ -97,7 +97,7 @@ fn names(view: &View, ids: &[NodeId]) -> String {
     names.join(", ")
 }
 
-/// Why there is no way to another layout, in words.
+/// Describes why a layout change cannot start.
 fn waits(view: &View, held: &Held) -> String {
     let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
     format!(
@@ -106,7 +106,7 @@ fn waits(view: &View, held: &Held) -> String {
     )
 }
 
-/// The way to another layout, in words.
+/// Describes the layout change in progress.
 fn change(view: &View, report: Option<Report>) -> String {
     let Some(report) = report else {
         return "none".to_owned();

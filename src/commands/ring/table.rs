@@ -1,4 +1,4 @@
-//! The ring as an operator sees it: the table.
+//! Command table for RING.
 
 use super::{backup, cut, doctor, explain, others, plan, repair, status};
 use crate::commands::{
@@ -15,14 +15,13 @@ const RING: CommandSpec = CommandSpec {
 
 const CHANGES: &[Flag] = &[Flag::Admin, Flag::Noscript];
 
-/// It waits for a page, which a transaction cannot.
+/// RING BACKUP waits for its page, so it cannot run in a transaction.
 const CHANGES_NOTHING: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
 
 const ONE_WRITE: KeySpec = KeySpec::one(2, &["RW", "update"]);
 
 const ONE_KEY: KeySpec = KeySpec::one(2, &["RO", "access"]);
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "ring",
     arity: -2,

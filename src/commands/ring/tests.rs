@@ -28,8 +28,7 @@ fn a_cluster_of_one_is_told_with_its_clipped_quorums() {
     assert_eq!(bench.run("RING HINTS"), "[]");
 }
 
-/// A machine was replaced under its old name: "n3" said nothing of which one was meant, and the doctor asked to
-/// start the one that had been given up.
+/// After a machine is replaced under its old name, "n3" is ambiguous. The doctor must not advise starting the lost one.
 #[test]
 fn who_was_given_up_is_told_from_who_has_its_name() {
     let mut bench = Bench::new();
@@ -113,7 +112,7 @@ fn who_is_alone_has_nothing_to_repair() {
     );
 }
 
-/// Records as a backup has them: database, key, record.
+/// Parses backup entries into (database, key, record).
 fn read(entries: &[u8]) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
     let records = Entries::new(entries).map(|entry| {
         let Body::Opaque(bytes) = entry.expect("an entry").body else {
@@ -144,7 +143,7 @@ fn saved(bench: &Bench) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
     records
 }
 
-/// What became of each record: how many were taken in, known, forgotten.
+/// Restores the records, and counts the replies `taken`, `known` and `forgotten`.
 fn restored(bench: &mut Bench, records: &[(u8, Vec<u8>, Vec<u8>)], anew: bool) -> [usize; 3] {
     let mut counts = [0; 3];
     for (database, key, record) in records {
@@ -161,7 +160,7 @@ fn restored(bench: &mut Bench, records: &[(u8, Vec<u8>, Vec<u8>)], anew: bool) -
     counts
 }
 
-/// Writes anew what a key's copies are together, and gives the answer.
+/// Restores all copies of a key with ANEW, and returns the reply.
 fn written_anew(to: &mut Bench, key: &str, copies: &[(u8, Vec<u8>, Vec<u8>)]) -> String {
     let of_key = copies.iter().filter(|(_, name, _)| name == key.as_bytes());
     let mut words: Vec<&[u8]> = vec![b"RING", b"RESTORE", key.as_bytes()];
@@ -171,7 +170,7 @@ fn written_anew(to: &mut Bench, key: &str, copies: &[(u8, Vec<u8>, Vec<u8>)]) ->
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// Something of everything.
+/// Writes keys of various types.
 fn fill(bench: &mut Bench) {
     for line in [
         "SET string value",
@@ -232,7 +231,7 @@ fn another_cluster_takes_in_all_that_a_backup_has() {
         to.check(SHOWN);
         let versions = to.run("GETVERSIONS cart");
         assert!(versions.ends_with(", [bread, milk]]"), "{versions}");
-        // Once more changes nothing, in either way.
+        // A second restore changes nothing.
         if !anew {
             assert_eq!(restored(&mut to, &records, false), [0, 11, 0]);
         }
@@ -253,7 +252,7 @@ fn a_backup_of_version_1_opens_for_ever() {
     });
     read.expect("whole");
     let mut to = Bench::new();
-    // Into the year after it was made.
+    // Advance to the year after the backup was made.
     to.pass(100_000_000_000);
     assert_eq!(restored(&mut to, &records, false), [11, 0, 0]);
     to.check(&[
@@ -288,8 +287,7 @@ fn what_was_written_or_deleted_since_stays_so_unless_it_is_wanted_back() {
     bench.check(&[("GET kept", "new"), ("GET gone", "old")]);
 }
 
-/// The first copy was written and the others passed over: what only another owner had was lost, and what it had seen
-/// deleted came back.
+/// Restoring only the first copy would lose the other owner's writes and undo its deletes.
 #[test]
 fn several_copies_are_written_anew_as_what_they_are_together() {
     let mut owners = Bench::apart();
@@ -320,7 +318,7 @@ fn several_copies_are_written_anew_as_what_they_are_together() {
     assert!(versions.contains("milk") && versions.contains("bread"));
 }
 
-/// A node knows all that it and another have written so far, and forgets what is dead of that.
+/// Raises the floors of `bench` over all writes of both nodes, and drops the tombstones below them.
 fn forget(bench: &Bench, other: &Bench) {
     let keyspace = &bench.node.keyspace;
     let known = [bench, other].map(|of| {
@@ -336,7 +334,7 @@ fn forget(bench: &Bench, other: &Bench) {
     expiry::forget(keyspace, &mut Stage::unlogged(), now, 1_000);
 }
 
-/// What was deleted while an owner was away, and forgotten since, came back with a backup that had its copy too.
+/// An owner missed a delete whose tombstone has since been dropped. Its copy in the backup must not resurrect the key.
 #[test]
 fn what_one_copy_knows_to_be_dead_of_another_stays_dead() {
     let mut owners = Bench::apart();

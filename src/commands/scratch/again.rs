@@ -1,5 +1,7 @@
-//! A command on copies gets excerpts of its large collections. Where one lacks something it begins again, with all that has
-//! been lacked so far read at one moment. A script is told the same time and draws the same lots each time, so that it comes as far.
+//! Restarts of a command that runs on partial copies of large collections.
+//!
+//! If the command needs a missing element, it restarts with a fresh snapshot of all elements requested so far. A script
+//! gets the same time and random seed in each run, so that it reaches the same point.
 
 use std::collections::BTreeMap;
 
@@ -11,39 +13,39 @@ use crate::record::collection::Lack;
 use crate::resp::Argv;
 use crate::types::Database;
 
-/// To begin again takes as long as to copy so many elements.
+/// The cost of a restart, in copied elements.
 const RUN_CELLS: usize = 256;
 
-/// A longer word of a script's request is taken for a value, and for no name of an element.
+/// A longer script argument is assumed to be a value, not an element name.
 const NAME_BYTES: usize = 256;
 
-/// What has been lacked of a key.
+/// The elements of one key that earlier runs needed.
 #[derive(Debug, Default)]
 struct Lacked {
-    /// As DUMPPART takes it.
+    /// The requests in the format of DUMPPART.
     encoded: Vec<u8>,
     cells: usize,
-    /// In so many runs elements were lacked by name.
+    /// The number of runs that lacked a named element.
     by_name: usize,
-    /// What all runs have cost for its sake, in elements.
+    /// The total cost of the restarts for this key, in elements.
     spent: usize,
-    /// That is more than it has: the next run gets all of it.
+    /// The cost exceeds the collection's size, so the next run copies all of it.
     is_all: bool,
 }
 
-/// What the runs of one command have in common.
+/// State shared by the runs of one command.
 #[derive(Debug)]
 pub struct Again {
-    /// When it began.
+    /// The start time of the first run.
     pub(in crate::commands) since_us: u64,
-    /// Who lacks something of one key lacks all of each.
+    /// If any element is missing, copy all keys in full.
     takes_all: bool,
     pub(in crate::commands) chance: u64,
     lacked: BTreeMap<(Database, Box<[u8]>), Lacked>,
 }
 
 impl Again {
-    /// Before the first.
+    /// Creates the state for the first run.
     pub fn new(node: &Node, command: &Command) -> Self {
         Self {
             takes_all: matches!(command.spec.cells, Cells::All),
@@ -51,7 +53,7 @@ impl Again {
         }
     }
 
-    /// The same for any number of commands.
+    /// Like `new`, for any number of commands.
     pub(in crate::commands) fn for_transaction(node: &Node) -> Self {
         Self {
             since_us: node.clock.wall_micros(),
@@ -61,7 +63,7 @@ impl Again {
         }
     }
 
-    /// What DUMPPART is to be asked of a key; `None`: all of it is needed.
+    /// The DUMPPART request for a key, or `None` if the entire value is needed.
     pub fn lacked(&self, database: Database, key: &[u8]) -> Option<Vec<u8>> {
         if self.takes_all && !self.lacked.is_empty() {
             return None;
@@ -72,7 +74,7 @@ impl Again {
         }
     }
 
-    /// A run of this request has ended for want of something of this key.
+    /// Records that a run stopped because elements of `key` were missing.
     pub(in crate::commands) fn note(
         &mut self,
         keys: &mut Locked<'_>,
@@ -89,7 +91,7 @@ impl Again {
                 .first()
                 .filter(|(kind, _)| !matches!(kind, Kind::List | Kind::Stream))
         {
-            // Who asks for one name after the other mostly goes through his arguments.
+            // A script that needs one name after another is probably looping over its arguments, so fetch them all.
             lacked.by_name += 1;
             if lacked.by_name == 2 && argv.len() < all / 4 {
                 let kind = *kind;

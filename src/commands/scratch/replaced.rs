@@ -1,4 +1,4 @@
-//! Of a destination a command needs to know no more than that it is there.
+//! Destinations that a command overwrites. Only their existence matters, so their values are not copied.
 
 use super::amends;
 use crate::commands::{Command, Trait};
@@ -17,7 +17,7 @@ pub fn replaced<'a>(command: &Command, argv: Argv<'a>) -> Option<&'a [u8]> {
     key.filter(|_| !amends(command, argv))
 }
 
-/// A copy of such a key, if it is there.
+/// A placeholder payload for such a key, if it exists.
 pub fn stand_in() -> Vec<u8> {
     rdb::dump_string(b"")
 }

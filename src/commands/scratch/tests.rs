@@ -43,7 +43,7 @@ fn set(key: &str, value: &str, deadline_ms: u64) -> Touched {
     }
 }
 
-/// For each of them all before it were looked through: a hundred thousand held up everybody.
+/// Deduplication must not be quadratic: 100,000 keys would stall the worker.
 #[test]
 fn a_key_that_is_named_twice_is_read_once() {
     for (line, wanted) in [
@@ -60,7 +60,7 @@ fn a_key_that_is_named_twice_is_read_once() {
     }
 }
 
-/// SUNIONSTORE a a b took members away that had been added to `a` since it was read.
+/// Otherwise `SUNIONSTORE a a b` would drop members that were added to `a` after it was read.
 #[test]
 fn who_reads_its_destination_amends_it() {
     for (line, wanted) in [
@@ -116,7 +116,6 @@ fn what_fails_or_only_reads_touches_nothing() {
     );
 }
 
-/// It was thrown away.
 #[test]
 fn what_a_script_wrote_before_its_error_stays() {
     let none = [held("a", None, 0), held("b", None, 0)];
@@ -131,7 +130,7 @@ fn what_a_script_wrote_before_its_error_stays() {
     }
 }
 
-/// Who was told that it was done looked for what was not written yet.
+/// A subscriber may read the keys as soon as it gets the message.
 #[test]
 fn nobody_hears_what_a_script_publishes_before_it_is_written() {
     let mut bench = Bench::new();
@@ -150,7 +149,7 @@ fn nobody_hears_what_a_script_publishes_before_it_is_written() {
     assert_eq!(published.collect::<Vec<_>>(), [Some(&b"x"[..])]);
 }
 
-/// What it had done in another one was not written back: MOVE lost its key.
+/// Changes in other databases are not written back, so MOVE would lose its key.
 #[test]
 fn a_script_stays_in_the_database_of_its_client() {
     let keys = [held("a", Some("1"), 0), held("b", None, 0)];

@@ -26,7 +26,7 @@ use crate::node::{Locked, Node, Place};
 use crate::resp::{Argv, ArgvBuilder, MAX_REQUEST_BYTES, Protocol};
 use crate::types::Database;
 
-/// What a script may do, and what has become of it.
+/// The permissions and state of a running script.
 pub(super) struct Calls<'c, 'a> {
     pub(super) context: &'c mut Context<'a>,
     pub(super) name: &'c Name,
@@ -35,15 +35,15 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) named: Argv<'c>,
     /// The first of them with its location, so that commands on it need not hash it again.
     pub(super) first_key: Option<(&'c [u8], Place)>,
-    /// The database that its client is in.
+    /// The client's selected database.
     pub(super) database: Database,
-    /// What it says of itself; `EVAL_RO` only reads.
+    /// The script's declared flags. `EVAL_RO` implies read-only.
     pub(super) flags: Flags,
-    /// Writes before it began.
+    /// The write count before the script started.
     pub(super) writes: u64,
-    /// A key of which it needs more than is here: it is to begin again with that.
+    /// A key to load before the script restarts.
     pub(super) cold: Option<(Database, Box<[u8]>)>,
-    /// It has published something: that cannot be taken back either.
+    /// The script has published a message, which like a write cannot be undone.
     pub(super) has_told: bool,
     /// It runs in place and has asked for something outside its partition. From now on it runs as a transaction.
     pub(super) has_strayed: bool,
@@ -63,7 +63,7 @@ const NOT_COPIED: CommandError = CommandError::text(
 /// The watchdog has stopped the script, and its verdict replaces this error.
 const STOPPED: CommandError = CommandError::text("ERR the script was stopped");
 
-/// No client sees it, and no script can catch it.
+/// Aborts a script for a restart. Clients never see it, and scripts cannot catch it.
 pub(super) const BEGINS_AGAIN: &str = "ERR the script is restarting";
 
 /// The functions of `redis` that take a command.
@@ -114,7 +114,7 @@ pub(super) fn refuse<T>(merge: impl FnOnce() -> T) -> T {
 }
 
 impl Calls<'_, '_> {
-    /// Has the script done what others may have seen?
+    /// Whether the script has written or published anything.
     pub(super) fn has_written(&self) -> bool {
         self.has_told || self.context.keys.stage.writes != self.writes
     }
@@ -212,13 +212,13 @@ impl Calls<'_, '_> {
         Ok(value)
     }
 
-    /// Runs a command; where its reply begins.
+    /// Runs a command, and returns the offset of its reply.
     fn command(&mut self, argv: Argv<'_>, mut now: Instant) -> Result<usize, CommandError> {
         let command = looked_up(argv)?;
         let Context { node, session, .. } = &mut *self.context;
         acl::refresh(node, session);
         acl::check((node, session), (command, argv), Origin::Script)?;
-        // PUBLISH is told to others, too.
+        // PUBLISH has side effects too.
         if (command.write || command.tells) && self.flags.only_reads {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(CommandError::text(text));
@@ -234,7 +234,7 @@ impl Calls<'_, '_> {
         if (command.write || command.publishes) && !self.watchdog.begin_write() {
             return Err(STOPPED);
         }
-        // The words of the last command may have stood where these do.
+        // Cached key locations are stale: these arguments may reuse the previous command's memory.
         self.context.keys.forget_places();
         let (from, protocol) = (self.context.reply.len(), self.context.reply.protocol());
         self.context.reply.set_protocol(self.protocol);
@@ -358,9 +358,11 @@ impl Calls<'_, '_> {
         is_locked.then_some(()).ok_or(STOPPED)
     }
 
-    /// Gets what a command needs. A part of a large collection is read here and now: to begin again for each would take
-    /// ever longer, and never end where the script names another each time. For a whole key it begins again, if it can, so
-    /// that nobody waits with it. On copies it always can.
+    /// Loads the data that a command needs.
+    ///
+    /// Elements of a large collection are read in place. A restart for each would be ever slower, and endless if the
+    /// script names a different one each time. For an entire key the script restarts if it can, so that it holds no
+    /// locks during the read. On copies it always restarts.
     fn supply(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_copy = self.context.is_on_copies();
         let is_bound = self.has_written() || self.context.session.in_unit;
@@ -383,7 +385,7 @@ impl Calls<'_, '_> {
     }
 }
 
-/// A key that the script's command did not name may be touched where this node coordinates it anyway.
+/// Whether this node coordinates the key, so that a script may access it without declaring it.
 fn is_coordinated_here(node: &Node, keys: &Locked<'_>, key: &[u8]) -> bool {
     let view = node.view.load();
     let place = node.keyspace.place(key);

@@ -1,5 +1,5 @@
-//! `math.random`, with Redis's generator (`rand48`): after `math.randomseed` a script draws what it draws there. Every run
-//! is seeded by its worker, so that one which [begins again](crate::commands::scratch::Again) draws the same.
+//! `math.random` with Redis's generator (`rand48`), so that `math.randomseed` yields the same sequence as in Redis. The
+//! worker seeds every run, and a [restarted](crate::commands::scratch::Again) script gets the same numbers.
 
 use std::cell::Cell;
 
@@ -11,17 +11,17 @@ use super::library::raised;
 /// 48 bits.
 struct Chance(Cell<u64>);
 
-/// Redis draws below this.
+/// The exclusive upper bound of Redis's random integers.
 const BOUND: u64 = i32::MAX as u64;
 
-/// What is drawn from now on follows from this.
+/// Sets the generator's state.
 pub(super) fn seed(lua: &Lua, state: u64) {
     if let Some(chance) = lua.app_data_ref::<Chance>() {
         chance.0.set(state);
     }
 }
 
-/// Adds its two functions to those of the prelude.
+/// Adds `random` and `randomseed` to the prelude's native functions.
 pub(super) fn natives(lua: &Lua, table: &Table) -> mlua::Result<()> {
     lua.set_app_data(Chance(Cell::default()));
     table.set("randomseed", lua.create_function(random_seed)?)?;

@@ -1,4 +1,4 @@
-//! A worker's Lua: what its scripts have in common, compiled once.
+//! Each worker's Lua interpreter, with the shared environment and a cache of compiled scripts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
 use crate::resp::Argv;
 
-/// Bytes that the scripts of a worker may take.
+/// The memory limit for a worker's scripts.
 pub(super) const MEMORY: usize = if cfg!(test) { 64 << 20 } else { 256 << 20 };
 
 // Lua's lexer overflows an `int` on a long bracket of 2^30 bytes (CVE-2025-46819). Its buffer must not fit.
@@ -28,13 +28,13 @@ pub(super) const FUNCTION_CHUNK: &str = "user_function";
 /// Tables within tables in JSON, `MessagePack` and replies. It is cjson's default, and bounds the thread's stack.
 pub(super) const NESTING_MAX: usize = 1_000;
 
-/// Above this, what a script leaves is swept at once.
+/// Above this memory use, garbage is collected right after a script.
 const LITTER: usize = 32 << 20;
 
-/// Compiled scripts, at most; beyond, all are compiled anew.
+/// The cache of compiled scripts is cleared when it reaches this size.
 const COMPILED_MAX: usize = 1_024;
 
-/// The same for libraries, including replaced versions.
+/// Like `COMPILED_MAX`, for libraries. Replaced versions count too.
 const LIBRARIES_MAX: usize = 128;
 
 /// Instructions between two checks of the deadline. They are few because one of them can copy a 100 MB string.
@@ -50,7 +50,7 @@ thread_local! {
     static ENGINE: RefCell<Option<Engine>> = const { RefCell::new(None) };
 }
 
-/// See the module's head.
+/// A worker's Lua interpreter.
 pub(super) struct Engine {
     pub(super) lua: Lua,
     /// What scripts see as their globals.
@@ -78,7 +78,7 @@ pub(super) struct Failure {
     pub(super) line: Option<usize>,
 }
 
-/// Lends this worker's engine. There is one run at a time: no script may call EVAL.
+/// Calls `work` with this worker's engine. Calls never nest, because scripts cannot call EVAL.
 pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua::Result<T> {
     ENGINE.with_borrow_mut(|slot| {
         let engine = match slot {
@@ -130,7 +130,7 @@ impl Engine {
             if in_time(lua).is_ok() {
                 return Ok(VmState::Continue);
             }
-            // From now on at every line, or a script that catches all errors would go on.
+            // Raise the error on every line from now on, so that a script cannot catch it and continue.
             lua.set_hook(HookTriggers::EVERY_LINE, |lua, _| Err(stopped(lua)))?;
             Err(stopped(lua))
         })?;
@@ -175,7 +175,8 @@ impl Engine {
         both
     }
 
-    /// The function that a text makes; `flushes`: how often all scripts have been forgotten.
+    /// Compiles a script or takes it from the cache. `flushes` counts SCRIPT FLUSH calls, and a change clears the
+    /// cache.
     pub(super) fn compiled(
         &mut self,
         name: &Name,
@@ -253,7 +254,7 @@ impl Engine {
     }
 
     fn compile(&self, text: &[u8], chunk: &str) -> mlua::Result<Function> {
-        // `#!lua flags=...` is no Lua; lines keep their numbers.
+        // Strip the `#!lua flags=...` line, but keep its newline to preserve line numbers.
         let from = text
             .starts_with(b"#!")
             .then(|| text.iter().position(|byte| *byte == b'\n'));
@@ -280,7 +281,7 @@ fn callback(
     }
 }
 
-/// Ends one that has a text made which is longer than all that it may hold: Lua does not count it before it is whole.
+/// Fails if a string built in Rust exceeds the script memory limit. Lua counts it only once it is complete.
 pub(super) fn in_memory(length: usize) -> mlua::Result<()> {
     if length <= MEMORY {
         return Ok(());

@@ -1,8 +1,8 @@
-//! The first line of a script that begins with `#!`: in which language it is, and what it says of itself.
+//! Parses a script's `#!` line, which declares its language and flags.
 
 use crate::commands::CommandError;
 
-/// What a script says of itself.
+/// The flags that a script declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Flags {
     /// `no-writes`.
@@ -21,7 +21,7 @@ impl Flags {
     }
 }
 
-/// The flags of a script; `None`: it has no such line.
+/// Parses a script's flags. Returns `None` if it has no `#!` line.
 pub(super) fn flags(text: &[u8]) -> Result<Option<Flags>, CommandError> {
     if !text.starts_with(b"#!") {
         return Ok(None);
@@ -44,7 +44,7 @@ pub(super) fn flags(text: &[u8]) -> Result<Option<Flags>, CommandError> {
             match name {
                 "no-writes" => flags.only_reads = true,
                 "allow-oom" => flags.allows_oom = true,
-                // What these are about does not depend on the script here.
+                // These flags are accepted, but have no effect here.
                 "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                 _ => {
                     return Err(format!("ERR Unexpected flag in script shebang: {name}").into());

@@ -1,5 +1,5 @@
-//! `cjson`, as Redis's scripts have it: bytes stay what they are, numbers have 14 digits, a table with the indices
-//! of an array is one, its holes `null`.
+//! Redis's `cjson` library. Strings keep their bytes, and numbers have 14 digits. A table with only array indices
+//! becomes an array, with `null` for holes.
 
 mod decode;
 
@@ -15,7 +15,7 @@ use crate::resp::number::general;
 /// What encoding needs at every level.
 type Encoder<'a> = (&'a Lua, &'a Settings);
 
-/// A value as JSON. A table may stand in it any number of times, and in others that do: the text may be without end.
+/// Encodes a value as JSON. Nested tables may be shared, so a small value can yield enormous output.
 pub(super) fn encode(lua: &Lua, value: &Value, settings: Settings) -> mlua::Result<Vec<u8>> {
     let mut out = Vec::new();
     put((lua, &settings), &mut out, value, 0)?;
@@ -89,7 +89,7 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) -> mlua::Result<()> {
     Ok(())
 }
 
-/// The last index of a table that has nothing else; `None`: it has.
+/// The highest index of a table that is encoded as an array, or `None` for an object.
 fn last_index((lua, settings): Encoder<'_>, table: &Table) -> mlua::Result<Option<usize>> {
     let (mut last, mut count) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
@@ -112,7 +112,7 @@ fn last_index((lua, settings): Encoder<'_>, table: &Table) -> mlua::Result<Optio
     Ok(Some(last))
 }
 
-/// A key that is an index of an array.
+/// Converts a table key to an array index, if it is a positive integer.
 pub(super) fn index_of(key: &Value) -> Option<usize> {
     let index = match key {
         Value::Integer(index) => *index,

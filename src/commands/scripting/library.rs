@@ -1,4 +1,4 @@
-//! What scripts have beside Lua's own libraries: `bit`, `cjson`, `cmsgpack`, and parts of `redis`.
+//! The non-standard Lua libraries: `bit`, `cjson`, `cmsgpack` and parts of `redis`.
 
 #![allow(
     clippy::needless_pass_by_value,
@@ -32,12 +32,12 @@ fn position(lua: &Lua) -> Option<(&'static str, usize)> {
     (0..32).map_while(position).flatten().next()
 }
 
-/// The line that a script is at.
+/// The script's current line.
 pub(super) fn line_of(lua: &Lua) -> Option<usize> {
     position(lua).map(|(_, line)| line)
 }
 
-/// An error of a library, told as Lua's own ones are.
+/// Builds a library error with the position prefix of Lua's own errors.
 pub(super) fn raised(lua: &Lua, text: &str) -> mlua::Error {
     let (text, line) = match position(lua) {
         Some((chunk, line)) => (format!("{chunk}:{line}: {text}"), Some(line)),
@@ -116,7 +116,7 @@ pub(super) fn first_line(error: &mlua::Error) -> String {
     }
 }
 
-/// A value as `tostring` has it.
+/// Converts a value as `tostring` does.
 fn text_in(lua: &Lua, value: &Value) -> mlua::Result<LuaString> {
     match value {
         Value::String(text) => Ok(text.clone()),
@@ -124,7 +124,7 @@ fn text_in(lua: &Lua, value: &Value) -> mlua::Result<LuaString> {
     }
 }
 
-/// The name of a script; also `redis.sha1hex`.
+/// The hexadecimal SHA-1 digest, for script names and `redis.sha1hex`.
 pub(super) fn sha1hex(text: &[u8]) -> Name {
     let digest = Sha1::digest(text);
     let mut name = [0; 40];
@@ -136,7 +136,7 @@ pub(super) fn sha1hex(text: &[u8]) -> Name {
     name
 }
 
-/// All of them, by the names that the prelude knows.
+/// The table of native functions for the prelude.
 pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let mut numbers = REDIS_VERSION.split('.').map(str::parse::<u32>);
@@ -174,7 +174,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// What an error of ours says.
+/// The message of an error raised from Rust.
 fn text_of(failed: &Value) -> String {
     let Value::Error(error) = failed else {
         return "ERR unknown error".to_owned();
@@ -186,7 +186,7 @@ fn text_of(failed: &Value) -> String {
 }
 
 fn log(lua: &Lua, (level, words): (i64, Variadic<LuaString>)) -> mlua::Result<()> {
-    // One text may stand there thousands of times.
+    // The same large string may be passed thousands of times.
     in_memory(words.iter().map(|word| word.as_bytes().len()).sum())?;
     let mut text = Vec::new();
     for word in words {
@@ -216,7 +216,7 @@ fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<LuaString> {
     lua.create_string(packed)
 }
 
-/// All values that stand one behind the other.
+/// Unpacks all concatenated values.
 fn unpack(lua: &Lua, text: LuaString) -> mlua::Result<MultiValue> {
     in_time(lua)?;
     msgpack::unpack(lua, &mut &*text.as_bytes(), usize::MAX)
@@ -277,7 +277,7 @@ fn bits(lua: &Lua, table: &Table) -> mlua::Result<()> {
     all("band", |a, b| a & b)?;
     all("bor", |a, b| a | b)?;
     all("bxor", |a, b| a ^ b)?;
-    // As on the processor, the lowest five bits say how far.
+    // As in hardware, only the low five bits of the shift count are used.
     let by = |name: &str, of: fn(u32, u32) -> u32| {
         let of = move |_: &Lua, (number, by): (f64, f64)| {
             Ok(of(bits_of(number), bits_of(by) & 31) as i32)

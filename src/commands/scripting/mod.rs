@@ -1,5 +1,5 @@
-//! EVAL and its family. A script runs where its keys are, under their partitions' locks, as EXEC does: nobody
-//! sees half of it. What it writes is replicated as if clients had sent its commands
+//! EVAL and its variants. Like EXEC, a script runs where its keys are and holds their partition locks, so no client
+//! sees a partial result. Its writes are replicated as if a client had sent its commands
 //! (`docs/internals/decisions/0026-scripts.md`).
 
 mod arguments;
@@ -109,7 +109,7 @@ fn name_of_text(text: &[u8]) -> Name {
     })
 }
 
-/// Does this call run a script that says that it only reads?
+/// Whether this call runs a script that is declared read-only.
 pub(super) fn says_it_only_reads(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     let script = argv.get(1).unwrap_or_default();
     let flags = if !command.write || !is_script(command) {
@@ -126,7 +126,7 @@ pub(super) fn says_it_only_reads(node: &Node, command: &Command, argv: Argv<'_>)
     matches!(flags, Some(Ok(Some(flags))) if flags.only_reads)
 }
 
-/// The script that a command calls by its name, if its text is known here. That of EVAL is from now on.
+/// The cached script that a command calls by hash. For EVAL, caches the script and returns `None`.
 pub fn named_script(scripts: &Scripts, argv: Argv<'_>) -> Option<(Name, Arc<[u8]>)> {
     let (command, script) = (Registry::get().find(argv.get(0)?)?, argv.get(1)?);
     if !is_script(command) || !command.subcommands.is_empty() || command.is(Trait::ByFunction) {
@@ -228,8 +228,8 @@ fn count_of_keys(argv: Argv<'_>) -> Result<usize, CommandError> {
     Ok(count)
 }
 
-/// What a script may do. One that has a header and may write is refused when memory is full, unless it says that it
-/// may run then.
+/// Checks that a script may start, and returns its flags. When memory is full, a script with a header is rejected
+/// unless it declares `no-writes` or `allow-oom`.
 fn admitted(
     context: &mut Context<'_>,
     program: Program<'_>,
@@ -265,9 +265,9 @@ fn run(
     let flags = admitted(context, program, only_reads)?;
     context.keys.stage.is_in_script = true;
     let (database, in_exec) = (context.session.database, context.session.in_exec);
-    // Nothing waits in a script.
+    // Commands do not block inside a script.
     context.session.in_exec = true;
-    // One that runs on copies has been told when it began first.
+    // A script on copies already has the start time of its first run.
     let since = &mut context.session.script_since_us;
     since.get_or_insert_with(|| node.clock.wall_micros());
     let watchdog = watchdog_for(context, name);

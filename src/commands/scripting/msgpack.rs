@@ -1,5 +1,5 @@
-//! `cmsgpack`, as Redis's scripts have it: every text is a string, whatever its bytes are, a table with the indices
-//! 1 to n is an array, and a number takes no more room than it needs.
+//! Redis's `cmsgpack` library. Every Lua string is packed as a string, regardless of its bytes. A table with the
+//! indices 1 to n becomes an array, and numbers use their shortest encoding.
 
 use std::io::ErrorKind;
 
@@ -11,7 +11,7 @@ use super::json::index_of;
 use super::library::raised;
 use super::watchdog::{in_time, in_time_at};
 
-/// Tables within tables that are packed, at most; what is deeper is nil, as in Redis.
+/// The maximum nesting depth when packing. Deeper tables become nil, as in Redis.
 const DEPTH: usize = 16;
 
 /// Lua's `LUAI_MAXCSTACK`: no function returns more values.
@@ -25,7 +25,7 @@ pub(super) fn pack(lua: &Lua, out: &mut Vec<u8>, value: &Value) -> mlua::Result<
     put(lua, out, value, DEPTH)
 }
 
-/// Exactly, with both zeros alike: has a shorter form kept the number?
+/// Whether a shorter encoding preserves the number exactly. −0 equals 0.
 fn is_same(short: f64, number: f64) -> bool {
     short.partial_cmp(&number) == Some(std::cmp::Ordering::Equal)
 }
@@ -60,7 +60,7 @@ fn put(lua: &Lua, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Resul
     Ok(())
 }
 
-/// A length of more than a byte: the first mark for two, the second for four.
+/// Writes a 16-bit length after `marks[0]`, or a 32-bit length after `marks[1]`.
 fn put_length(out: &mut Vec<u8>, length: usize, marks: [u8; 2]) {
     if let Ok(short) = u16::try_from(length) {
         out.push(marks[0]);

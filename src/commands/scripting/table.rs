@@ -1,4 +1,4 @@
-//! Scripts: the table.
+//! Command table for scripts.
 
 use super::cache::{exists, flush, help, kill, load};
 use super::{eval, eval_ro, evalsha, evalsha_ro, fcall, fcall_ro, functions};
@@ -214,7 +214,6 @@ const FUNCTION: &[CommandSpec] = &[
     },
 ];
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     runs(("eval", BY_TEXT), "2.6.0", "Runs a Lua script.", eval),
     runs(

@@ -20,7 +20,7 @@ fn eval(bench: &mut Bench, script: &str, rest: &str) -> String {
     bench.run_words(&words)
 }
 
-/// An error as it is told: with the script's name and the line.
+/// The expected error reply, with the script's hash and line.
 fn failed(text: &str, script: &str) -> String {
     let name = sha1hex(script.as_bytes());
     let name = String::from_utf8_lossy(&name);
@@ -222,7 +222,7 @@ fn nothing_waits_in_a_script() {
     }
 }
 
-/// What it computes from the time agrees with itself, and with the expiries that it sets.
+/// A frozen clock keeps a script's calculations consistent with each other and with the TTLs that it sets.
 #[test]
 fn time_stands_still_in_a_script_and_monitors_see_who_calls() {
     let mut bench = Bench::new();
@@ -255,7 +255,7 @@ fn a_script_says_whether_it_may_write_when_memory_is_full() {
             "#!lua flags=allow-oom\nreturn redis.call('set', 'k', 1)",
             "+OK",
         ),
-        // One that has begun to write is not stopped in the middle.
+        // A script that has written is not stopped halfway.
         (
             "redis.call('del', 'k') return redis.call('set', 'k', 1)",
             "+OK",
@@ -265,7 +265,7 @@ fn a_script_says_whether_it_may_write_when_memory_is_full() {
     }
 }
 
-/// It waited for ever for a partition that it had locked itself.
+/// Eviction would deadlock on a partition that the script has locked.
 #[test]
 fn a_script_that_outgrows_the_memory_evicts_nothing_before_it_has_ended() {
     let mut bench = Bench::new();
@@ -428,7 +428,7 @@ fn a_script_runs_inside_a_transaction() {
     bench.check(&[("INCR a", "+QUEUED"), ("EXEC", "[:1, :2]")]);
 }
 
-/// Where another node had asked for it, its client was told to name the key instead.
+/// This must also work for a forwarded script.
 #[test]
 fn a_script_that_has_done_nothing_begins_again_with_a_key_from_the_disk() {
     let mut bench = Bench::new();
@@ -437,14 +437,14 @@ fn a_script_that_has_done_nothing_begins_again_with_a_key_from_the_disk() {
     let place = keyspace.place(b"{u}:data");
     keyspace.lock(place.partition).complete = false;
     keyspace.may_be_cold.store(true, Relaxed);
-    // Nothing waits, as in a command of another node.
+    // Disable blocking, as for a forwarded command.
     bench.session.in_exec = true;
     let script = b"return redis.call('get', KEYS[1] .. ':data')";
     let (ended, _) = bench.end(&[b"EVAL", script, b"1", b"{u}"]);
     assert_eq!(ended, Ended::Load(Database(0), b"{u}:data"[..].into()));
 }
 
-/// One that catches every error would otherwise hold its keys for ever.
+/// A script that catches every error must not hold its locks indefinitely.
 #[test]
 fn a_script_that_does_not_end_is_stopped() {
     let mut bench = Bench::new();
@@ -459,8 +459,8 @@ fn a_script_that_does_not_end_is_stopped() {
     assert_eq!(eval(&mut bench, "return 1", "0"), ":1");
 }
 
-/// Lua's hook did not look while Rust worked for the script: sixty tables, each twice in the next, kept all partitions
-/// locked until the process was killed.
+/// Lua's hook does not run in native code. Encoding 60 tables, each nested twice in the next, must still time out and
+/// release the locks.
 #[test]
 fn what_is_made_of_a_scripts_values_takes_no_longer_than_the_script_may() {
     let mut bench = Bench::new();
@@ -479,8 +479,7 @@ fn what_is_made_of_a_scripts_values_takes_no_longer_than_the_script_may() {
     }
 }
 
-/// A text that stands in a table a thousand times takes its room once in Lua, and a thousand times in what is made of
-/// the table.
+/// Lua stores a string once, even if a table refers to it 1,000 times. The encoded table has 1,000 copies.
 #[test]
 fn what_is_made_of_a_scripts_values_is_no_longer_than_its_memory() {
     let mut bench = Bench::new();
@@ -497,7 +496,7 @@ fn what_is_made_of_a_scripts_values_is_no_longer_than_its_memory() {
     }
 }
 
-/// Lua's instructions were counted alone, and a few of them call commands that take long.
+/// Counting Lua instructions is not enough, since a single one can call a slow command.
 #[test]
 fn a_script_of_long_commands_is_stopped_between_two_of_them() {
     let mut bench = Bench::new();
@@ -514,7 +513,7 @@ fn a_script_of_long_commands_is_stopped_between_two_of_them() {
     }
 }
 
-/// Beyond eight thousand Lua had no room for them at a time, and the script was refused.
+/// Lua's stack holds only about 8,000 values at a time.
 #[test]
 fn a_script_takes_and_returns_any_number_of_texts() {
     let mut bench = Bench::new();

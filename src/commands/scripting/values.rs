@@ -97,7 +97,7 @@ pub(super) fn line(text: &[u8]) -> String {
     String::from_utf8_lossy(line).into_owned()
 }
 
-/// What a script returns, as its command's reply.
+/// Writes a script's return value as the reply.
 pub(super) fn write(
     lua: &Lua,
     reply: &mut Reply<'_>,
@@ -185,8 +185,8 @@ fn write_table(
         reply.verbatim(&kind, &text.as_bytes());
         return Ok(());
     }
-    // As in Redis, an array ends before its first nil. None of its values is held: Lua lends out no more than some
-    // thousand at a time.
+    // As in Redis, an array ends before its first nil. Count without holding the values, because Lua allows only a few
+    // thousand references at a time.
     let mut length = 0;
     while !table.raw_get::<Value>(length + 1)?.is_nil() {
         length += 1;

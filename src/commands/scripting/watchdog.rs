@@ -20,7 +20,7 @@ use crate::node::clients::script_traits::Pace;
 use crate::node::keyspace::long_scripts::{Held, LongScript, SLICE};
 use crate::types::MonoMs;
 
-/// A script that runs longer is stopped: its keys are locked meanwhile.
+/// The time limit for a script, which keeps its keys locked while it runs.
 const LONGEST: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
 
 /// The instructions of a merge function. Unlike time, they run out at the same point on a busy node and an idle one.
@@ -42,7 +42,7 @@ thread_local! {
     static WORKER: Cell<Option<(usize, bool)>> = const { Cell::new(None) };
 }
 
-/// The calling thread is the worker of this number.
+/// Registers the calling thread as worker `number`.
 pub(crate) fn begin_worker(number: usize, is_script_worker: bool) {
     WORKER.set(Some((number, is_script_worker)));
 }
@@ -78,7 +78,7 @@ enum Phase {
         ends: Instant,
     },
     Slow,
-    /// It is a merge function, with so many instructions left. It is never listed, killed or moved.
+    /// It is a merge function, with this many instructions left. It is never listed, killed or moved.
     Merge {
         left: u32,
     },

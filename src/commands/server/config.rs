@@ -12,14 +12,14 @@ use crate::env::descriptors;
 use crate::glob;
 use crate::resp::Argv;
 
-/// What tools ask Redis for and is always so here. Another value would promise what is not kept.
+/// Redis settings that tools query, and that are fixed here. Other values would imply guarantees that do not hold.
 const CONSTANTS: &[(&str, &str)] = &[
     ("save", ""),
     ("min-replicas-to-write", "0"),
     ("min-slaves-to-write", "0"),
 ];
 
-/// The constants, and what follows from the engine.
+/// The constants, and `appendonly`, which depends on the engine.
 fn fixed(
     context: &Context<'_>,
 ) -> impl Iterator<Item = (&'static str, &'static str)> + Clone + use<> {
@@ -32,7 +32,7 @@ fn fixed(
     engine.chain(CONSTANTS.iter().copied())
 }
 
-/// CONFIG GET's rows: our names, Redis's names, what rules nothing, and the constants.
+/// The rows of CONFIG GET: our settings, their Redis aliases, the no-op settings and the constants.
 fn rows(context: &Context<'_>) -> Vec<(&'static str, String)> {
     let config = context.node.config.load();
     let mut rows = Vec::new();
@@ -61,7 +61,7 @@ pub(super) fn config_get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     });
     context.reply.map(found.len());
     for (name, value) in found {
-        // What is asked for by its name is answered as it was written.
+        // Echo an exact name in the client's letter case.
         let mut asked = patterns.iter();
         let asked = asked.find(|asked| asked.eq_ignore_ascii_case(name.as_bytes()));
         context.reply.bulk(asked.unwrap_or(name.as_bytes()));
@@ -81,7 +81,7 @@ fn too_many_clients(room: u32) -> CommandError {
     refused("maxclients", &reason)
 }
 
-/// All or none.
+/// Applies all settings, or none if one is invalid.
 pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !argv.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
@@ -123,7 +123,7 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         seen.push(setting.name);
         if !setting.mutable {
-            // A script that prepares a server may say what holds anyway.
+            // Setup scripts may set an immutable setting to its current value.
             if setting.get(&config).eq_ignore_ascii_case(value) {
                 continue;
             }
@@ -140,7 +140,7 @@ pub(super) fn config_set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         setting
             .set(&mut config, value)
             .map_err(|_| failed(&reason(setting, &name, value)))?;
-        // A password with a character in the place of what is none would be another one.
+        // A lossy UTF-8 conversion would silently change a password.
         if matches!(text, Cow::Owned(_)) {
             return Err(failed("argument must be UTF-8"));
         }

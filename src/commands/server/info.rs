@@ -16,7 +16,7 @@ use crate::types::Printable;
 
 type Section = (&'static str, fn(&mut Context<'_>, &mut String));
 
-/// In Redis's order; the last three only when asked for, or with `all`.
+/// The sections in Redis's order. Those in `NOT_BY_DEFAULT` appear only on request, or with `all`.
 const SECTIONS: &[Section] = &[
     ("server", server),
     ("clients", clients),
@@ -78,7 +78,7 @@ macro_rules! fields {
     }};
 }
 
-/// The same without a title.
+/// Like `fields!`, without a section title.
 macro_rules! lines {
     ($out:expr, $($name:literal => $value:expr),* $(,)?) => {{
         $($crate::commands::server::info::line($out, $name, &$value);)*

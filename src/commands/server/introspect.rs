@@ -100,7 +100,7 @@ pub(super) fn command_count(context: &mut Context<'_>, _argv: Argv<'_>) -> Outco
     Ok(Flow::Done)
 }
 
-/// `get`, or `client|id`.
+/// Finds a command by a name such as `get` or `client|id`.
 fn by_full_name(name: &[u8]) -> Option<&'static Command> {
     let registry = Registry::get();
     match name.iter().position(|byte| *byte == b'|') {

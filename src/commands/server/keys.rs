@@ -6,10 +6,10 @@ use crate::commands::spec::{CommandSpec, Flag, KeySpec};
 use crate::commands::{CommandError, Context, Flow, Outcome, Trait};
 use crate::resp::{Argv, Reply};
 
-/// How a key that STORE writes is used.
+/// The usage flags of a STORE destination.
 const DESTINATION: &[&str] = &["OW", "update"];
 
-/// How a key is used that is only read.
+/// The usage flags of a key that is only read.
 const READ: &[&str] = &["RO", "access"];
 
 /// How a key is used that MIGRATE moves.
@@ -32,14 +32,14 @@ pub(super) fn routing_keys(spec: &CommandSpec) -> KeySpec {
     }
 }
 
-/// Where a client finds the keys of a call by itself.
+/// Writes the key specifications, which let a client find the keys of a call.
 pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
     match routing_keys(spec) {
         KeySpec::None | KeySpec::All => reply.set(0),
         KeySpec::Sorted { stores } => {
             reply.set(2 + usize::from(stores));
             key_range(1, 1, 1, READ, reply);
-            // What BY and GET name follows from the content of the first.
+            // The keys of BY and GET depend on the content of the first key.
             unknown(READ, reply);
             if stores {
                 unknown(DESTINATION, reply);
@@ -110,7 +110,7 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
     }
 }
 
-/// Keys that only the server finds.
+/// Writes the specification for keys that only the server can determine.
 fn unknown(usage: &[&str], reply: &mut Reply<'_>) {
     reply.map(3);
     reply.bulk(b"flags");
@@ -201,7 +201,7 @@ fn keys_of(argv: Argv<'_>) -> Result<(&'static Command, Vec<&[u8]>), CommandErro
         ));
     }
     let keys: Vec<&[u8]> = command.said_keys(argv).collect();
-    // A number of keys that does not fit.
+    // The key count does not match the arguments.
     let is_short = match command.spec.keys {
         KeySpec::Counted { destination, .. } => keys.len() <= usize::from(destination > 0),
         KeySpec::Streams { .. } => keys.is_empty(),

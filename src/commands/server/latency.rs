@@ -6,10 +6,10 @@ use crate::commands::{Context, Flow, Outcome, Registry, help};
 use crate::node::status::latency::Series;
 use crate::resp::Argv;
 
-/// Lines of a graph.
+/// The height of a graph in lines.
 const HEIGHT: u64 = 4;
 
-/// Its columns: the last so many samples.
+/// The width of a graph: one column for each of the latest samples.
 const WIDTH: usize = 80;
 
 fn named(context: &Context<'_>, argv: Argv<'_>) -> Option<Series> {
@@ -105,7 +105,7 @@ pub(super) fn latency_doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outc
     Ok(Flow::Done)
 }
 
-/// Durations of commands by power of two of microseconds.
+/// Replies with histograms of command durations, in power-of-two buckets of microseconds.
 pub(super) fn latency_histogram(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let registry = Registry::get();
     let wanted: Vec<String> = argv

@@ -5,7 +5,7 @@ use crate::commands::{Asking, CommandError, Context, Flow, Outcome, help};
 use crate::record::collection::Reach;
 use crate::resp::Argv;
 
-/// What MEMORY USAGE needs: some samples, unless it is to take all.
+/// The elements to load for MEMORY USAGE: a sample, or all with SAMPLES 0.
 pub(super) fn reach_of_usage(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let is_exact = asking
         .argv
@@ -73,7 +73,7 @@ pub(super) fn memory_malloc_stats(context: &mut Context<'_>, _argv: Argv<'_>) ->
     Ok(Flow::Done)
 }
 
-/// The allocator gives pages back by itself; there is nothing to hurry.
+/// A no-op, because the allocator releases pages by itself.
 pub(super) fn memory_purge(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     context.reply.ok();
     Ok(Flow::Done)

@@ -1,4 +1,4 @@
-//! The server: INFO, CONFIG, COMMAND, and what an administrator does.
+//! Server commands: INFO, CONFIG, COMMAND and administration.
 
 mod config;
 mod info;

@@ -47,7 +47,7 @@ pub(super) fn module_help(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome
     help(context, "module")
 }
 
-/// A forced drain: everything logged so far is in the tree when it answers.
+/// Flushes all logged writes to the LSM tree before replying.
 pub(super) fn save(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     Ok(Flow::Wait(Wait::Drain))
 }
@@ -94,7 +94,7 @@ pub(super) fn lastsave(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 
 fn flush(context: &mut Context<'_>, argv: Argv<'_>, database: Option<Database>) -> Outcome {
     let mut args = Args::new(argv, 1);
-    // Both are the same here: the keys are gone when the answer comes, their bytes a little later.
+    // SYNC and ASYNC are the same here: the keys are gone before the reply, and their space is freed later.
     if !(args.is_done() || args.take("SYNC") || args.take("ASYNC")) || !args.is_done() {
         return Err(CommandError::Syntax);
     }
@@ -163,7 +163,7 @@ pub(super) fn lolwut(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Nothing but SLEEP, and that only when `client.enable_debug` is set.
+/// Supports only SLEEP, and only with `client.enable_debug`.
 pub(super) fn debug(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !context.node.config.load().client.enable_debug {
         return Err(CommandError::text(
@@ -175,7 +175,7 @@ pub(super) fn debug(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         (Some(sub), Some(seconds)) if sub.eq_ignore_ascii_case(b"sleep") => {
             let seconds = double(seconds)?.clamp(0.0, 3_600.0);
             let long = Duration::from_secs_f64(seconds);
-            // It holds up nobody else, but is what people try SLOWLOG and LATENCY with.
+            // The sleep blocks no other client, but people use it to test SLOWLOG and LATENCY.
             let Context { node, session, .. } = context;
             node.note_slow(session, argv, "command", long.as_micros() as u64);
             Ok(Flow::Wait(Wait::Sleep(long)))

@@ -1,11 +1,11 @@
-//! Why CONFIG SET does not take a value, in Redis's words: tools know the settings by its names, and look for
-//! these. What is allowed is read from the setting's row, so that there is no second list.
+//! Redis's error texts for invalid CONFIG SET values, which tools match on. They are derived from the settings table,
+//! so that the allowed values are listed only once.
 
 use crate::config::settings::Setting;
 use crate::resp::number::parse_i64;
 
-/// For a value that `setting` has refused under this name. Under our own name, or where Redis has no such
-/// words, the row speaks for itself.
+/// Explains why `setting` rejected a value. Uses Redis's text if `name` is a Redis alias and such a text exists, and
+/// the table's description otherwise.
 pub(super) fn reason(setting: &Setting, name: &str, value: &str) -> String {
     let mut names = setting.aliases.iter();
     let is_redis_name = names.any(|alias| alias.eq_ignore_ascii_case(name));

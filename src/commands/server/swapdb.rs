@@ -29,7 +29,6 @@ const KEY_BYTES: usize = 64;
 /// Keys of one step of the scan.
 const STEP_KEYS: usize = 1_000;
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "swapdb",
     group: Group::Server,

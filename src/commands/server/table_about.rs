@@ -1,11 +1,10 @@
-//! The server: what it is and how it is set; the table.
+//! Command table for server information and configuration.
 
 use super::{config, info, introspect, keys, node};
 use crate::commands::{
     Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Plan, Scan, Semantics, Trait, redact,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "info",

@@ -1,11 +1,10 @@
-//! The server: what is done to it and seen of it; the table.
+//! Command table for server administration and monitoring.
 
 use super::{latency, memory, node, slow, snapshot};
 use crate::commands::{
     Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "save",

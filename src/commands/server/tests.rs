@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::commands::Registry;
 use crate::commands::testing::Bench;
 
-/// What one node has to know, as it was promised; `a|b` is a subcommand.
+/// The commands that a single node must support. `a|b` is a subcommand.
 const PROMISED: &str = "\
     hello auth ping echo select quit reset client client|id client|getname client|setname \
     client|setinfo client|info client|list client|kill client|reply client|pause client|unpause \
@@ -95,7 +95,7 @@ fn info_has_the_sections_and_fields_that_tools_read() {
     for name in READ_BY_TOOLS.split_whitespace() {
         assert!(fields.contains(name), "{name} is missing");
     }
-    // Read by position.
+    // Tools parse these fields by position.
     assert!(
         info.contains("\r\ndb0:keys=2,expires=1,avg_ttl=5000\r\n"),
         "{info}"
@@ -129,7 +129,7 @@ fn info_counts_calls_durations_and_errors_by_name() {
     let latency = line("latency_percentiles_usec_set:").expect("it took a time");
     assert!(latency.contains("p50=") && latency.contains(",p99=") && latency.contains(",p99.9="));
     assert!(line("errorstat_ERR:").is_some_and(|line| line.starts_with("errorstat_ERR:count=")));
-    // The sections by default are Redis's.
+    // The default sections are the same as in Redis.
     let info = bench.run("INFO");
     assert!(info.contains("# Errorstats") && !info.contains("# Commandstats"));
     assert_eq!(bench.run("INFO nosuch"), "");
@@ -191,7 +191,7 @@ fn config_set_takes_all_or_none_and_nothing_that_is_fixed() {
     }
 }
 
-/// Answers of redis-server 7.0.15, but for bounds that are our own.
+/// The expected replies are those of redis-server 7.0.15, except for our own limits.
 #[test]
 fn refusals_are_in_the_words_of_redis() {
     let mut bench = Bench::new();
@@ -234,7 +234,7 @@ fn refusals_are_in_the_words_of_redis() {
     assert_eq!(id.split("\r\n").next().map(str::len), Some(40));
 }
 
-/// Clients took all descriptors of a limit that had been made for fewer, and the log could not begin a segment.
+/// Otherwise clients could use up the file descriptors, and the commit log could not open a segment.
 #[test]
 fn more_clients_get_more_descriptors_or_are_refused() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -268,7 +268,7 @@ fn more_clients_get_more_descriptors_or_are_refused() {
     }
 }
 
-/// It was kept with another character in the place of the byte, and nobody knew the password any more.
+/// Replacing the invalid byte would set a password that the operator does not know.
 #[test]
 fn a_password_that_is_no_text_is_refused() {
     let mut bench = Bench::new();
@@ -278,7 +278,6 @@ fn a_password_that_is_no_text_is_refused() {
     bench.check(&[("CONFIG GET requirepass", "[requirepass, ]")]);
 }
 
-/// All keys of a call were said to be used as the first is.
 #[test]
 fn each_key_of_a_call_has_its_own_use() {
     let (read, written) = ("[+RO, +access]", "[+OW, +update]");
@@ -311,7 +310,7 @@ fn each_key_of_a_call_has_its_own_use() {
     ]);
 }
 
-/// Scripts that prepare a Redis stopped at the first of these.
+/// Setup scripts written for Redis stop at the first rejected setting.
 #[test]
 fn what_rules_nothing_is_taken_and_remembered() {
     Bench::new().check(&[
@@ -325,7 +324,6 @@ fn what_rules_nothing_is_taken_and_remembered() {
     ]);
 }
 
-/// It was taken, and nothing more was told.
 #[test]
 fn what_the_log_tells_is_set_by_its_name_in_redis_too() {
     Bench::new().check(&[
@@ -391,7 +389,7 @@ fn debug_sleeps_only_where_that_is_allowed() {
         reply.starts_with("-ERR unknown subcommand 'OBJECT'"),
         "{reply}"
     );
-    // Locks are held inside a transaction: nothing sleeps there.
+    // A transaction holds locks, so its commands must not sleep.
     bench.check(&[
         ("MULTI", "+OK"),
         ("DEBUG SLEEP 1", "+QUEUED"),

@@ -1,4 +1,4 @@
-//! SRANDMEMBER SPOP: members by chance.
+//! SRANDMEMBER and SPOP: random members.
 
 use crate::commands::args::Args;
 use crate::commands::collection::{Draw, looked_up};
@@ -71,7 +71,7 @@ pub(super) fn spop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     ranks.sort_unstable();
     let mut drawn: Vec<Brief> = Vec::with_capacity(ranks.len());
     if let Some(mut change) = context.keys.change_there(key, Kind::Set)? {
-        // From behind: the ranks before do not change.
+        // Remove from the back, so that the other ranks stay valid.
         let members = ranks.iter().rev();
         drawn.extend(members.filter_map(|rank| change.remove_member(*rank)));
         drawn.reverse();

@@ -89,7 +89,7 @@ pub(super) fn sscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let set = context.keys.members(key)?;
     looked_up(context.stats, set.is_some());
     context.reply.array(2);
-    // As in Redis, nobody looks at the options when there is nothing to show.
+    // Like Redis, do not validate the options for a missing key.
     let Some(set) = set else {
         context.reply.bulk(b"0");
         context.reply.array(0);
@@ -108,8 +108,7 @@ pub(super) fn sscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// The add comes first: on a node that has seen only half of it, the member is in both sets rather
-/// than in none.
+/// Adds before it removes. A replica that has seen only one write then has the member in both sets, not in neither.
 pub(super) fn smove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (source, destination, member) = (args.bytes()?, args.bytes()?, args.bytes()?);

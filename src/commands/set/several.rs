@@ -1,7 +1,6 @@
-//! SINTER SUNION SDIFF, their STORE forms, SINTERCARD: one set out of several.
+//! SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD.
 //!
-//! The sets are read side by side where they stand: nothing is copied but names of members, and those
-//! only to be stored.
+//! The sets are read in place. Members are copied only to store them.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +16,12 @@ use crate::resp::number::parse_i64;
 
 type Sets<'v> = SmallVec<[Option<SetView<'v>>; 4]>;
 
-/// How several sets become one.
+/// A set operation.
 type Operation = for<'v> fn(&Sets<'v>) -> Vec<&'v [u8]>;
 
-/// Members that all sets have, as they are found: the least set is walked, the others are asked.
+/// Computes the intersection lazily: iterates over the smallest set and probes the others.
 fn common<'v>(sets: &Sets<'v>) -> impl Iterator<Item = &'v [u8]> + use<'v> {
-    // One set that is missing leaves nothing in common.
+    // A missing set makes the intersection empty.
     let found: Option<SmallVec<[SetView<'v>; 4]>> = sets.iter().copied().collect();
     let mut found = found.unwrap_or_default();
     found.sort_by_key(SetView::len);
@@ -44,7 +43,7 @@ fn union<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
     members.into_iter().collect()
 }
 
-/// Of two ways the shorter: to ask each other set for each member of the first, or to walk over all.
+/// Uses the cheaper of two methods: probing the other sets for each member of the first, or iterating over all sets.
 fn difference<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
     let Some((Some(first), others)) = sets.split_first() else {
         return Vec::new();
@@ -53,7 +52,7 @@ fn difference<'v>(sets: &Sets<'v>) -> Vec<&'v [u8]> {
     let walked: usize = others.iter().map(SetView::len).sum();
     let is_shorter = first.len().saturating_mul(others.len()) / 2 <= first.len() + walked;
     if is_shorter || others.iter().any(SetView::is_partial) {
-        // The greatest is the likeliest to have it.
+        // The largest set is the most likely to contain a member.
         others.sort_by_key(|set| std::cmp::Reverse(set.len()));
         let is_left = |member: &&[u8]| !others.iter().any(|set| set.contains(member));
         return first.iter().filter(is_left).collect();
@@ -78,7 +77,7 @@ fn show(context: &mut Context<'_>, argv: Argv<'_>, operation: Operation) -> Outc
     Ok(Flow::Done)
 }
 
-/// What is stored takes the place of what the destination holds, of whatever type.
+/// Stores the result, replacing a destination of any type.
 fn store(
     context: &mut Context<'_>,
     argv: Argv<'_>,
@@ -148,7 +147,7 @@ pub(super) fn sintercard(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     for set in &sets {
         looked_up(context.stats, set.is_some());
     }
-    // LIMIT 0 is none.
+    // LIMIT 0 means no limit.
     let most = if limit == 0 { usize::MAX } else { limit };
     let found = common(&sets).take(most).count();
     context.reply.integer(found as i64);

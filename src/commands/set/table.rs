@@ -1,4 +1,4 @@
-//! Sets: the table.
+//! Command table for sets.
 
 use super::{chance, members};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
@@ -7,7 +7,6 @@ use crate::commands::{
 };
 use crate::record::Kind;
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sadd",

@@ -1,11 +1,10 @@
-//! Sets: the table of what concerns several of them.
+//! Command table for operations on several sets.
 
 use super::several;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sinter",

@@ -127,7 +127,7 @@ fn a_difference_is_the_same_either_way() {
     for number in 0..200 {
         bench.run(&format!("SADD big {number}"));
     }
-    // Many little ones: all are walked over. A large one: it is asked.
+    // Cover both methods: many small sets are iterated, and one large set is probed.
     let mut words = vec!["SDIFF".to_owned(), "big".to_owned()];
     for number in (0..200).step_by(2) {
         bench.run(&format!("SADD little{number} {number}"));
@@ -291,7 +291,7 @@ fn other_types_are_refused() {
     assert_eq!(bench.run_bytes(&[b"SPOP", b"a", b"0"]), b"~0\r\n");
 }
 
-/// What was done on either side of a cut, and what both show once they have met: `docs/types.md`.
+/// Each case has the writes on each side of a network partition, and the merged result from `docs/types.md`.
 #[test]
 fn changes_on_both_sides_of_a_cut_merge() {
     let cases: &[(&[&str], &[&str], &str, &str)] = &[

@@ -1,10 +1,8 @@
-//! SORT and `SORT_RO`: the elements of a list, set or sorted set in some order, or what other keys hold for
-//! them.
+//! SORT and `SORT_RO`: sort a list, set or sorted set, optionally with weights and values from other keys.
 //!
-//! Which keys BY and GET name is known only when the elements are. On one node the command has every
-//! partition locked and sees all of them at one moment. Where they live on several nodes, or are not in
-//! the table, the connection reads them one by one (`server/multi_node/sort.rs`), and sorts with the same
-//! [`Sort`].
+//! The keys of BY and GET are known only once the elements are read. On a single node, the command locks every
+//! partition and sees a snapshot. If the keys are on several nodes or not in memory, the connection reads them one by
+//! one (`server/multi_node/sort.rs`) and uses the same [`Sort`].
 
 mod budget;
 mod options;
@@ -25,10 +23,10 @@ use crate::record::collection::Reach;
 use crate::record::{Collection, Kind};
 use crate::resp::{Argv, UNMEASURED_BYTES};
 
-/// An element, or what was found for one.
+/// An element, or a value looked up for it.
 pub type Text = Box<[u8]>;
 
-/// Does this call name keys by the content of others?
+/// Whether this is a SORT whose BY or GET patterns refer to other keys.
 pub fn names_others(command: &Command, argv: Argv<'_>) -> bool {
     let KeySpec::Sorted { stores } = command.spec.keys else {
         return false;
@@ -67,7 +65,7 @@ pub(super) fn first_cold(keys: &mut Locked<'_>, command: &Command, argv: Argv<'_
         })
 }
 
-/// What it needs of the keys that it names itself.
+/// The first key among the arguments that must be loaded.
 fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> Option<&'a [u8]> {
     let mut sort = Sort::read(argv, stores).ok()?;
     sort.is_in_script = keys.stage.is_in_script;
@@ -86,8 +84,7 @@ fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> 
         .filter(|key| keys.lacks_cells(key, std::iter::empty()))
 }
 
-/// The elements as they stand; of a missing key none. Where they are not to be sorted, those within the LIMIT, which is
-/// done with then.
+/// The elements in stored order, or none for a missing key. If no sorting is needed, this applies and clears the LIMIT.
 fn elements(
     keys: &mut Locked<'_>,
     sort: &mut Sort<'_>,
@@ -113,7 +110,7 @@ fn elements(
     Ok((kind, elements.unwrap_or_default()))
 }
 
-/// What a name stands for; a key of another type has nothing.
+/// Looks up a weight or value. A key of the wrong type counts as missing.
 fn found<T>(
     keys: &mut Locked<'_>,
     name: Name<'_>,
@@ -197,7 +194,7 @@ fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// What was not found is stored as the empty text.
+/// The list to store. Missing values become empty strings.
 fn stored(shown: &[Option<Text>]) -> rdb::Texts {
     let texts = shown
         .iter()
@@ -205,7 +202,7 @@ fn stored(shown: &[Option<Text>]) -> rdb::Texts {
     texts.collect()
 }
 
-/// The words of the command that stores the result.
+/// Builds the command that stores the result.
 pub fn words_to_store(destination: &[u8], shown: &[Option<Text>]) -> Vec<Text> {
     if shown.is_empty() {
         return vec![b"DEL"[..].into(), destination.into()];
@@ -223,8 +220,8 @@ fn sort_ro(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     run(context, argv, false)
 }
 
-/// Where the key stands that a call of SORT writes; 0: it writes none. The last of several, and never a word
-/// that belongs to an option, as [`Sort::read`] has it: this is what is locked.
+/// The position of SORT's destination, or 0 if it has none. The last STORE wins, and option values are skipped. This
+/// decides which key is locked, so it must agree with [`Sort::read`].
 pub(super) fn destination(argv: Argv<'_>) -> usize {
     let (mut at, mut found) = (2, 0);
     while let Some(word) = argv.get(at) {

@@ -1,4 +1,4 @@
-//! SORT's arguments, and the names that its patterns make of elements.
+//! Parses SORT's arguments, and expands its patterns.
 
 use smallvec::SmallVec;
 
@@ -6,41 +6,41 @@ use crate::commands::CommandError;
 use crate::commands::args::Args;
 use crate::resp::Argv;
 
-/// What a call of SORT asks for.
+/// The parsed arguments of SORT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sort<'a> {
-    /// What is sorted.
+    /// The key to sort.
     pub key: &'a [u8],
     pub(super) by: By<'a>,
-    /// GET; none: the elements themselves.
+    /// The GET patterns. Without any, SORT returns the elements.
     gets: SmallVec<[Pattern<'a>; 2]>,
-    /// LIMIT: from where, and how many; less than none is all.
+    /// LIMIT's offset and count. A negative count means all.
     pub(super) limit: (i64, i64),
     pub(super) descending: bool,
     pub(super) alphabetical: bool,
     /// A script has called it.
     pub(super) is_in_script: bool,
-    /// STORE: where to.
+    /// The STORE destination.
     pub store: Option<&'a [u8]>,
 }
 
 /// What elements are sorted by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum By<'a> {
-    /// Themselves.
+    /// The element itself.
     Element,
     /// Nothing: `BY nosort`, or any other text without a star.
     Nothing,
-    /// What another key holds for each.
+    /// The value of another key.
     Weight(Pattern<'a>),
 }
 
-/// What BY or GET says: a name with a star, in whose place an element comes.
+/// A BY or GET pattern. The element replaces its star.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pattern<'a> {
     /// `#`: the element itself.
     Itself,
-    /// There is no star: no name, no value.
+    /// A pattern without a star, which yields no value.
     Nothing,
     /// `before*after`, or `before*after->field`.
     Key {
@@ -50,12 +50,12 @@ pub(super) enum Pattern<'a> {
     },
 }
 
-/// Where a value stands that is looked for.
+/// The location of a weight or value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name<'n> {
     /// It is the element itself.
     Itself(&'n [u8]),
-    /// Nowhere.
+    /// The pattern yields no value.
     Nothing,
     /// The string of this key.
     String(Vec<u8>),
@@ -161,7 +161,7 @@ impl<'a> Sort<'a> {
         by.or((!self.gets.is_empty()).then_some("GET"))
     }
 
-    /// Where the weight of an element stands; `None`: nothing but the element is asked.
+    /// The location of an element's weight. `None` without a BY pattern.
     pub fn weight<'n>(&'n self, element: &'n [u8]) -> Option<Name<'n>> {
         match self.by {
             By::Weight(pattern) => Some(pattern.name(element)),
@@ -169,14 +169,14 @@ impl<'a> Sort<'a> {
         }
     }
 
-    /// Where that stands which is shown for an element.
+    /// The locations of the values to return for an element.
     pub fn values<'n>(&'n self, element: &'n [u8]) -> impl Iterator<Item = Name<'n>> + Clone {
         let itself = self.gets.is_empty().then_some(Name::Itself(element));
         let gets = self.gets.iter().map(|pattern| pattern.name(element));
         itself.into_iter().chain(gets)
     }
 
-    /// All of these.
+    /// The locations of an element's weight and values.
     pub(super) fn names<'n>(&'n self, element: &'n [u8]) -> impl Iterator<Item = Name<'n>> {
         self.weight(element).into_iter().chain(self.values(element))
     }

@@ -1,5 +1,4 @@
-//! The order of SORT, once the weights are there. Elements of equal weight stand by their bytes, so that
-//! the same call answers the same everywhere.
+//! Sorts elements once their weights are known. Ties are ordered by bytes, so that every node returns the same result.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -9,7 +8,7 @@ use super::options::{By, Sort};
 use crate::record::Kind;
 use crate::resp::number::parse_f64;
 
-/// An element, or its weight, is no number, and ALPHA was not said.
+/// An element or weight is not a number, and ALPHA was not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("ERR One or more scores can't be converted into double")]
 pub struct NotANumber;
@@ -17,7 +16,7 @@ pub struct NotANumber;
 /// What an element is sorted by.
 enum Weight {
     Number(f64),
-    /// `None` stands before all.
+    /// `None` sorts first.
     Text(Option<Text>),
 }
 
@@ -32,8 +31,7 @@ impl Weight {
 }
 
 impl Sort<'_> {
-    /// The elements that are shown, in their order. `weights` has what was found for each, or nothing if
-    /// nothing was asked for.
+    /// Sorts the elements and applies the LIMIT. `weights` has one entry per element, or is empty without a BY pattern.
     pub fn order(
         &self,
         mut elements: Vec<Text>,
@@ -109,7 +107,7 @@ impl Sort<'_> {
         start..usize::try_from(count).map_or(len, |count| start.saturating_add(count).min(len))
     }
 
-    /// Which of so many elements are shown, by their own order; `None`: that is known once they are sorted.
+    /// The ranks to return from `len` elements in stored order. `None` if the elements must be sorted first.
     pub fn ranks(&self, kind: Kind, len: usize) -> Option<Range<usize>> {
         let (is_set, within) = (kind == Kind::Set, self.limited(len));
         match self.by {
@@ -120,14 +118,14 @@ impl Sort<'_> {
         }
     }
 
-    /// The same for whoever gives no others to [`Self::order`].
+    /// Like `ranks`, but clears the LIMIT. The caller passes only these elements to [`Self::order`].
     pub fn take_ranks(&mut self, kind: Kind, len: usize) -> Option<Range<usize>> {
         let ranks = self.ranks(kind, len)?;
         self.limit = (0, -1);
         Some(ranks)
     }
 
-    /// The options with which `SORT_RO key BY nosort` does that, whatever the key's type.
+    /// Takes the LIMIT and direction as options for `SORT_RO key BY nosort`, which applies them to a key of any type.
     pub fn take_cut(&mut self) -> Vec<String> {
         if self.by != By::Nothing || self.store.is_some() {
             return Vec::new();
@@ -147,7 +145,7 @@ impl Sort<'_> {
     }
 }
 
-/// A number as `strtod` takes it: blanks may stand before it, and the empty text is 0.
+/// Parses a number as `strtod` does: leading whitespace is allowed, and an empty string is 0.
 fn number(text: &[u8]) -> Result<f64, NotANumber> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {

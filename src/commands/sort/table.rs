@@ -1,4 +1,4 @@
-//! SORT and `SORT_RO`: the table.
+//! Command table for SORT and `SORT_RO`.
 
 use super::first_named_cold;
 use crate::commands::{
@@ -12,7 +12,7 @@ const LIMIT: &[Arg] = &[
     Arg::new("count", ArgKind::Integer),
 ];
 
-/// What the two share.
+/// Fields shared by both commands.
 const SORT: CommandSpec = CommandSpec {
     group: Group::Generic,
     arity: -2,
@@ -21,7 +21,6 @@ const SORT: CommandSpec = CommandSpec {
     ..CommandSpec::DEFAULT
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sort",

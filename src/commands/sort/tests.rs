@@ -44,7 +44,7 @@ fn numbers_are_read_as_strtod_reads_them() {
     }
 }
 
-/// The names that BY and GET make lie in any partition.
+/// The keys of BY and GET may be in any partition.
 #[test]
 fn other_keys_give_weights_and_values() {
     let mut bench = Bench::new();
@@ -64,7 +64,7 @@ fn other_keys_give_weights_and_values() {
             "[b, the-b, c, the-c, a, the-a]",
         ),
         ("SORT l BY w_* LIMIT 0 1 GET w_*", "[1]"),
-        // Of another type, without a star, without a field: nothing.
+        // A key of the wrong type, a pattern without a star and an empty field all yield nil.
         (
             "SORT l ALPHA LIMIT 0 1 GET h_* GET w_*->x GET fixed GET h_*->",
             "[nil, nil, nil, nil]",
@@ -83,7 +83,7 @@ fn other_keys_give_weights_and_values() {
     ]);
 }
 
-/// The word behind such a destination was taken for it: another partition was locked, and the node panicked.
+/// Mistaking the next argument for the destination would lock the wrong partition and panic.
 #[test]
 fn a_destination_may_be_called_like_an_option() {
     Bench::new().check(&[

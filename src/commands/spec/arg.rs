@@ -9,13 +9,13 @@ pub struct Arg {
     pub name: &'static str,
     /// Its type.
     pub kind: ArgKind,
-    /// The literal word that stands before it.
+    /// The keyword that precedes it.
     pub token: Option<&'static str>,
     /// May be left out.
     pub optional: bool,
     /// May be repeated.
     pub multiple: bool,
-    /// The Redis version that brought it, when later than the command.
+    /// The Redis version that introduced it, if later than the command.
     pub since: Option<&'static str>,
     /// Parts of a `oneof` or `block`.
     pub children: &'static [Arg],
@@ -45,7 +45,7 @@ impl Arg {
         Self::new(name, ArgKind::PureToken).with(token)
     }
 
-    /// One of several.
+    /// A choice between alternatives.
     pub const fn one_of(name: &'static str, children: &'static [Self]) -> Self {
         Self {
             children,
@@ -53,7 +53,7 @@ impl Arg {
         }
     }
 
-    /// Several in a row.
+    /// A sequence of arguments.
     pub const fn block(name: &'static str, children: &'static [Self]) -> Self {
         Self {
             children,
@@ -61,7 +61,7 @@ impl Arg {
         }
     }
 
-    /// With a literal word before it.
+    /// Adds a keyword before the argument.
     #[must_use]
     pub const fn with(self, token: &'static str) -> Self {
         Self {
@@ -70,7 +70,7 @@ impl Arg {
         }
     }
 
-    /// Not required.
+    /// Makes the argument optional.
     #[must_use]
     pub const fn maybe(self) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl Arg {
         }
     }
 
-    /// Repeatable.
+    /// Makes the argument repeatable.
     #[must_use]
     pub const fn many(self) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl Arg {
         }
     }
 
-    /// Since a later version than its command.
+    /// Sets the version that introduced the argument.
     #[must_use]
     pub const fn since(self, version: &'static str) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! What of a large collection a command reads: the cells that its arguments name, some that stand together, or all.
+//! Declares which elements of a large collection a command reads: named ones, a range, or all.
 
 use crate::commands::CommandError;
 use crate::node::Locked;
@@ -6,49 +6,49 @@ use crate::record::collection::Reach;
 use crate::record::{Collection, Kind};
 use crate::resp::Argv;
 
-/// What a command needs of a collection before it runs: of a large one that is on disk no more is read.
+/// The elements that must be in memory before a command runs. Only these are loaded from a large on-disk collection.
 #[derive(Clone, Copy, Debug)]
 pub enum Cells {
-    /// All of it, if it is of a type that the command takes and is not replaced by it.
+    /// All elements, unless the command rejects the collection's type or overwrites it.
     All,
-    /// Its type, its size, its deadline.
+    /// Only the header: type, size and expiry time.
     None,
-    /// Beside these the cells that arguments name.
+    /// The header, and the elements that the arguments name.
     Named {
-        /// Of this kind.
+        /// The collection's type.
         kind: Kind,
-        /// The first of them.
+        /// The position of the first name.
         first: u8,
-        /// The last; −1 is the last argument.
+        /// The position of the last name. −1 is the last argument.
         last: i8,
         /// Distance between them.
         step: u8,
     },
-    /// What a function says, which is asked again after each read. A call that it cannot read needs nothing: the command
-    /// will refuse it in the same words.
+    /// A function decides, and is called again after each load. If it cannot parse the call, nothing is loaded, and the
+    /// command fails with the same error.
     Reach(fn(Asking<'_>) -> Result<Reach, CommandError>),
-    /// What its keys need differs: a function looks at them, and names one that lacks something.
+    /// The needs differ by key. A function inspects the keys and returns one that must be loaded.
     Own(for<'a> fn(&mut Locked<'_>, Argv<'a>) -> Option<&'a [u8]>),
-    /// All of one key, and of the others the members that this one has.
+    /// All members of one key, and the same members of the other keys.
     Walked {
-        /// The smallest one; otherwise the first.
+        /// Iterate over the smallest collection instead of the first.
         smallest: bool,
-        /// Before these stands the key under which the result is stored.
+        /// A destination precedes the source keys.
         stores: bool,
     },
 }
 
-/// A call, and what is here of a collection under one of its keys.
+/// A call, and the loaded part of one of its collections.
 #[derive(Clone, Copy, Debug)]
 pub struct Asking<'a> {
     /// The call.
     pub argv: Argv<'a>,
-    /// Its head at least.
+    /// The collection, with at least its header loaded.
     pub collection: &'a Collection,
 }
 
 impl Cells {
-    /// The cells of a kind that arguments name: from the first to the last, so far apart.
+    /// The elements named by every `step`th argument from `first` to `last`.
     pub const fn at(kind: Kind, first: u8, last: i8, step: u8) -> Self {
         Self::Named {
             kind,
@@ -58,13 +58,13 @@ impl Cells {
         }
     }
 
-    /// Of an intersection.
+    /// The elements that an intersection needs.
     pub const fn common(stores: bool) -> Self {
         let smallest = true;
         Self::Walked { smallest, stores }
     }
 
-    /// Of a difference.
+    /// The elements that a difference needs.
     pub const fn except(stores: bool) -> Self {
         let smallest = false;
         Self::Walked { smallest, stores }

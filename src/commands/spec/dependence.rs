@@ -14,7 +14,7 @@ pub enum Dependence {
 }
 
 impl Dependence {
-    /// Of a call of SET or MSETEX, by its options.
+    /// Classifies a call of SET or MSETEX by its options.
     #[inline]
     pub(in crate::commands) fn of_set(options: Argv<'_>) -> Self {
         if options
@@ -40,7 +40,7 @@ impl Dependence {
         Self::of_set(argv.from(options))
     }
 
-    /// Of a call of ZADD or GEOADD, whose options precede the first number.
+    /// Classifies a call of ZADD or GEOADD, whose options precede the first number.
     pub(in crate::commands) fn of_zadd(argv: Argv<'_>) -> Self {
         match argv
             .from(2)

@@ -14,7 +14,7 @@ use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
 use crate::resp::number::parse_i64;
 use crate::resp::{Argv, Reply};
 
-/// XAUTOCLAIM looks at so many pending entries for each that it may claim.
+/// XAUTOCLAIM looks at this many pending entries for each that it may claim.
 const ATTEMPTS_FACTOR: usize = 10;
 
 /// Redis's greatest COUNT.

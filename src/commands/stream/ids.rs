@@ -11,7 +11,7 @@ pub(super) fn exact(text: &[u8]) -> Result<Id, CommandError> {
     Id::parse(text, 0).ok_or(INVALID)
 }
 
-/// The same, or `-` or `+`.
+/// Parses `ms`, `ms-sequence`, `-` or `+`.
 pub(super) fn bound(text: &[u8], missing_sequence: u64) -> Result<Id, CommandError> {
     match text {
         b"-" => Ok(Id::ZERO),

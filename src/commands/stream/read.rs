@@ -25,7 +25,7 @@ const SEEN_INTERVAL_MS: u64 = 1_000;
 /// XREADGROUP delivers no further entry once its reply has this size. A reply that is too long would lose its entries.
 const DELIVERY_BYTES: usize = MAX_REPLY_BYTES / 4;
 
-/// Where the keys of a call stand. There are none if its options are wrong.
+/// The positions of a call's keys. There are none if its options are invalid.
 pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
     let mut at = 1;
     while let Some(word) = argv.get(at) {

@@ -61,7 +61,6 @@ pub(super) const WRITE: CommandSpec = CommandSpec {
     ..READ
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "xadd",

@@ -159,7 +159,6 @@ const XINFO: &[CommandSpec] = &[
     },
 ];
 
-/// The table.
 pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
     CommandSpec {
         name: "xack",

@@ -1,5 +1,4 @@
-//! Commands that read a string, change it and write it back: SETRANGE APPEND, INCR and its family.
-//! The deadline stays.
+//! Read-modify-write string commands: SETRANGE, APPEND, INCR and its variants. They keep the TTL.
 
 use crate::commands::args::integer;
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -11,7 +10,7 @@ fn text(error: impl std::fmt::Display) -> CommandError {
     error.to_string().into()
 }
 
-/// How long the value is; 0 if there is none.
+/// The value's length, or 0 for a missing key.
 fn length(context: &mut Context<'_>, key: &[u8]) -> Result<usize, CommandError> {
     Ok(context.keys.get(key)?.map_or(0, |shown| shown.value.len()))
 }
@@ -37,7 +36,7 @@ pub(super) fn setrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Err(text(string::StringError::Offset));
     };
     let before = length(context, key)?;
-    // Nothing changes nothing, wherever it would go: a missing key stays missing.
+    // An empty patch is a no-op at any offset, and does not create the key.
     let after = if part.is_empty() {
         before
     } else {

@@ -1,15 +1,15 @@
-//! EX, PX, EXAT, PXAT: the deadline that a write names.
+//! Parses the expiry options EX, PX, EXAT and PXAT.
 
 use crate::commands::CommandError;
 use crate::commands::args::{Args, integer};
 use crate::types::WallMs;
 
-/// A deadline as named: in what unit, from when.
+/// The unit and origin of an expiry option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// So many seconds from now.
+    /// Seconds from now.
     Seconds,
-    /// So many milliseconds from now.
+    /// Milliseconds from now.
     Millis,
     /// At this Unix second.
     AtSeconds,
@@ -35,8 +35,8 @@ impl Until {
     }
 }
 
-/// The deadline in wall milliseconds. Zero, negative and overflowing amounts are refused in the words
-/// of the command.
+/// Computes the expiry time in Unix milliseconds. Rejects zero, negative and overflowing amounts with an error that
+/// names the command.
 pub(crate) fn until(
     unit: Until,
     amount: &[u8],

@@ -39,7 +39,7 @@ pub(super) fn substr(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     getrange(context, argv)
 }
 
-/// A key of another type answers nil; a conflict fails the whole command, since nil would lie.
+/// A key of another type yields nil. A conflict fails the entire command, since nil would report the key as missing.
 pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (keys, mut misses) = (argv.from(1), 0);
     context.reply.try_measured(|reply| {

@@ -66,7 +66,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let options = options(args)?;
     let deadline = options.deadline(context.keys.now, "set")?;
-    // The old value is the reply, so it is written before it is replaced.
+    // Write the old value to the reply before replacing it.
     let replied = context.reply.len();
     if options.get {
         let shown = context.keys.get(key)?;
@@ -112,7 +112,7 @@ pub(super) fn delifeq(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// A deadline that has passed deletes, as in Redis.
+/// Stores a string. As in Redis, an expiry time in the past deletes the key.
 #[inline]
 pub(super) fn put(
     context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Strings: the table.
+//! Command table for strings.
 
 use super::{change, read, set, several};
 use crate::commands::args::has_word;
@@ -7,7 +7,6 @@ use crate::commands::{
     Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "set",

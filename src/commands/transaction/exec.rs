@@ -1,4 +1,4 @@
-//! EXEC: the queued commands, planned, checked and run under one hold of their partitions' locks.
+//! EXEC: plans, checks and runs the queued commands while it holds all their partition locks.
 
 use std::time::Instant;
 
@@ -25,7 +25,7 @@ pub(in crate::commands) fn exec<E: Elsewhere>(
     out: &mut Vec<u8>,
 ) -> Ended {
     let ended = run_unit(dispatch, session, out);
-    // Behind its commands, so that whoever monitors sees where the transaction ends.
+    // Report EXEC after its commands, so that MONITOR shows where the transaction ends.
     if dispatch.node.is_monitored()
         && !session.is_reported
         && matches!(ended, Ended::Replied | Ended::Close)
@@ -35,7 +35,7 @@ pub(in crate::commands) fn exec<E: Elsewhere>(
     ended
 }
 
-/// All partitions of all queued keys are locked in order, so nobody sees half of it.
+/// Locks the partitions of all queued keys in order, so that no client sees a partial result.
 fn run_unit<E: Elsewhere>(
     dispatch: &mut Dispatch<'_, E>,
     session: &mut Session,
@@ -56,7 +56,7 @@ fn run_unit<E: Elsewhere>(
         .iter()
         .filter_map(|argv| Some((resolve(argv.argv())?, argv.argv())))
         .collect();
-    // They are written together: with the first there must be room for all.
+    // The writes are committed together, so the first one checks that there is room for all.
     let mut length: usize = planned.iter().map(|(_, argv)| argv.span()).sum();
     let mut writes = planned.iter().filter(|(command, _)| command.write);
     let refused = writes.find_map(|(command, _)| {
@@ -153,8 +153,8 @@ fn lock(
     Ok(())
 }
 
-/// Is this node still the one to run a unit that cannot be run twice, or that rests on what is watched, and has it read
-/// what it must?
+/// For a transaction that writes, publishes or watches keys: whether this node still coordinates it and has done the
+/// required reads.
 fn may_run<E: Elsewhere>(
     node: &Node,
     elsewhere: Option<&mut E>,
@@ -180,28 +180,28 @@ fn may_run<E: Elsewhere>(
     }
 }
 
-/// What is told of an EXEC that has run.
+/// The state needed to notify the router after EXEC.
 struct After<'a, E> {
     elsewhere: Option<&'a mut E>,
-    /// Writes before it began.
+    /// The write count before EXEC started.
     writes: u64,
 }
 
-/// What a command that would wait answers inside EXEC or a script: what holds now, as far as that is known.
+/// Writes the immediate reply of a command that would wait, for use inside EXEC or a script.
 pub fn answer_at_once(wait: &Wait, reply: &mut Reply<'_>) {
     match wait {
         Wait::Replicas { .. } => reply.integer(0),
         Wait::Kept { count, .. } => reply.count_or_ok(*count),
         Wait::Loaded { name, .. } => reply.bulk(name),
         Wait::Tracking => reply.ok(),
-        // Whether this transaction is on the disk is not known before it is committed.
+        // The transaction is not committed yet, so no fsync covers it.
         Wait::Fsync { .. } => {
             reply.array(2);
             reply.integer(0);
             reply.integer(0);
         }
         Wait::Keys(nothing) => nothing.write(reply),
-        // None of these is let into a transaction, or it holds locks and does not wait.
+        // These commands are rejected in a transaction, or do not wait while it holds locks.
         Wait::Drain
         | Wait::Walk { .. }
         | Wait::Sleep(_)
@@ -232,7 +232,7 @@ pub(crate) fn resolve(argv: Argv<'_>) -> Option<&'static Command> {
 
 type Planned<'q> = Vec<(&'static Command, Argv<'q>)>;
 
-/// The commands, each with the database that it will be run in: SELECT may be queued too.
+/// Pairs each command with the database that it will run in, following queued SELECTs.
 pub(in crate::commands) fn in_databases<'q>(
     node: &Node,
     first: Database,
@@ -282,7 +282,7 @@ fn unchanged(locked: &mut Locked<'_>, session: &Session) -> bool {
     same
 }
 
-/// Reads what a command needs since those before it have run.
+/// Loads data that a command needs as a result of the earlier commands.
 fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Result<(), Refusal> {
     let Context { node, keys, .. } = context;
     while node.may_be_cold()
@@ -310,7 +310,7 @@ fn run_all<'a, E: Elsewhere>(
         node,
         stats,
     };
-    // One key of an EXEC over several seats may be looked at by an EXEC of its own.
+    // A multi-node EXEC may read a key with a nested EXEC, so save the flag.
     let in_exec = std::mem::replace(&mut context.session.in_exec, true);
     context.session.in_unit = true;
     let mut close = false;

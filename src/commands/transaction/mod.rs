@@ -19,7 +19,6 @@ pub(in crate::commands) use exec::in_databases;
 pub(crate) use exec::resolve;
 pub use exec::{answer_at_once, queued};
 
-/// The family's table.
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "multi",
@@ -130,7 +129,7 @@ pub(super) fn is_exec(command: &Command) -> bool {
     matches!(command.spec.plan, Plan::Exec)
 }
 
-/// The database that a transaction leaves its client in, if it chooses one: also where another node runs it.
+/// The database that a transaction's last valid SELECT chooses. It applies even if another node runs the transaction.
 pub(super) fn database_after(queue: &Queue, databases: u8) -> Option<Database> {
     let mut chosen = queue.commands.iter().filter_map(|words| {
         let is_select = resolve(words.argv())?.is(Trait::SelectsDatabase);
@@ -139,13 +138,13 @@ pub(super) fn database_after(queue: &Queue, databases: u8) -> Option<Database> {
     chosen.rfind(|database| database.0 < databases)
 }
 
-/// An EXEC that cannot be executed ends its transaction.
+/// Discards the queued commands and the watched keys.
 pub(super) fn forget(session: &mut Session) {
     session.queue = None;
     session.watched.clear();
 }
 
-/// The same, and what its client is told.
+/// Discards the transaction, and returns the EXECABORT error for the client.
 pub(super) fn abort(session: &mut Session, error: &CommandError) -> CommandError {
     forget(session);
     let text = error.to_string();
@@ -153,7 +152,7 @@ pub(super) fn abort(session: &mut Session, error: &CommandError) -> CommandError
     format!("EXECABORT Transaction discarded because of: {text}").into()
 }
 
-/// Keeps a command for EXEC.
+/// Queues a command for EXEC.
 pub(super) fn queue(
     session: &mut Session,
     command: &Command,
@@ -176,8 +175,8 @@ pub(super) fn queue(
     Ok(())
 }
 
-/// RESP2 subscribers may only change their subscriptions. The handle knows what the client speaks: what a
-/// connection asks for its client's sake is answered in RESP2 whoever that is.
+/// Restricts RESP2 subscribers to the commands that Redis allows them. The protocol is read from the handle, because
+/// subrequests switch the session to RESP2 for every client.
 pub(super) fn allowed_while_subscribed(
     session: &Session,
     command: &Command,

@@ -60,7 +60,7 @@ fn an_add_that_watch_does_not_see_still_wins_over_a_concurrent_removal() {
 fn whoever_monitors_sees_where_a_transaction_ends() {
     let mut bench = Bench::new();
     bench.run("MONITOR");
-    // The mailbox goes on being filled; who monitors could not touch a key.
+    // A monitor may not access keys, so clear the flag. The mailbox still receives the lines.
     bench.session.monitor = false;
     for line in ["MULTI", "SET a 1", "exec", "GET a"] {
         bench.run(line);
@@ -92,14 +92,14 @@ fn who_monitors_touches_no_key() {
         ("PUBLISH a x", refused),
         ("PING", "+PONG"),
     ]);
-    // All that it is shown comes before the answer.
+    // Pending MONITOR lines precede the reply.
     let reply = bench.run_bytes(&[b"RESET"]);
     assert!(reply.ends_with(b"+RESET\r\n"));
     assert!(!String::from_utf8_lossy(&reply).contains("\"RESET\""));
     bench.check(&[("GET a", "nil")]);
 }
 
-/// Queued commands take memory, too, and their client hears early that nothing will come of them.
+/// Queued commands use memory too, and the client learns early that the transaction will fail.
 #[test]
 fn a_full_table_refuses_what_is_queued() {
     let mut bench = Bench::new();
@@ -158,7 +158,7 @@ fn whoever_watches_sees_every_write_also_one_that_leaves_no_trace() {
         let wanted = if reply == "nil-key" { "[nil]" } else { reply };
         assert_eq!(bench.run("EXEC"), wanted, "{before}, WATCH, {between}");
     }
-    // Set and deleted again; set with a deadline that has passed.
+    // The key is set and deleted again, or set with a TTL that then expires.
     bench.check(&[
         ("DEL a", ":1"),
         ("WATCH a", "+OK"),
@@ -169,7 +169,7 @@ fn whoever_watches_sees_every_write_also_one_that_leaves_no_trace() {
     bench.check(&[("WATCH a", "+OK"), ("SET a 3 PX 5", "+OK")]);
     bench.pass(10);
     bench.check(&[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("EXEC", "nil")]);
-    // What was dead when it was watched may be forgotten meanwhile.
+    // A key that was already deleted at WATCH may be garbage-collected without aborting EXEC.
     bench.check(&[
         ("WATCH a nosuch", "+OK"),
         ("MULTI", "+OK"),
@@ -178,7 +178,7 @@ fn whoever_watches_sees_every_write_also_one_that_leaves_no_trace() {
     bench.check(&[("EXEC", "[nil]")]);
 }
 
-/// For each key all that were watched were looked through: a hundred thousand held up everybody.
+/// Deduplication must not be quadratic: 100,000 keys would stall the worker.
 #[test]
 fn a_key_is_watched_once_in_each_database() {
     let mut bench = Bench::new();
@@ -196,7 +196,7 @@ fn a_key_that_expires_under_watch_has_changed() {
     bench.check(&[("SET a 1 PX 50", "+OK"), ("WATCH a", "+OK")]);
     bench.pass(60);
     bench.check(&[("MULTI", "+OK"), ("SET b 1", "+QUEUED"), ("EXEC", "nil")]);
-    // Expired before it was watched, it is a missing key.
+    // A key that expired before WATCH counts as missing.
     bench.check(&[("WATCH a", "+OK"), ("MULTI", "+OK"), ("SET b 1", "+QUEUED")]);
     bench.check(&[("EXEC", "[+OK]")]);
 }
@@ -214,7 +214,7 @@ fn info_inside_a_transaction_sees_every_partition() {
     assert!(reply.contains("# Keyspace"), "{reply}");
 }
 
-/// Its figure was that of one partition, once for each partition that there is.
+/// It must not count the locked partition once for every partition.
 #[test]
 fn memory_stats_inside_a_transaction_counts_each_key_once() {
     let mut bench = Bench::new();
@@ -227,7 +227,7 @@ fn memory_stats_inside_a_transaction_counts_each_key_once() {
     assert!(reply.contains("keys.count, :1, "), "{reply}");
 }
 
-/// MEMORY STATS looked for a partition that the transaction had not locked, and the process ended.
+/// A command that declares no keys but accesses an unlocked partition would panic.
 #[test]
 fn what_names_no_keys_runs_beside_any_keys() {
     let all = Registry::get().all().iter();
@@ -243,7 +243,7 @@ fn what_names_no_keys_runs_beside_any_keys() {
     }
 }
 
-/// It was taken, and EXEC's own reply was followed by what others do.
+/// Otherwise MONITOR lines would follow EXEC's reply.
 #[test]
 fn nobody_monitors_out_of_a_transaction() {
     let mut bench = Bench::new();
@@ -258,7 +258,7 @@ fn nobody_monitors_out_of_a_transaction() {
     assert!(!bench.session.monitor);
 }
 
-/// What stood behind it in an EXEC over several seats waited: BLPOP for ever.
+/// Otherwise a later BLPOP in a multi-node EXEC would block indefinitely.
 #[test]
 fn an_exec_inside_another_does_not_end_it() {
     let mut bench = Bench::new();

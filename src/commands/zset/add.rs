@@ -1,4 +1,4 @@
-//! ZADD ZINCRBY ZREM: what changes single members.
+//! ZADD, ZINCRBY and ZREM: change individual members.
 
 use smallvec::SmallVec;
 
@@ -13,28 +13,28 @@ use crate::resp::Argv;
 pub(in crate::commands) struct Options {
     /// NX: new members only.
     pub(in crate::commands) new_only: bool,
-    /// XX: members that are there only.
+    /// XX: existing members only.
     pub(in crate::commands) old_only: bool,
     /// GT: only to a greater score.
     greater: bool,
     /// LT: only to a lesser score.
     lesser: bool,
-    /// CH: count changed members beside new ones.
+    /// CH: count changed members as well as new ones.
     pub(in crate::commands) changed: bool,
     /// INCR: add to the score.
     increment: bool,
 }
 
-/// What became of a member.
+/// The effect of ZADD on one member.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Put {
-    /// The options held it back.
+    /// The options prevented the write.
     Held,
-    /// It was not there.
+    /// The member was added.
     New(f64),
-    /// It has another score now.
+    /// The score changed.
     Changed(f64),
-    /// It has the score it had; it was written anew.
+    /// The member was rewritten with the same score.
     Same(f64),
 }
 
@@ -60,7 +60,7 @@ impl Options {
         }
     }
 
-    /// Do they go together, with so many members?
+    /// Checks that the options are compatible with each other and with the number of members.
     fn check(self, members: usize) -> Result<(), CommandError> {
         if self.new_only && self.old_only {
             return Err(CommandError::text(
@@ -80,7 +80,7 @@ impl Options {
         Ok(())
     }
 
-    /// A score by itself, or what an increment has come to.
+    /// Writes `score`, which with INCR is the result of the increment.
     fn write(self, change: &mut Change<'_, '_>, member: &[u8], score: f64) {
         if self.increment {
             change.increment_score(member, score);
@@ -89,8 +89,8 @@ impl Options {
         }
     }
 
-    /// Puts one member, or holds it back. What is there already with this score is put anew all the
-    /// same: the add wins over a removal that has not seen it.
+    /// Writes one member if the options allow it. An unchanged score is written too, so that the add wins over a
+    /// concurrent removal.
     fn put(
         self,
         change: &mut Change<'_, '_>,
@@ -132,7 +132,7 @@ pub(super) fn zadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     add(context, argv, false)
 }
 
-/// ZINCRBY is ZADD INCR, and trips over ZADD's options as Redis's does.
+/// ZINCRBY is ZADD INCR. As in Redis, it also parses ZADD's options.
 pub(super) fn zincrby(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     add(context, argv, true)
 }
@@ -154,8 +154,7 @@ fn add(context: &mut Context<'_>, argv: Argv<'_>, increment: bool) -> Outcome {
     put_all(context, key, options, &pairs)
 }
 
-/// Puts members with their scores and replies: how many are new (CH: or changed), or with INCR the
-/// score.
+/// Writes the members. Replies with the number added (with CH, added or changed), or with the score for INCR.
 pub(in crate::commands) fn put_all(
     context: &mut Context<'_>,
     key: &[u8],

@@ -1,10 +1,10 @@
-//! Bounds of ranges as clients write them: `5`, `(5`, `-inf` of scores; `[a`, `(a`, `-`, `+` of members.
+//! Parses range bounds: `5`, `(5` and `-inf` for scores, and `[a`, `(a`, `-` and `+` for members.
 
 use crate::commands::CommandError;
 use crate::node::{LexBound, ScoreBound};
 use crate::resp::number::parse_f64;
 
-/// Bounds of scores, the least first.
+/// Parses a minimum and a maximum score.
 pub(super) fn scores(
     least: &[u8],
     greatest: &[u8],
@@ -15,7 +15,7 @@ pub(super) fn scores(
     }
 }
 
-/// Bounds of members, the least first.
+/// Parses a lexicographic minimum and maximum.
 pub(super) fn members<'a>(
     least: &'a [u8],
     greatest: &'a [u8],
@@ -45,8 +45,8 @@ fn member(text: &[u8]) -> Option<LexBound<'_>> {
     }
 }
 
-/// A bound as C's `strtod` reads it, which is more than a score may be: nothing at all is 0, blanks
-/// may stand in front, a number too great is infinite, and the text ends at a zero byte.
+/// Parses a bound as C's `strtod` does, more leniently than a score: an empty string is 0, leading whitespace is
+/// allowed, an overflow is infinite, and a zero byte ends the text.
 fn lenient(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {

@@ -1,7 +1,7 @@
-//! ZUNION ZINTER ZDIFF, their STORE forms, ZINTERCARD. Sources may be sets, whose members score 1.
+//! ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD. Sources may be sets, whose members score 1.
 //!
-//! An intersection walks its smallest source and asks the others about each of its members; a
-//! difference asks them about those of its first: only a union looks at all.
+//! An intersection iterates over its smallest source and probes the others. A difference iterates over its first
+//! source. Only a union reads every source in full.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::record::Kind;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
 
-/// Members that ZINTERCARD looks at in a step, so that what it copies is bounded.
+/// Members that ZINTERCARD copies per step, which bounds its memory use.
 const CARD_STEP: usize = 1_024;
 
-/// A member that is gathered, with its score.
+/// A member and its score.
 type Scored = (Box<[u8]>, f64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ enum Operation {
     Diff,
 }
 
-/// How scores of one member in several sources become one.
+/// How a member's scores from several sources are combined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Aggregate {
     #[default]
@@ -41,7 +41,7 @@ enum Aggregate {
 impl Aggregate {
     fn of(self, so_far: f64, score: f64) -> f64 {
         match self {
-            // +inf and -inf are nothing together.
+            // The sum of +inf and -inf counts as 0.
             Self::Sum => number(so_far + score),
             Self::Min if score < so_far => score,
             Self::Max if score > so_far => score,
@@ -50,7 +50,7 @@ impl Aggregate {
     }
 }
 
-/// 0 in the place of what is no number: an infinite score times 0.
+/// Replaces NaN, such as infinity times 0, with 0.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -93,7 +93,7 @@ impl<'a> Source<'a> {
                 members.map(|member| (member.into(), self.weight)).collect()
             }),
             Some(_) => keys.sorted_set(self.key)?.map_or_else(Vec::new, |set| {
-                // By hash: what is here of a large one is a beginning in that order.
+                // Use hash order: the loaded part of a large set is a prefix in that order.
                 let members = set.scanned(ranks);
                 members
                     .map(|(member, score)| (member.into(), number(self.weight * score)))
@@ -102,7 +102,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Keeps of `found` what `keep` says of each member's score here, which is not weighted.
+    /// Filters `found` with `keep`, which receives each member's unweighted score in this source.
     fn retain(
         &self,
         keys: &mut Locked<'_>,
@@ -123,7 +123,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A call, read.
+/// The parsed arguments.
 #[derive(Debug)]
 struct Query<'a> {
     operation: Operation,
@@ -132,7 +132,7 @@ struct Query<'a> {
     with_scores: bool,
 }
 
-/// The sources of a call, from its count on.
+/// Parses the key count and the source keys.
 fn sources<'a>(
     context: &mut Context<'_>,
     args: &mut Args<'a>,
@@ -192,13 +192,13 @@ impl<'a> Query<'a> {
             }
         }
         if combines {
-            // As Redis does: sums of doubles depend on their order.
+            // Use Redis's order, because it affects floating-point sums.
             query.sources.sort_by_key(|source| source.len);
         }
         Ok(query)
     }
 
-    /// The result, by score.
+    /// Computes the result, sorted by score.
     fn run(&self, keys: &mut Locked<'_>) -> Result<Vec<Scored>, Refusal> {
         let Some((first, others)) = self.sources.split_first() else {
             return Ok(Vec::new());
@@ -304,7 +304,7 @@ pub(super) fn zintercard(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             .and_then(|limit| usize::try_from(limit).ok())
             .ok_or(CommandError::text("ERR LIMIT can't be negative"))?;
     }
-    // 0: as many as there are.
+    // LIMIT 0 means no limit.
     let limit = if limit == 0 { usize::MAX } else { limit };
     sources.sort_by_key(|source| source.len);
     let mut count = 0;

@@ -1,5 +1,4 @@
-//! ZSCORE ZMSCORE ZCARD ZRANK ZREVRANK ZRANDMEMBER ZSCAN: what asks about members, whatever their
-//! order; and what the replies of the family have in common.
+//! Member lookups (ZSCORE, ZMSCORE, ZCARD, ZRANK, ZREVRANK, ZRANDMEMBER and ZSCAN), and reply helpers for sorted sets.
 
 use crate::commands::args::Args;
 use crate::commands::collection::{Draw, ScanOptions, cursor};
@@ -11,7 +10,7 @@ use crate::record::collection::Reach;
 use crate::resp::number::format_double;
 use crate::resp::{Argv, Protocol, Reply};
 
-/// Looks a key up to read it, and counts the look-up.
+/// Looks up a sorted set, and counts the hit or miss.
 pub(in crate::commands) fn read<'k>(
     keys: &'k mut Locked<'_>,
     stats: &WorkerStats,
@@ -26,7 +25,7 @@ pub(in crate::commands) fn read<'k>(
     Ok(set)
 }
 
-/// Members, with their scores if wanted: pairs in RESP3, in turn in RESP2.
+/// Writes members, optionally with scores: as pairs in RESP3, or as a flat array in RESP2.
 pub(super) fn show<'m>(
     reply: &mut Reply<'_>,
     with_scores: bool,
@@ -117,12 +116,12 @@ fn rank(
     Ok(Flow::Done)
 }
 
-/// What ZRANK needs.
+/// The elements to load for ZRANK.
 pub(super) fn reach_of_rank(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach_from_end(asking, false)
 }
 
-/// What ZREVRANK needs.
+/// The elements to load for ZREVRANK.
 pub(super) fn reach_of_reverse_rank(asking: Asking<'_>) -> Result<Reach, CommandError> {
     reach_from_end(asking, true)
 }
@@ -155,7 +154,7 @@ pub(super) fn zrandmember(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         None if is_one => context.reply.null(),
         _ => {
             if matches!(draw, Draw::Distinct(_)) {
-                // Redis shows all of a set in the order of its scores.
+                // Redis returns an entire set in score order.
                 members.sort_by(|a, b| a.1.total_cmp(&b.1).then(a.0.cmp(b.0)));
             }
             let reply = &mut context.reply;
@@ -186,7 +185,7 @@ pub(super) fn zscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.reply.array(shown.len() * 2);
     for (member, score) in shown {
         context.reply.bulk(member);
-        // A text in RESP3, too.
+        // The score is a string even in RESP3.
         context.reply.bulk(format_double(score).as_bytes());
     }
     Ok(Flow::Done)

@@ -1,5 +1,4 @@
-//! ZPOPMIN ZPOPMAX ZMPOP, and BZPOPMIN BZPOPMAX BZMPOP, which wait: the members of an end are shown and
-//! removed.
+//! ZPOPMIN, ZPOPMAX and ZMPOP, and the blocking BZPOPMIN, BZPOPMAX and BZMPOP.
 
 use smallvec::SmallVec;
 
@@ -16,20 +15,19 @@ use crate::resp::{Argv, Protocol};
 /// Members and their scores, in the order of the reply.
 type Popped = SmallVec<[(Brief, f64); 1]>;
 
-/// From which end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Least,
     Greatest,
 }
 
-/// What those need that may have a count.
+/// The elements to load for a pop with an optional count.
 pub(super) fn reach_of_count(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let count = last_count(asking.argv);
     Ok(Reach::Ends(Kind::SortedSet, count, count))
 }
 
-/// What those need that take one member.
+/// The elements to load for a single pop.
 pub(super) fn reach_of_one(_: Asking<'_>) -> Result<Reach, CommandError> {
     Ok(Reach::Ends(Kind::SortedSet, 1, 1))
 }
@@ -59,7 +57,7 @@ fn pop_one(context: &mut Context<'_>, argv: Argv<'_>, end: End) -> Outcome {
     let popped = pop(context, key, end, count.unwrap_or(1))?;
     let popped = popped.iter().map(|(member, score)| (&**member, *score));
     if count.is_none() && context.reply.protocol() == Protocol::Resp3 {
-        // Without a count there is no array of pairs, in RESP3 either.
+        // Without a count, the array is flat even in RESP3.
         context.reply.array(popped.len() * 2);
         for (member, score) in popped {
             context.reply.bulk(member);
@@ -71,7 +69,7 @@ fn pop_one(context: &mut Context<'_>, argv: Argv<'_>, end: End) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Removes so many members from an end; what they were, in the order of removal.
+/// Removes up to `count` members from one end, and returns them in that order.
 fn pop(
     context: &mut Context<'_>,
     key: &[u8],
@@ -136,7 +134,7 @@ impl<'a> Several<'a> {
         Ok(Self { keys, end, count })
     }
 
-    /// Takes from the first that is there, and replies. False: there is none.
+    /// Pops from the first existing sorted set and replies. Returns false if none exists.
     fn pop(&self, context: &mut Context<'_>) -> Result<bool, CommandError> {
         for key in &self.keys {
             if context.keys.sorted_set(key)?.is_none() {
@@ -164,7 +162,7 @@ pub(super) fn zmpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Nothing is there: the connection waits, and runs the command again.
+/// The result if all keys are empty: the connection waits, and runs the command again.
 const WAIT: Flow = Flow::Wait(Wait::Keys(Nothing::NullArray));
 
 pub(super) fn bzmpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -204,7 +202,7 @@ pub(super) fn bzpopmax(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     pop_or_wait(context, argv, End::Greatest)
 }
 
-/// A count of at least so much, or this error.
+/// Parses a count of at least `least`, or fails with `error`.
 fn positive(text: &[u8], least: i64, error: &'static str) -> Result<usize, CommandError> {
     let count = integer(text).ok().filter(|count| *count >= least);
     count

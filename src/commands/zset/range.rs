@@ -1,5 +1,5 @@
-//! ZRANGE in all its forms, the older commands that are special cases of it, ZRANGESTORE, ZCOUNT and
-//! ZLEXCOUNT, ZREMRANGEBY*: all of them name an interval, which is found as ranks.
+//! ZRANGE, its older special cases, ZRANGESTORE, ZCOUNT, ZLEXCOUNT and ZREMRANGEBY*. Each resolves an interval to a
+//! range of ranks.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use crate::record::Kind;
 use crate::record::collection::{Reach, Span};
 use crate::resp::Argv;
 
-/// By what an interval is told.
+/// The type of an interval's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -21,17 +21,17 @@ enum By {
     Lex,
 }
 
-/// An interval whose bounds are read.
+/// A parsed interval.
 #[derive(Clone, Copy, Debug)]
 enum Interval<'a> {
-    /// Negative ones count from the end; of the reversed order when reversed.
+    /// Negative ranks count from the end. With REV, ranks refer to the reversed order.
     Ranks(i64, i64),
     Scores(ScoreBound, ScoreBound),
     Members(LexBound<'a>, LexBound<'a>),
 }
 
 impl<'a> Interval<'a> {
-    /// From the bounds, the least first.
+    /// Parses the lower and upper bounds.
     fn read(by: By, least: &'a [u8], greatest: &'a [u8]) -> Result<Self, CommandError> {
         Ok(match by {
             By::Rank => Self::Ranks(integer(least)?, integer(greatest)?),
@@ -46,7 +46,7 @@ impl<'a> Interval<'a> {
         })
     }
 
-    /// The ranks of what is in it, the least score first.
+    /// The ranks within the interval, in ascending score order.
     fn ranks(self, set: SortedSetView<'_>) -> Range<usize> {
         match self {
             Self::Ranks(start, stop) => span(start, stop, set.len()),
@@ -55,7 +55,7 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// Where it stands in a set that is here in part. The error: what must be here first, or instead.
+    /// Locates the interval in a partly loaded set. `Err` gives the elements to load first, or instead.
     fn span(self, set: SortedSetView<'_>) -> Result<Span, Reach> {
         match self {
             Self::Ranks(..) => Err(Reach::Head),
@@ -64,24 +64,24 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// How many members it has; they need not be here.
+    /// Counts the members in the interval, which need not be loaded.
     fn count(self, set: SortedSetView<'_>) -> usize {
         let span = set.0.is_partial().then(|| self.span(set).ok()).flatten();
         span.map_or_else(|| self.ranks(set).len(), |span| set.0.count_within(&span))
     }
 }
 
-/// What a command of ZRANGE's family asks for.
+/// The parsed arguments of ZRANGE or a variant.
 #[derive(Clone, Copy, Debug)]
 struct Query<'a> {
     interval: Interval<'a>,
     reversed: bool,
     with_scores: bool,
-    /// LIMIT: how many are left out, how many are shown at most (negative: all).
+    /// LIMIT's offset and count. A negative count means all.
     limit: (i64, i64),
 }
 
-/// What the command's name says already; `None`: its arguments may.
+/// Options implied by the command's name. `None` lets the arguments choose.
 #[derive(Clone, Copy, Debug)]
 struct Fixed {
     by: Option<By>,
@@ -160,7 +160,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// The ranks of what is shown, the least score first; reversed, it is shown from their end.
+    /// The ranks to return, in ascending score order. A reversed query returns them backwards.
     fn ranks(&self, set: SortedSetView<'_>) -> Range<usize> {
         let ranks = self.interval.ranks(set);
         match self.interval {
@@ -170,7 +170,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// What must be here for those ranks to be known.
+    /// The elements to load for this query.
     fn reach(&self, asking: Asking<'_>) -> Reach {
         let [offset, count] = [self.limit.0, self.limit.1].map(usize::try_from);
         let most = offset.map_or(0, |offset| {
@@ -178,7 +178,7 @@ impl<'a> Query<'a> {
         });
         match self.interval {
             Interval::Ranks(start, stop) => {
-                // The first one of the reversed order is the last one, -1.
+                // Reversed rank 0 is rank -1.
                 let ranks = if self.reversed {
                     (!stop, !start)
                 } else {
@@ -195,7 +195,7 @@ impl<'a> Query<'a> {
 
     fn limited(&self, ranks: Range<usize>) -> Range<usize> {
         let (offset, count) = self.limit;
-        // A negative offset leaves out all, a negative count nothing.
+        // A negative offset skips everything. A negative count means no limit.
         let skipped = usize::try_from(offset).map_or(ranks.len(), |n| n.min(ranks.len()));
         let left = ranks.len() - skipped;
         let shown = usize::try_from(count).map_or(left, |n| n.min(left));
@@ -214,7 +214,7 @@ fn reach(asking: Asking<'_>, fixed: Fixed) -> Result<Reach, CommandError> {
     Ok(Query::read(&mut args, fixed)?.reach(asking))
 }
 
-// What these commands need, for their table. Those that count or remove need what those do that show.
+// The elements to load, for the command table. Removing a range needs the same ones as reading it.
 pub(super) const ANY: Cells = Cells::Reach(|asking| reach(asking, Fixed::FREE));
 pub(super) const STORED: Cells = Cells::Reach(|asking| reach(asking, Fixed::STORES));
 pub(super) const RANKS: Cells = Cells::Reach(|asking| reach(asking, Fixed::older(By::Rank, false)));
@@ -295,7 +295,7 @@ pub(super) fn zrangestore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
     store(context, destination, &found, "zrangestore")
 }
 
-/// Puts members in the place of whatever a key held, and answers how many they are.
+/// Replaces the destination with these members, and replies with their count.
 pub(in crate::commands) fn store(
     context: &mut Context<'_>,
     destination: &[u8],

@@ -1,4 +1,4 @@
-//! Sorted sets: the table of what concerns single members and both ends.
+//! Command table for individual sorted set members and pops.
 
 use super::{add, members, pop};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
@@ -7,7 +7,6 @@ use crate::commands::{
 };
 use crate::record::Kind;
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zadd",
@@ -16,7 +15,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -4,
         flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
         keys: KeySpec::one(1, &["RW", "update"]),
-        // Scores and options are looked for among the members too: it does no harm.
+        // This also looks up scores and options as members, which is harmless.
         cells: Cells::at(Kind::SortedSet, 2, -1, 1),
         acl: &[Acl::SortedSet],
         summary: "Adds members to a sorted set, or changes their scores.",

@@ -1,9 +1,9 @@
-//! Sorted sets: the table of what waits for a member.
+//! Command table for blocking sorted set commands.
 
 use super::pop;
 use crate::commands::{Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics};
 
-/// What the commands have in common.
+/// Fields shared by these commands.
 const POP: CommandSpec = CommandSpec {
     group: Group::SortedSet,
     since: "5.0.0",
@@ -25,7 +25,6 @@ const POP: CommandSpec = CommandSpec {
     ..CommandSpec::DEFAULT
 };
 
-/// The table.
 pub(in crate::commands) const BLOCKING: &[CommandSpec] = &[
     CommandSpec {
         name: "bzpopmin",

@@ -1,11 +1,10 @@
-//! Sorted sets: the table of unions, intersections and differences.
+//! Command table for unions, intersections and differences of sorted sets.
 
 use super::combine;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zunion",

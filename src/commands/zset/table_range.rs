@@ -1,9 +1,8 @@
-//! Sorted sets: the table of ranges.
+//! Command table for sorted set ranges.
 
 use super::range;
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Semantics, Trait};
 
-/// The table.
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "zcount",

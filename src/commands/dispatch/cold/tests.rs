@@ -1,5 +1,5 @@
-//! Commands on large collections that are on the disk: they answer as a node does that has all in memory, and read
-//! little more than they show.
+//! Tests commands on large on-disk collections. They must reply like an in-memory node, and load little more than they
+//! return.
 
 mod excerpts;
 mod field_expiry;
@@ -19,7 +19,7 @@ use crate::node::Durable;
 
 const LARGE: usize = 6_000;
 
-/// A node whose table keeps nothing when it is cooled, and everything in between.
+/// A node that evicts its entire memtable in `cool`, and nothing otherwise.
 struct OnDisk {
     bench: Bench,
     durable: Arc<Durable>,
@@ -94,11 +94,11 @@ impl Drop for OnDisk {
     }
 }
 
-/// Such a node, and one that has all in memory.
+/// An on-disk node and an in-memory reference node.
 struct Pair(OnDisk, Bench);
 
 impl Pair {
-    /// Both have a large collection under each of these keys. Bytes of the smallest.
+    /// Creates a large collection under each key on both nodes. Also returns the size of the smallest in bytes.
     fn filled(keys: &str) -> (Self, i64) {
         let (mut pair, mut least) = (Self(OnDisk::new(), Bench::new()), i64::MAX);
         for key in keys.split(' ') {
@@ -125,12 +125,12 @@ impl Pair {
         (pair, least)
     }
 
-    /// Runs commands, which stand apart by semicolons, on both.
+    /// Runs semicolon-separated commands on both nodes and compares the replies.
     fn run(&mut self, lines: &str) {
         for line in lines.split(';') {
             let (mut cold, mut hot) = (self.0.run(line), self.1.run(line));
             if line.starts_with(['S', 'H']) {
-                // Each node has an order of its own.
+                // The order of elements differs between nodes.
                 (cold, hot) = (sorted(&cold), sorted(&hot));
             }
             assert!(!hot.starts_with("-ERR"), "{line}: {hot}");
@@ -149,7 +149,7 @@ fn sorted(reply: &str) -> String {
     all.join(" ")
 }
 
-/// Some are longer than what the index tells apart, and share all of that.
+/// A member name. Some share a prefix that is longer than the index can distinguish.
 fn member(n: usize) -> String {
     match n % 50 {
         0..3 => format!("m{:05}{}{n}", n / 50 * 50, "-".repeat(300)),
@@ -157,7 +157,7 @@ fn member(n: usize) -> String {
     }
 }
 
-/// A command by chance on the list, or on one of the sorted sets.
+/// A random command on the list or on one of the sorted sets.
 fn by_chance(key: &str, chance: &mut Sampler) -> String {
     let [near, few] = [300, 6].map(|below| chance.below(below));
     let (any, name) = (chance.below(LARGE), member(chance.below(LARGE)));
@@ -202,7 +202,7 @@ fn by_chance(key: &str, chance: &mut Sampler) -> String {
     one.map(ToString::to_string).unwrap_or_default()
 }
 
-/// A script that answers what these commands answer.
+/// A script that returns the replies of these commands.
 fn script(commands: &[String], key: &str) -> String {
     let call = |command: &String| format!("redis.call('{}')", command.replace(' ', "','"));
     let calls: Vec<String> = commands.iter().map(call).collect();
@@ -227,7 +227,7 @@ fn whatever_is_done_to_a_part_is_done_to_the_whole() {
             }
         }
         assert!(in_part > 100, "{key} was here in part {in_part} times");
-        // By the index alone: it has what the cells have.
+        // Read through the index only, to check that it agrees with the cells.
         pair.0.cool();
         for from in (0..LARGE).step_by(600).filter(|_| key != "l") {
             let (score, name) = (from / 3, member(from + 3));
@@ -265,7 +265,7 @@ fn each_member_is_popped_once() {
     assert_eq!(seen.len(), LARGE);
 }
 
-/// Neither those that were read first nor those that somebody has named come more often than others.
+/// Sampling must not favour elements that are in memory because they were loaded first or read by name.
 #[test]
 fn any_element_is_drawn_as_often_as_any_other() {
     let (Pair(mut cold, _), whole) = Pair::filled("s h z");
@@ -283,7 +283,7 @@ fn any_element_is_drawn_as_often_as_any_other() {
                 *times.entry(one.to_owned()).or_default() += 1;
             }
         }
-        // Of 1,000 draws among 6,000 some 921 differ, give or take 8, and 33 are among those 200.
+        // 1,000 samples of 6,000 elements yield about 921 ± 8 distinct ones, and 33 from the 200 read above.
         assert!((870..970).contains(&times.len()), "{draw}: {}", times.len());
         let number = |one: &str| one.get(1..one.len().min(6))?.parse::<usize>().ok();
         let is_named = |one: &&String| number(one).is_some_and(|n| (100..300).contains(&n));

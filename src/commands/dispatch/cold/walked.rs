@@ -1,4 +1,4 @@
-//! What intersections and differences need: one set is walked, and the others are asked about its members.
+//! Finds the elements to load for intersections and differences, which iterate over one set and probe the others.
 
 use crate::commands::Trait;
 use crate::commands::registry::Command;
@@ -10,7 +10,7 @@ use crate::resp::number::parse_i64;
 
 type Members = Vec<Box<[u8]>>;
 
-/// At how many common members SINTERCARD or ZINTERCARD stops.
+/// The LIMIT of SINTERCARD or ZINTERCARD.
 pub(super) fn limit(command: &Command, argv: Argv<'_>) -> Option<usize> {
     if !command.is(Trait::Limited) {
         return None;
@@ -21,7 +21,7 @@ pub(super) fn limit(command: &Command, argv: Argv<'_>) -> Option<usize> {
         .filter(|limit| *limit > 0)
 }
 
-/// The first of some sets, whose heads are here, that lacks something for it.
+/// The first source with required elements that are not in memory. The headers must be loaded.
 pub(super) fn first_unwalked<'a>(
     keys: &mut Locked<'_>,
     sources: &[&'a [u8]],
@@ -36,7 +36,7 @@ pub(super) fn first_unwalked<'a>(
     };
     let (of, kind) = keys.any_members(walked)?;
     let all = of.count(kind);
-    // With a LIMIT a beginning may do: twice as much each time, while that is a small part.
+    // With LIMIT, a prefix may be enough. Double it each round while it is a small part of the set.
     let mut far = limit.map_or(all, |limit| limit.max(LEAST_CELLS));
     loop {
         let is_all = far > all / 4;
@@ -62,7 +62,7 @@ pub(super) fn first_unwalked<'a>(
     }
 }
 
-/// What a set needs that is asked about these.
+/// The elements to load in order to probe a set for `members`.
 fn reach_of(asked: &Collection, members: &Members) -> Reach {
     match asked.kinds().next() {
         Some(kind @ (Kind::Set | Kind::SortedSet)) if !asked.touches_all(kind, members.len()) => {
@@ -73,7 +73,7 @@ fn reach_of(asked: &Collection, members: &Members) -> Reach {
     }
 }
 
-/// How many of these all sets have.
+/// Counts the `members` that are in every source.
 fn common(keys: &mut Locked<'_>, sources: &[&[u8]], mut members: Members) -> usize {
     for key in sources {
         let set = keys.any_members(key);

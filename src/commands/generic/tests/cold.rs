@@ -1,5 +1,5 @@
-//! Keys that only the tree may have: a command asks for each of them, in its own database, before it
-//! does anything. Here there is no tree: a key is brought in by a write.
+//! Tests that a command requests each cold key, in the right database, before it does anything. There is no LSM tree
+//! here, so a write simulates a load.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use crate::commands::dispatch::Ended;
 use crate::types::Database;
 
 impl Bench {
-    /// From now on what is not in the table may be elsewhere.
+    /// Makes every key that is not in the memtable count as possibly on disk.
     fn grow_cold(&self) {
         let keyspace = &self.node.keyspace;
         keyspace.may_be_cold.store(true, Ordering::Relaxed);
@@ -67,7 +67,7 @@ fn copy_and_move_ask_in_the_other_database_too() {
     bench.check(&[("MOVE k 1", ":1"), ("SELECT 1", "+OK"), ("GET k", "v")]);
 }
 
-/// A load in the selected database brought nothing that EXEC asked for, and the client hung.
+/// If EXEC loaded these keys in the selected database, it would retry indefinitely.
 #[test]
 fn exec_asks_in_the_database_of_each_key() {
     let mut bench = Bench::new();

@@ -29,7 +29,7 @@ fn encodings_are_those_that_redis_would_choose() {
     }
 }
 
-/// By the limits that Redis has by default; what a collection was before does not matter here.
+/// Encodings follow Redis's default limits, and depend only on the current content.
 #[test]
 fn encodings_of_collections_go_by_their_content() {
     let mut bench = Bench::new();
@@ -138,7 +138,7 @@ fn object_knows_its_subcommands() {
     assert!(help.starts_with("[+OBJECT <subcommand> ") && help.ends_with("Print this help.]"));
 }
 
-/// Each write made a key count as new: of those that were read and written most, none outlived one that was read twice.
+/// If a write reset the LFU counter, the busiest keys would be evicted before one that was read twice.
 #[test]
 fn a_write_counts_as_one_more_use() {
     let mut bench = Bench::new();
@@ -184,7 +184,7 @@ fn idle_time_and_frequency_each_go_with_their_policies() {
     );
 }
 
-/// A payload's words: RESTORE takes bytes that are no text.
+/// Runs RESTORE with a binary payload. `rest` holds the TTL and the options.
 fn restore(bench: &mut Bench, key: &str, payload: &[u8], rest: &[&str]) -> String {
     let mut words = vec![b"RESTORE".as_slice(), key.as_bytes()];
     let (ttl, options) = rest.split_first().expect("a ttl");
@@ -231,7 +231,7 @@ fn restore_takes_deadlines_and_uses() {
     let at = ["1700000000007", "REPLACE", "ABSTTL"];
     assert_eq!(restore(&mut bench, "a", &payload, &at), "+OK");
     bench.check(&[("PTTL a", ":7")]);
-    // A deadline that has passed restores nothing, and takes away what it would replace.
+    // An expiry time in the past restores nothing, and with REPLACE deletes the existing key.
     assert_eq!(restore(&mut bench, "b", &payload, &["1", "ABSTTL"]), "+OK");
     assert_eq!(
         restore(&mut bench, "a", &payload, &["1", "ABSTTL", "REPLACE"]),
@@ -277,7 +277,7 @@ fn collections_are_dumped_and_restored() {
         assert_eq!(reply, "+OK");
         bench.check(&[(read, content), ("PTTL new", ":1000")]);
     }
-    // A key's policy gives a life to what names none; RESTORE names one, and 0 is for ever.
+    // A policy's TTL applies only to writes that specify none. RESTORE always does: 0 means no expiry.
     bench.check(&[
         ("POLICY SET n LWW TTL 100", "+OK"),
         ("SADD next a", ":1"),
@@ -325,7 +325,7 @@ fn restore_refuses_what_it_cannot_read() {
             "{rest:?}"
         );
     }
-    // Another type's byte under a right checksum.
+    // A different type byte with a valid checksum.
     let mut list = vec![1, 0, 10, 0];
     list.extend_from_slice(&crate::rdb::crc64::checksum(&list).to_le_bytes());
     assert_eq!(

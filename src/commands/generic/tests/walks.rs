@@ -1,4 +1,4 @@
-//! SCAN, KEYS and RANDOMKEY as replies; what they find is tested where they walk.
+//! Tests the replies of SCAN, KEYS and RANDOMKEY. The keyspace's tests cover the iteration itself.
 
 use std::collections::BTreeSet;
 

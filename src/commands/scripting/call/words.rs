@@ -66,7 +66,7 @@ pub(super) fn collect(
     words.iter().try_for_each(|word| match word {
         Value::String(text) => push(&text.as_bytes()),
         Value::Integer(number) => push(itoa::Buffer::new().format(*number).as_bytes()),
-        // Both zeros are written alike.
+        // Adding 0.0 turns −0 into 0.
         Value::Number(number) => push(format_double(number + 0.0).as_bytes()),
         _ => Err(CommandError::text(
             "ERR Lua redis lib command arguments must be strings or integers",
@@ -78,7 +78,7 @@ pub(super) fn collect(
 mod tests {
     use super::*;
 
-    /// Behind 4 GB other words stood where a command's own were looked for.
+    /// Argument offsets would overflow beyond 4 GB.
     #[test]
     fn a_command_of_a_script_is_no_longer_than_a_clients() {
         let take = |most| {

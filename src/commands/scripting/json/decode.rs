@@ -6,7 +6,7 @@ use crate::commands::scripting::engine::NESTING_MAX;
 use crate::commands::scripting::json_settings::Settings;
 use crate::commands::scripting::watchdog::in_time_at;
 
-/// JSON as a value: `null` is a value of its own.
+/// Decodes JSON. `null` becomes a sentinel value, not nil.
 pub(in crate::commands::scripting) fn decode(
     lua: &Lua,
     text: &[u8],
@@ -101,7 +101,7 @@ impl Reader<'_> {
         (token, begins)
     }
 
-    /// A text, from its first quotation mark to its last.
+    /// Reads a quoted string.
     fn string(&mut self) -> Token {
         let mut text = Vec::new();
         self.at += 1;
@@ -140,7 +140,7 @@ impl Reader<'_> {
         true
     }
 
-    /// Four digits of a code point, or of half a pair with the other half behind.
+    /// Decodes the four digits of a Unicode escape, and the second half of a surrogate pair.
     fn unicode(&mut self, text: &mut Vec<u8>) -> bool {
         let Some(first) = self.digits(self.at) else {
             return false;
@@ -252,7 +252,7 @@ fn is_nonstandard(text: &[u8]) -> bool {
     matches!(unsigned, [b'0', b'0'..=b'9' | b'x' | b'X', ..]) || word_length(unsigned).is_some()
 }
 
-/// The length of a number that is a word.
+/// The length of a leading `infinity`, `inf` or `nan`.
 fn word_length(text: &[u8]) -> Option<usize> {
     let begins = |word: &&&str| {
         let begin = text.get(..word.len());

@@ -1,5 +1,5 @@
-//! INFO's section `# Dynamo`, its second half: the cluster as this node sees it, and its part in it. The
-//! same figures as on /metrics.
+//! The second half of INFO's `# Dynamo` section: this node's view of the cluster and its role in it. The figures are
+//! the same as on /metrics.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -1,5 +1,5 @@
-//! The end of INFO's section `# Dynamo`: what a dashboard shows first, one figure for each question, in the words that
-//! operators of such stores know. The details stand before it.
+//! The end of INFO's `# Dynamo` section: headline figures for dashboards, under conventional names. They summarize the
+//! fields before them.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -19,7 +19,7 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         node.stats.sum(|worker| &worker.ran_reads),
         node.stats.sum(|worker| &worker.ran_writes),
     );
-    // Of what its own clients have asked for.
+    // Count only the commands of this node's own clients.
     let here = (reads + writes).saturating_sub(peers.served.load(Relaxed));
     let local_pct = (100 * here).checked_div(here + peers.forwarded.load(Relaxed));
     let moving = view.routes.iter().filter(|route| !route.coming.is_empty());

@@ -1,5 +1,5 @@
-//! Counters: as Redis shows them, and with two nodes that cannot hear each other. The scenarios are the rows
-//! of `docs/types.md` that speak of increments, of strings, hashes and sorted sets.
+//! Tests counters on one node, and on two across a network partition. The scenarios are the rows of `docs/types.md`
+//! about increments of strings, hashes and sorted sets.
 
 use crate::commands::testing::{Bench, apart};
 
@@ -78,7 +78,7 @@ fn what_sets_a_number_replaces_the_increments_that_it_has_seen() {
         &["INCR n"],
         &[("MGET n m", "[1, 3]")],
     );
-    // Of two values the later one stands; increments that neither writer had seen count on it.
+    // The later SET wins. Increments that neither writer had seen are added to it.
     apart(
         &three,
         &["SET n 50", "INCR n"],
@@ -103,7 +103,7 @@ fn a_deadline_is_that_of_all_increments() {
         &["INCR n"],
         &[("GET n", "5"), ("TTL n", ":-1")],
     );
-    // EXPIRE brings no value forward: the SET that it has not seen stands.
+    // EXPIRE does not rewrite the value, so the concurrent SET wins.
     apart(
         &["INCRBY n 3"],
         &["SET n 100"],
@@ -186,7 +186,7 @@ fn scores_add_up() {
         &["ZINCRBY z -inf a"],
         &[("ZSCORE z a", "0")],
     );
-    // The index by score goes with the sum.
+    // The score index reflects the merged sum.
     apart(
         &["ZADD z 1 a 4 b"],
         &["ZINCRBY z 2 a"],
@@ -195,7 +195,7 @@ fn scores_add_up() {
     );
 }
 
-/// The last digit too: Redis adds one double after the other.
+/// Scores must match to the last digit. Redis adds the doubles in sequence.
 #[test]
 fn scores_of_one_node_are_those_of_redis() {
     let mut bench = Bench::new();
@@ -267,7 +267,7 @@ fn a_counter_of_one_node_costs_what_a_string_does() {
     assert_eq!(bench.run("MEMORY USAGE a"), bench.run("MEMORY USAGE b"));
 }
 
-/// The usual limit: so many requests a window.
+/// The common fixed-window rate limiter.
 #[test]
 fn a_rate_limiter_begins_anew_in_each_window() {
     let mut bench = Bench::new();
@@ -284,7 +284,7 @@ fn a_rate_limiter_begins_anew_in_each_window() {
     }
 }
 
-/// A write with a context leaves what it has not seen as a sibling, also if that is an increment.
+/// A write with a context keeps unseen versions as siblings, including increments.
 #[test]
 fn contexts_see_numbers() {
     let mut bench = Bench::new();
@@ -299,7 +299,7 @@ fn contexts_see_numbers() {
     bench.run("INCR n");
     let written = bench.run(&format!("PUTCTX n {token} 10 RETURN"));
     assert!(written.ends_with("[10, 6]]"), "{written}");
-    // A plain increment has seen both, and makes one of them.
+    // A plain increment supersedes both siblings.
     bench.check(&[("GET n", "10"), ("INCR n", ":11")]);
     let read = bench.run("GETVERSIONS n");
     assert!(read.ends_with("[11]]"), "{read}");

@@ -1,10 +1,10 @@
-//! Sorted sets on both sides of a cut: the rows of `docs/types.md`. Those of increments stand with the counters.
+//! Tests concurrent sorted set writes against `docs/types.md`. Increments are tested with the counters.
 
 use crate::commands::testing::{Bench, apart};
 
 #[test]
 fn changes_on_both_sides_of_a_cut_merge() {
-    // The earlier, the later, and the members that are left.
+    // The earlier write, the later write, and the merged members.
     for (one, other, left) in [
         ("ZADD z 3 c", "ZADD z 4 d", "[a, 1, b, 2, c, 3, d, 4]"),
         ("ZADD z 9 a", "ZADD z 5 a", "[b, 2, a, 5]"),

@@ -1,4 +1,4 @@
-//! Single members, chance, both ends.
+//! Tests of individual members, random samples and pops.
 
 use crate::commands::testing::Bench;
 

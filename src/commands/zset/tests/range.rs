@@ -1,4 +1,4 @@
-//! Intervals: by rank, score and member, forward and reversed, shown, stored, counted, removed.
+//! Tests of reading, storing, counting and removing ranges by rank, score and member, in both directions.
 
 use crate::commands::testing::Bench;
 

@@ -1,4 +1,4 @@
-//! Scripts on excerpts of such collections, as another node runs them.
+//! Tests scripts on partial copies of large collections, as a remote coordinator runs them.
 
 use super::*;
 use crate::commands::Registry;
@@ -9,7 +9,8 @@ use crate::replication::rpc::bulk;
 use crate::resp::OwnedArgv;
 use crate::types::Database;
 
-/// Runs a script on a copy of its only key, and writes back what it has changed. Its reply, and whether it had all.
+/// Runs a script on a copy of its only key, and writes the changes back. Returns the reply, and whether the entire
+/// collection was copied.
 fn on_copy(seat: &mut OnDisk, line: &str, key: &[u8]) -> (String, bool) {
     let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
     let command = Registry::get().find(b"eval").expect("a command");
@@ -73,7 +74,7 @@ fn whatever_is_done_to_an_excerpt_is_done_to_the_whole() {
     }
 }
 
-/// Each run would name another element than the one before, until all was read.
+/// Otherwise each rerun would need a different element, until the entire collection was loaded.
 #[test]
 fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
     let (Pair(mut seat, _), whole) = Pair::filled("s");
@@ -81,7 +82,7 @@ fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
         "EVAL return(redis.call('SADD',KEYS[1],table.concat(redis.call('TIME')))) 1 s",
         "EVAL return(redis.call('SADD',KEYS[1],redis.call('SPOP',KEYS[1])..'!')) 1 s",
         "EVAL return(redis.call('SADD',KEYS[1],math.random())) 1 s",
-        // It was told of an error, and asked again until it was stopped.
+        // If these could catch the error for an unloaded element, they would loop until killed.
         "EVAL repeat(type)(0)until(redis.pcall('SISMEMBER',KEYS[1],'no')==0)return(1) 1 s",
         "EVAL repeat(type)(0)until(pcall(redis.call,'SISMEMBER',KEYS[1],'no'))return(1) 1 s",
     ] {
@@ -91,7 +92,7 @@ fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
     assert_eq!(seat.run("SCARD s"), format!(":{}", LARGE + 2));
 }
 
-/// It began again for each of them, until that had cost as much as all.
+/// A restart for each argument would cost as much as loading the entire collection.
 #[test]
 fn a_script_that_goes_through_its_arguments_gets_these_at_once() {
     let (Pair(mut seat, _), whole) = Pair::filled("s");
@@ -123,7 +124,7 @@ fn parts_that_no_node_has_made_are_refused() {
     }
     let other = seat.run_words(&[b"RESTOREPART", b"z", b"0", &[255, 1, list]]);
     assert!(other.starts_with(b"-WRONGTYPE"));
-    // The tree takes no name so long.
+    // This name is too long for the LSM tree.
     let long = [
         &[5, 0, 1][..],
         &[0; 8],
@@ -140,7 +141,7 @@ fn parts_that_no_node_has_made_are_refused() {
     assert_eq!(seat.run("DUMPPART l x"), "-ERR Bad data format");
 }
 
-/// The excerpt had no dot that the context had not seen, and all of the set went.
+/// A context that covers every dot of the partial copy must not delete the entire set.
 #[test]
 fn no_context_has_seen_what_an_excerpt_lacks() {
     let (Pair(mut seat, _), _) = Pair::filled("s");

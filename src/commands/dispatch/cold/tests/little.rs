@@ -1,4 +1,4 @@
-//! How much is read.
+//! Tests how much commands load from disk.
 
 use super::super::is_of_strings;
 use super::*;
@@ -51,7 +51,7 @@ fn who_needs_little_reads_little() {
     pair.run("LRANGE l 0 -1;ZRANGE z 0 -1 WITHSCORES;TYPE s");
 }
 
-/// It grows at its ends while no more than these are here.
+/// The collections grow at their ends while only the ends are in memory.
 #[test]
 fn what_has_grown_in_part_has_landmarks_too() {
     let (mut pair, whole) = Pair::filled("l z");
@@ -77,7 +77,8 @@ fn what_has_grown_in_part_has_landmarks_too() {
     }
 }
 
-/// A script that had written was told to name the key, and SORT did not find what an earlier command had led it to.
+/// A script that has written cannot restart to load a key. Nor can a SORT that depends on an earlier command of its
+/// transaction.
 #[test]
 fn who_cannot_begin_again_reads_where_it_stands() {
     let mut pair = Pair(OnDisk::new(), Bench::new());
@@ -92,7 +93,7 @@ fn who_cannot_begin_again_reads_where_it_stands() {
     }
 }
 
-/// The second found nothing noted of what it wanted, and read all.
+/// The first load consumes both requests. The second must not fall back to loading everything.
 #[test]
 fn of_two_who_want_parts_at_once_neither_reads_all() {
     let (Pair(mut cold, _), whole) = Pair::filled("s");
@@ -150,7 +151,7 @@ fn what_has_expired_is_not_read() {
     pair.run("MGET l s h;PFCOUNT z");
 }
 
-/// It looked at a key that it had not locked.
+/// `SORT_RO` does not lock the STORE key, so it must not access it.
 #[test]
 fn who_may_not_store_needs_no_destination() {
     let mut cold = OnDisk::new();
@@ -162,7 +163,7 @@ fn who_may_not_store_needs_no_destination() {
     assert_eq!(cold.run("EXEC"), "[nil, -ERR syntax error]");
 }
 
-/// A command reads all unless its table says otherwise: a new one is to be thought about.
+/// Loading all elements is the default in the command table. This test forces a decision for each new command.
 #[test]
 fn no_others_read_all_than_those_that_show_or_move_all() {
     let reads_all = |command: &&Command| {
