@@ -14,7 +14,7 @@ use crate::resp::{ParseError, Value, request_of};
 use crate::tls::Failure;
 use crate::types::{MAX_BULK_BYTES, Printable};
 
-/// The longest answer that is read: a page of a backup with the longest value that there may be.
+/// The longest accepted reply: a backup page that holds a value of the maximum length.
 const ANSWER_BYTES_MAX: usize = MAX_BULK_BYTES + (64 << 20);
 
 impl Value {
@@ -49,7 +49,7 @@ impl Value {
         named.map(|(_, value)| value)
     }
 
-    /// A field of a map that is a number; 0 without it.
+    /// An integer field of a map, or 0 if it is missing.
     pub(super) fn count(&self, name: &str) -> i64 {
         match self.field(name) {
             Some(Self::Integer(number)) => *number,
@@ -81,7 +81,7 @@ fn escape_errors(value: &mut Value) {
     }
 }
 
-/// A command as bytes.
+/// Encodes a command as RESP.
 pub(super) fn request<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     request_of(words.iter())
 }
@@ -109,7 +109,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Connects; whatever takes longer than `patience`, then or later, has failed.
+    /// Connects to a node. The timeout also applies to later reads and writes.
     pub(super) fn connect(
         address: &str,
         tls: Option<&Connector>,
@@ -133,7 +133,7 @@ impl Client {
         Ok(client)
     }
 
-    /// From now on whatever takes longer than this has failed.
+    /// Sets the timeout for reads and writes.
     pub(super) fn set_patience(&self, patience: Duration) -> std::io::Result<()> {
         self.stream.set_read_timeout(Some(patience))?;
         self.stream.set_write_timeout(Some(patience))
@@ -144,7 +144,7 @@ impl Client {
         self.stream.set_read_timeout(Some(timeout))
     }
 
-    /// The same; an error of the node is an error.
+    /// Like `call`, but turns an error reply into `Err`.
     pub(super) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> anyhow::Result<Value> {
         match self.call(words)? {
             Value::Error(text) => bail!("{text}"),
@@ -158,7 +158,7 @@ impl Client {
         self.receive()
     }
 
-    /// Sends requests, whose answers are to be received one by one.
+    /// Sends encoded requests. The caller reads each reply with `receive`.
     pub(super) fn send(&mut self, requests: &[u8]) -> anyhow::Result<()> {
         let sent = match &mut self.tls {
             Some(tls) => {
@@ -193,7 +193,7 @@ impl Client {
             }
             let count = match self.read_socket(&mut chunk) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                // What the system says of a time that is up, depending on the system.
+                // The error kind for a timeout depends on the platform.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
                 {
@@ -253,7 +253,7 @@ mod tests {
         assert!(parse("*1\r\n".repeat(99).as_bytes()).is_err());
     }
 
-    /// A process that was stopped was told of as "Resource temporarily unavailable (os error 11)".
+    /// The system's message, "Resource temporarily unavailable (os error 11)", would not help the user.
     #[test]
     fn a_node_that_says_nothing_is_told_of_in_words() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -1,4 +1,4 @@
-//! `dynamo server`: from flags to a served node, and out again in order.
+//! `dynamo server`: starts a node from its flags, and shuts it down gracefully.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -20,20 +20,19 @@ use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::{Durable, Node};
 use crate::server::{Bound, Server, enter_or_rejoin, take_part};
 
-/// Others take over what this node coordinates in a moment; a cluster that does not come to it is left as it
-/// is after this.
+/// Timeout for the seat handover at shutdown, which normally takes only a moment.
 const HANDOVER: Duration = Duration::from_secs(5);
 
-/// What has arrived when the node is told to stop is still executed: so long is listened for it.
+/// How long a stopping node keeps reading, so that it runs requests that have already arrived.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// Other nodes get so long to take leave.
+/// Timeout for notifying peers of the shutdown.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Connections get so long to finish what they are at.
+/// Timeout for connections to finish their current requests.
 const FINISH: Duration = Duration::from_secs(10);
 
-/// The flags before the verb and after it: `dynamo --port 1 server --set a=b`.
+/// Merges the flags before and after the subcommand, as in `dynamo --port 1 server --set a=b`.
 pub(super) fn merged(before: ServerArgs, after: ServerArgs) -> ServerArgs {
     let both = |mut first: Vec<String>, second| {
         first.extend(second);
@@ -150,7 +149,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     };
     let (found, allow_faults) = (args.found, args.allow_faults);
     tokio::task::LocalSet::new().block_on(&runtime, async move {
-        // Whoever says "stop" while the node waits for its seeds or reads its data is heard, too.
+        // Handle signals from here on, including while the node waits for seeds or loads its data.
         let mut signals = Signals::new()?;
         let entered = tokio::select! {
             entered = enter_or_rejoin(&config, &Clock::System, found, peers.as_ref()) => entered?,
@@ -172,7 +171,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             .await
             .context("the peer port")?;
         acl::load_at_start(&node, founds).map_err(anyhow::Error::msg)?;
-        // Set once, here.
+        // Cannot fail: nothing else sets it.
         let _ = opening.set(Arc::clone(&node));
         server.listen().await?;
         task::local("supervisor", super::supervisor::report(Arc::clone(&node)));
@@ -199,14 +198,14 @@ fn hint_at_dump(data_dir: &str) {
     }
 }
 
-/// Opens a port beside that of clients. Whether it may be open is for `config::rules`.
+/// Binds a port other than a client port. `config::rules` decides whether it may be exposed.
 fn listen(bind: &str, port: u16, what: &str) -> anyhow::Result<TcpListener> {
     let host = if bind == "*" { "0.0.0.0" } else { bind };
     TcpListener::bind((host, port))
         .with_context(|| format!("cannot listen on {host}:{port} ({what})"))
 }
 
-/// What a start says: where, with what, and how the cluster stands as far as this node knows by now.
+/// The startup banner: addresses, main settings and the node's current view of the cluster.
 fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
     let first = config.client_hosts().first().copied();
     let host = match first.unwrap_or("127.0.0.1") {
@@ -275,7 +274,7 @@ fn ring(config: &Config, view: &View) -> String {
     format!("{partitions} partitions, {members}, n={n} r={r} w={w}{capped}")
 }
 
-/// Does this node coordinate what another one could?
+/// Whether this node holds a seat that another owner could take.
 fn has_heirs(view: &View) -> bool {
     let takes = |owner: &NodeIndex| {
         let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
@@ -285,7 +284,7 @@ fn has_heirs(view: &View) -> bool {
     routes.any(|route| route.seat == Some(NodeIndex::ME) && route.owners.iter().any(takes))
 }
 
-/// Lets others coordinate what this node did, so that no write is on its way through it when it ends.
+/// Hands this node's seats to other owners, so that it coordinates no write when it exits.
 async fn give_up_seats(node: &Node) {
     if !has_heirs(&node.view.load()) {
         return;
@@ -304,10 +303,10 @@ async fn give_up_seats(node: &Node) {
     }
 }
 
-/// Brings what is in the log alone into the tree.
+/// Flushes the writes that are only in the commit log to the LSM tree.
 async fn bring_in(node: &Node, durable: &Durable, signals: &mut Signals) -> anyhow::Result<()> {
     let begun = node.clock.now();
-    // All that this life has written is in the log: the next one knows it.
+    // Record for the next start that the log holds all writes of this incarnation.
     let moment = node.keyspace.moment();
     while !moment.is_logged() && begun.elapsed() < FINISH {
         sleep(Duration::from_millis(1)).await;
@@ -332,7 +331,7 @@ async fn bring_in(node: &Node, durable: &Durable, signals: &mut Signals) -> anyh
     Ok(())
 }
 
-/// The next life has its hash trees at once.
+/// Saves the Merkle trees, so that the next start need not rebuild them.
 fn keep_hashes(node: &Node, durable: &Durable) {
     if durable.failure().is_some() {
         return;
@@ -345,8 +344,8 @@ fn keep_hashes(node: &Node, durable: &Durable) {
     }
 }
 
-/// Nobody is accepted any more. Gives up its seats, lets connections finish what they are at, then brings
-/// the log into the tree; a second signal leaves that to the next start.
+/// Shuts down a node that no longer accepts clients: hands over seats, lets connections finish, and flushes to the LSM
+/// tree. A second signal leaves the flush to the next start.
 async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
     node.draining.store(true, Ordering::Relaxed);
     crate::env::service::stopping();
@@ -357,7 +356,7 @@ async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
         client.kill();
     }
     let begun = node.clock.now();
-    // Others may have passed something on before they knew who takes over.
+    // Peers may have forwarded commands before they learned of the new seats.
     let serves = || node.stats.peers.serving.load(Ordering::Relaxed) > 0;
     while (!node.clients.is_empty() || serves()) && begun.elapsed() < FINISH {
         sleep(Duration::from_millis(5)).await;
@@ -371,7 +370,7 @@ async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
     {
         bring_in(node, durable, signals).await?;
     }
-    // What others send until they have heard who coordinates now is declined, not lost.
+    // Until peers learn of the new seats, reject their requests explicitly so that none is lost.
     node.parting.send_replace(true);
     tokio::select! {
         () = node.parting.closed() => {}

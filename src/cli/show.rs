@@ -13,7 +13,7 @@ use crate::types::Printable;
 /// The width of tables.
 const COLUMNS: usize = 100;
 
-/// As redis-cli shows it.
+/// Formats a reply as redis-cli does.
 pub(super) fn like_redis_cli(answer: &Value, indent: usize) -> String {
     match answer {
         Value::Simple(_) | Value::Other(_) => answer.plain(),
@@ -148,7 +148,7 @@ fn rows(items: &[Value]) -> Vec<Vec<String>> {
     rows
 }
 
-/// As JSON: maps are objects.
+/// Formats a reply as JSON. Maps become objects.
 pub(super) fn json(answer: &Value) -> String {
     let mut out = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut out, NumericEscapes);
@@ -266,7 +266,7 @@ mod tests {
             json(&sections(info.as_bytes())),
             "{\"A\":{\"x\":\"1\",\"y\":\"2\"},\"B\":{\"z\":\"3\"}}"
         );
-        // A value that begins as INFO does.
+        // A value that starts like INFO output.
         let text = answer("$8\r\n# \n# x:y\r\n");
         assert_eq!(json(&text), "\"# \\u000a# x:y\"");
         let map = answer("%1\r\n+a\r\n*1\r\n%1\r\n+b\r\n:2\r\n");

@@ -37,7 +37,7 @@ impl Signals {
         })
     }
 
-    /// The next one, or one that came since the last.
+    /// Waits for a signal and returns its name. A signal received since the last call counts.
     pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",

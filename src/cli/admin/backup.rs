@@ -1,11 +1,11 @@
-//! `dynamo admin backup DIR`: copies a cluster, or what one node has of it, into a directory on this machine,
-//! while it serves. Each partition is read from its seat, which has every write that was acknowledged; where
-//! none vouches for that, from as many owners as together must have it. What one copy knows to be dead of another is
-//! said beside them.
+//! `dynamo admin backup DIR`: copies a running cluster, or one node's data, into a local directory.
 //!
-//! The directory is a log (`docs/internals/log-format.md`), so that damage is found as in any other. What is
-//! always true:
-//! its last entry says that it is whole.
+//! Each partition is read from its seat, which has every acknowledged write. If no owner is authoritative, enough
+//! owners are read to cover all such writes. If one replica knows that another's record is deleted, the backup records
+//! that too.
+//!
+//! The directory has the commit log's format (`docs/internals/log-format.md`), so the same checks detect damage. A
+//! finished backup always ends with an end marker.
 
 mod copied;
 
@@ -26,23 +26,23 @@ use crate::store::disk::RealDisk;
 use crate::store::log::{Body, Entries, Log, LogConfig, SavedRef, append_about};
 use crate::types::{PartitionId, SLOTS, slot_of};
 
-/// The first words of a backup.
+/// The first words of a backup's first entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"backup", b"1"];
 
-/// The first of its last.
+/// The first word of a backup's last entry.
 pub(super) const ENDS: &[u8] = b"end";
 
-/// In the last, where something may be missing: the partitions follow in one word, then nodes whose hints were not
-/// read.
+/// Appears in the last entry if data may be missing. The next word lists the affected partitions, and the rest name the
+/// nodes whose hints were not read.
 pub(super) const INCOMPLETE: &[u8] = b"incomplete";
 
 struct Node {
-    /// As the node that was asked first tells of it.
+    /// This node's entry in the first node's RING STATUS.
     told: Value,
     name: String,
     address: String,
     client: Option<Client>,
-    /// It could not be reached once: it is not tried for every partition again.
+    /// A connection attempt failed, so the node is not retried for every partition.
     is_away: bool,
 }
 
@@ -50,7 +50,7 @@ struct Backup<'a> {
     log: Log<RealDisk>,
     nodes: Vec<Node>,
     access: &'a Access,
-    /// What hints have of partitions that are to be read.
+    /// The claims collected from hints, for partitions that have not been read yet.
     hinted: BTreeMap<PartitionId, Claims>,
     copied: Copied,
     progress: Progress,
@@ -61,7 +61,7 @@ fn word(answer: &Value, field: &str) -> String {
     answer.field(field).map(Value::plain).unwrap_or_default()
 }
 
-/// Copies everything, or with `only_here` what the node at `address` has.
+/// Backs up the cluster or, with `only_here`, only the node at `address`.
 pub(super) fn backup(
     access: &Access,
     address: &str,
@@ -83,7 +83,7 @@ pub(super) fn backup(
     let place = |(place, node): (usize, &&Value)| Node {
         told: (*node).clone(),
         name: word(node, "name"),
-        // The one that is asked may be reached by another name than its own.
+        // The given address may differ from the one that the node advertises.
         address: if place == 0 {
             address.to_owned()
         } else {
@@ -126,7 +126,7 @@ pub(super) fn backup(
     for user in users::entries(&client.ask(&["ACL", "LIST"])?) {
         backup.say(&user)?;
     }
-    // W owners had each write, so that one of so many has it.
+    // Each write reached W owners, so any N − W + 1 owners include one that has it.
     let number = |field: &str| {
         let text = word(&status, field);
         let first = text.split(' ').next().and_then(|text| text.parse().ok());
@@ -135,7 +135,7 @@ pub(super) fn backup(
     let w = number("w");
     let enough = number("n").saturating_sub(w) + 1;
     let partitions = map.len().clamp(1, usize::from(SLOTS)) as u16;
-    // First: a hint that is given back meanwhile would be gone, and its owner may have been read before.
+    // Read hints first. Otherwise a hint could be delivered and deleted after its owner was read.
     backup.hints(&known, only_here, w, partitions)?;
     for row in &map {
         backup.partition(row, only_here.then_some(of.as_str()), enough)?;
@@ -151,7 +151,7 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// What concurrent versions mean, as the commands that say so again.
+    /// Saves the conflict policies as POLICY SET commands.
     fn policies(&mut self, list: &Value) -> anyhow::Result<()> {
         let Value::Map(policies) = list else {
             return Ok(());
@@ -192,7 +192,7 @@ impl Backup<'_> {
         let mut copies = 0;
         for owner in owners {
             claims.begin();
-            // Where one node alone is read, nobody else has a word on its copy.
+            // A backup of one node treats that node as authoritative.
             let see = |saved: &SavedRef<'_>, vouches: bool| {
                 claims.see(saved, vouches || only.is_some());
             };
@@ -200,7 +200,7 @@ impl Backup<'_> {
                 continue;
             };
             let stands = stands_for(&page, enough);
-            // What a node has lost it may take for dead.
+            // Ignore the floor of a node that has lost data: the lost records would look deleted.
             if stands > 0
                 && let Some(Value::Bulk(floor)) = page.field("floor")
             {
@@ -219,8 +219,8 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Of every node that can be reached, whatever the first one believes: a write may have been acknowledged by an
-    /// owner that is away and by whoever stood in for another.
+    /// Copies the hints of every reachable node, even if the first node considers it down. An acknowledged write may
+    /// exist only on an unreachable owner and on a fallback.
     fn hints(
         &mut self,
         known: &[&Value],
@@ -244,13 +244,14 @@ impl Backup<'_> {
         }
         self.hinted = hinted;
         self.copied.unread_hints = missed(unread, w);
-        // Whoever could not be reached for a moment is tried once more.
+        // The failure may have been brief, so try each node once more.
         self.nodes.iter_mut().for_each(|node| node.is_away = false);
         Ok(())
     }
 
-    /// Copies something from a node, shows each record with whether the node vouches, and gives the last page. `None`:
-    /// it could not be read. What was copied by then stays, and does no harm: records are merged.
+    /// Copies a partition or the hints from a node, and returns the last page. Calls `see` with each record and whether
+    /// the node is authoritative. Returns `None` if a read fails. The records copied until then stay, which is harmless
+    /// because a restore merges records.
     fn copy(
         &mut self,
         from: &str,
@@ -295,7 +296,7 @@ impl Backup<'_> {
         }
     }
 
-    /// Adds records. A disk that fails here fails the backup.
+    /// Appends records to the backup. A disk error fails the backup.
     fn append(&mut self, count: u32, entries: &[u8]) -> anyhow::Result<()> {
         if count > 0 {
             let now = Clock::System.wall();
@@ -329,7 +330,7 @@ impl Backup<'_> {
     }
 }
 
-/// How many of the copies that have everything together one stands for, by a page of it.
+/// How much the sender of `page` counts towards the `enough` replicas that must be read.
 fn stands_for(page: &Value, enough: usize) -> usize {
     match (page.count("vouches"), page.count("lacks")) {
         (1, _) => enough,
@@ -337,8 +338,8 @@ fn stands_for(page: &Value, enough: usize) -> usize {
     }
 }
 
-/// Nodes whose hints may be missing, of those that were not read, each with whether it was known to be silent. W nodes
-/// have each write: where fewer are silent another one has it, and a backup beside a dead node is whole.
+/// Returns the nodes whose unread hints make the backup incomplete. `unread` pairs each node with whether it was known
+/// to be down. Each write is on W nodes, so nodes that are down do not matter if fewer than W are unread.
 fn missed(unread: Vec<(String, bool)>, w: usize) -> BTreeSet<String> {
     let may_be_all = unread.len() >= w;
     let missed = unread.into_iter();
@@ -346,7 +347,7 @@ fn missed(unread: Vec<(String, bool)>, w: usize) -> BTreeSet<String> {
     missed.map(|(name, _)| name).collect()
 }
 
-/// A page of a node.
+/// Requests the next page from a node, connecting if necessary.
 fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Value> {
     let client = match &mut node.client {
         Some(client) => client,
@@ -358,7 +359,7 @@ fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Value> {
     };
     let page = client.ask(&["RING", "BACKUP", what]);
     if page.is_err() {
-        // The connection may be in the middle of an answer.
+        // The connection may be in the middle of a reply.
         node.client = None;
     }
     page
@@ -380,13 +381,13 @@ mod tests {
                           +nodes\r\n*1\r\n%1\r\n+name\r\n+n1\r\n";
     const MAP: &str = "*1\r\n%3\r\n+partition\r\n:0\r\n+owners\r\n*1\r\n+n1\r\n+seat\r\n+n1\r\n";
 
-    /// How a record by itself begins that names one actor.
+    /// The header of a standalone record with one actor.
     const BY_ONE: [u8; 10] = [1, 1, 7, 7, 7, 7, 7, 7, 7, 7];
-    /// Its string of time 5; all that it has written up to 9.
+    /// A string that this actor wrote at time 5. `PAST` covers all its writes up to time 9.
     const STRING: [u8; 15] = [1, 1, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, b'v'];
     const PAST: [u8; 7] = [1, 0, 1, 0, 3, 9, 0];
 
-    /// A page of a node that vouches.
+    /// A page from an authoritative node.
     fn page(records: usize, floor: &[u8], entries: &[u8]) -> Vec<u8> {
         let numbers = format!("+more\r\n:0\r\n+vouches\r\n:1\r\n+records\r\n:{records}\r\n");
         let mut page = [&b"%5\r\n"[..], numbers.as_bytes()].concat();
@@ -398,7 +399,7 @@ mod tests {
         page
     }
 
-    /// What a cluster of one answers that has nothing but a hint, whose key it knows to be deleted.
+    /// The replies of a single node that holds only a hint, for a key that it knows to be deleted.
     fn answer(command: &str) -> Vec<u8> {
         match command {
             "RING, STATUS" => STATUS.into(),
@@ -426,7 +427,7 @@ mod tests {
         }
     }
 
-    /// Hints were read last, and nobody was asked whether what they have is dead.
+    /// Hints must be read first, so that the owners can show which hinted records are deleted.
     #[test]
     fn beside_a_hint_stands_what_its_owners_know_to_be_dead() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -446,7 +447,7 @@ mod tests {
         assert_eq!((copied.records, found.records), (2, 2));
     }
 
-    /// A node that had lost its disk counted as one of those that together have every write.
+    /// A node that has lost its disk must not count towards the replicas that cover every write.
     #[test]
     fn the_copy_of_a_node_that_lacks_data_counts_for_nothing() {
         let page = |fields: &[(&str, i64)]| {
@@ -461,8 +462,7 @@ mod tests {
         assert_eq!(page(&[("vouches", 0)]), 1, "a node of the version before");
     }
 
-    /// An owner and the node that stood in for another were down, and what only the two had was missing from a backup
-    /// that was called whole.
+    /// If an owner and a fallback are both down, a write that only they hold is missing from the backup.
     #[test]
     fn as_many_silent_nodes_as_acknowledge_a_write_may_have_hints_that_are_missing() {
         let missed = |unread: &[(&str, bool)], w| {

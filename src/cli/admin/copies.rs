@@ -1,16 +1,18 @@
-//! Keys of which a backup has several copies: of owners none of which vouched for its own, and of hints. To be written
-//! anew they are brought together; as a rule they stand close to one another. Where too many wait for their others, the
-//! rest is left for another reading of the backup.
+//! Groups a backup's records by key, for a restore with `anew`.
+//!
+//! A key has several records if they came from hints, or from several owners because none was authoritative. They are
+//! usually close together. If incomplete groups use too much memory, further keys are postponed to another pass over
+//! the backup.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::store::log::SavedRef;
 
-/// Once so many bytes wait, no other key begins to.
+/// No new group is started while incomplete groups use this many bytes.
 const WAITING_BYTES: usize = 1 << 30;
 
-/// What a copy takes beside its bytes, about.
+/// Approximate memory overhead of a record.
 const COPY_BYTES: usize = 200;
 
 /// Copies of one key.
@@ -21,18 +23,18 @@ pub(super) struct Gathered {
     pub(super) records: Vec<Vec<u8>>,
 }
 
-/// See the module's head.
+/// Buffers the records of each key until all of them have been read.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    /// How many records are still to come, by a hash of their keys, where there are several.
+    /// The number of unread records by key hash, for keys that have several.
     left: BTreeMap<u64, usize>,
     waiting: BTreeMap<u64, Vec<Gathered>>,
-    /// What waits takes so much, and may take so much before others are postponed.
+    /// Memory used by `waiting`. Once it reaches `room`, new keys are postponed.
     bytes: usize,
     room: usize,
-    /// As `left`: for the next reading.
+    /// Like `left`, for the next pass.
     postponed: BTreeMap<u64, usize>,
-    /// All else was taken by a reading before.
+    /// An earlier pass has handled all keys except the postponed ones.
     only_postponed: bool,
 }
 
@@ -42,7 +44,7 @@ pub(super) fn hash(saved: &SavedRef<'_>) -> u64 {
     hasher.finish()
 }
 
-/// What copies take in memory.
+/// Estimates the memory that these groups use.
 fn size(together: &[Gathered]) -> usize {
     let records = together.iter().flat_map(|one| &one.records);
     let records: usize = records.map(|record| COPY_BYTES + record.len()).sum();
@@ -50,7 +52,7 @@ fn size(together: &[Gathered]) -> usize {
 }
 
 impl Copies {
-    /// Of a backup whose records have these hashes.
+    /// Takes the key hash of every record in the backup.
     pub(super) fn of(mut hashes: Vec<u64>) -> Self {
         hashes.sort_unstable();
         let same = hashes.chunk_by(|one, other| one == other);
@@ -63,14 +65,14 @@ impl Copies {
         }
     }
 
-    /// After a reading: is there to be another one, for what was postponed? Each takes at least one key.
+    /// Prepares the next pass, and returns whether one is needed. Each pass completes at least one key.
     pub(super) fn again(&mut self) -> bool {
         self.left = std::mem::take(&mut self.postponed);
         self.only_postponed = true;
         !self.left.is_empty()
     }
 
-    /// Takes a record, and gives what is together with it: nothing, as long as others are to come.
+    /// Adds a record, and returns the groups that it completes.
     pub(super) fn take(&mut self, saved: &SavedRef<'_>) -> Vec<Gathered> {
         let hash = hash(saved);
         if self.is_for_another_reading(hash) {
@@ -79,7 +81,7 @@ impl Copies {
         let mut together = self.waiting.remove(&hash).unwrap_or_default();
         self.bytes -= size(&together);
         let (database, key, record) = (saved.database.0, saved.key, saved.record.to_vec());
-        // Two keys may have one hash.
+        // Hashes can collide.
         let same = |one: &&mut Gathered| one.database == database && one.key == key;
         match together.iter_mut().find(same) {
             Some(same) => same.records.push(record),
@@ -100,7 +102,7 @@ impl Copies {
         }
     }
 
-    /// Was it taken before, or is there no room for it now?
+    /// Whether this pass skips the key, because it is done or postponed. Postpones it if memory is full.
     fn is_for_another_reading(&mut self, hash: u64) -> bool {
         if !self.left.contains_key(&hash) {
             return self.only_postponed || self.postponed.contains_key(&hash);
@@ -143,7 +145,7 @@ mod tests {
         assert_eq!(taken, [&b""[..], b"2", b"13", b"4"]);
     }
 
-    /// Where no owner vouched for a partition, all of it was held in memory.
+    /// A partition without an authoritative owner must not be held in memory all at once.
     #[test]
     fn what_finds_no_room_comes_with_another_reading() {
         let keys: [&[u8]; 7] = [b"a", b"b", b"c", b"d", b"b", b"a", b"c"];
@@ -153,7 +155,7 @@ mod tests {
             record: b"record",
         });
         let mut copies = Copies::of(all.iter().map(hash).collect());
-        // For one key.
+        // Room for one key.
         copies.room = 1;
         let mut readings = Vec::new();
         loop {

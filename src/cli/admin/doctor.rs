@@ -1,5 +1,4 @@
-//! `dynamo admin doctor`: asks every node that can be reached for what it finds, and tells each trouble once,
-//! with what to do about it.
+//! `dynamo admin doctor`: collects the findings of every reachable node, and reports each once, with advice.
 
 use std::fmt::Write as _;
 
@@ -14,7 +13,7 @@ fn word(answer: &Value, field: &str) -> String {
 }
 
 impl Diagnosis {
-    /// Asks all nodes that the one at hand knows; itself over the connection that stands.
+    /// Queries the node behind `client`, and every other node that it knows.
     pub(in crate::cli) fn ask(client: &mut Client, access: &Access) -> anyhow::Result<Self> {
         let mut diagnosis = Self::default();
         let status = client.ask(&["RING", "STATUS"])?;
@@ -49,7 +48,7 @@ impl Diagnosis {
         self.add(by, findings.collect());
     }
 
-    /// For people.
+    /// The report as text.
     pub(in crate::cli) fn text(&self) -> String {
         let mut out = String::new();
         // Writing to a string does not fail.
@@ -82,7 +81,7 @@ impl Diagnosis {
         out
     }
 
-    /// For programs.
+    /// The report as a structured value, for JSON.
     pub(super) fn answer(&self) -> Value {
         let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         let texts = |all: &[String]| Value::Array(all.iter().map(|one| text(one)).collect());

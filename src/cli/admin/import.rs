@@ -80,7 +80,7 @@ struct Report {
     /// Commands that were applied after the snapshot.
     changes: u64,
     skipped: u64,
-    /// Of the snapshot.
+    /// The size of the snapshot.
     bytes: u64,
 }
 

@@ -1,5 +1,5 @@
-//! `dynamo admin restore DIR`: verifies a backup from its first byte to its last, then gives its records to a
-//! cluster of any size, each as a write of its key: merged into what is there.
+//! `dynamo admin restore DIR`: verifies the entire backup, then sends its records to a cluster of any size. Each record
+//! is a write that merges with the key's current state.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -19,19 +19,19 @@ use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, r
 use crate::types::MAX_BULK_BYTES;
 use crate::types::{Printable, WallMs};
 
-/// Commands on their way, and their bytes, before their answers are read.
+/// Limits of one pipelined batch: commands here, bytes below.
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// What is refused unwritten, or unknown, is sent again: merging twice is merging once.
+/// Delay before a request that was rejected, or whose outcome is unknown, is retried. Merging is idempotent.
 const PAUSE: Duration = Duration::from_millis(200);
 const TRIES: usize = 300;
 
-/// What a backup says of itself.
+/// The summary of a verified backup.
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Found {
     pub(in crate::cli) records: u64,
-    /// What it is of: the cluster's id, and `cluster` or a node's name.
+    /// The source: the cluster's ID, then `cluster` or a node's name.
     pub(in crate::cli) of: Vec<String>,
     /// Partitions of which acknowledged writes may be missing.
     pub(in crate::cli) incomplete: Vec<String>,
@@ -44,33 +44,33 @@ pub(in crate::cli) struct Found {
     users: Vec<Vec<Vec<u8>>>,
 }
 
-/// The longest record that a node takes if it is set so. None is ever cut.
+/// The longest record that a node can be configured to accept. Records are never split.
 #[derive(Debug, Default)]
 struct Longest {
     bytes: usize,
     key: String,
 }
 
-/// What has become of the records.
+/// The result of a restore.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) taken: u64,
     pub(super) known: u64,
     pub(super) forgotten: u64,
     pub(super) users: u64,
-    /// Of the keys and records that were sent.
+    /// The size of the keys and records that were sent.
     bytes: u64,
     elapsed_ms: u64,
-    /// Partitions, and nodes' hints, of which the backup may lack something.
+    /// The number of partitions, and of nodes' hints, that are incomplete in the backup.
     pub(super) incomplete: u64,
-    /// Keys that are more than any node takes at once, and were passed over.
+    /// Keys that were skipped because they exceed the largest possible request.
     pub(super) too_long: Vec<Vec<u8>>,
 }
 
-/// Reads all of a backup. The error says what is wrong, and where.
+/// Verifies the entire backup. The error names the damage and its position.
 pub(in crate::cli) fn verify(directory: &Path) -> anyhow::Result<Found> {
     let shown = directory.display();
-    // Looking makes nothing: a slip in the path is no new directory.
+    // Opening would create the directory if the path is mistyped.
     ensure!(directory.is_dir(), "{shown} is not a directory");
     let disk = RealDisk::open_directory(directory)?;
     let found = report(&disk, &LogConfig::default())?;
@@ -140,10 +140,10 @@ impl Longest {
     }
 }
 
-/// Is there a node that takes words of these lengths in one request? A value of nearly the greatest length makes a
-/// record beyond it, and several copies of a key may be too much together.
+/// Whether any configuration accepts a request with arguments of these lengths. A value near the maximum length yields
+/// a record above it, and several records of a key may be too large together.
 fn is_ever_taken(mut lengths: impl Iterator<Item = usize>) -> bool {
-    // Before each word stands its length, in a line of its own; before all, their count.
+    // Allowance for the line with the argument count, and for each argument's length line.
     const LINES_BYTES: usize = 16;
     let all = lengths.try_fold(LINES_BYTES, |all, length| {
         (length <= MAX_BULK_BYTES).then_some(all + LINES_BYTES + length)
@@ -151,7 +151,7 @@ fn is_ever_taken(mut lengths: impl Iterator<Item = usize>) -> bool {
     all.is_some_and(|all| all <= MAX_REQUEST_BYTES)
 }
 
-/// Who sends a node more at once than it takes is cut off, wherever the restore is by then.
+/// Checks the node's size limit up front, since an oversized request would close the connection mid-restore.
 fn ensure_taken(client: &mut Client, Longest { bytes, key }: &Longest) -> anyhow::Result<()> {
     const BOUND: &str = "client.max_bulk_bytes";
     let settings = client.ask(&["CONFIG", "GET", BOUND])?;
@@ -183,7 +183,7 @@ fn parsed<'a>(entry: &EntryRef<'a>) -> Parsed<'a> {
     found.unwrap_or(Parsed::Other)
 }
 
-/// Restores a backup; with `anew`, only keys that are not there, as new writes.
+/// Restores a backup. With `anew`, it restores only missing keys, as new writes.
 pub(super) fn restore(
     client: &mut Client,
     directory: &Path,
@@ -241,15 +241,15 @@ pub(super) fn restore(
 
 struct Sender<'c> {
     client: &'c mut Client,
-    /// Keys are written anew, each as its copies are together.
+    /// Set with `anew`. Each key is written once all its records have been read.
     anew: Option<Copies>,
-    /// The one that is selected.
+    /// The selected database.
     database: Option<u8>,
-    /// Requests on their way.
+    /// Requests for the next batch.
     waiting: Vec<Vec<u8>>,
     bytes: usize,
     progress: Progress,
-    /// Of the whole backup.
+    /// The number of records in the backup.
     records: u64,
     outcome: Outcome,
 }
@@ -267,7 +267,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Asks for a key to be restored; the rest are its copies, and how.
+    /// Queues RING RESTORE for a key. `rest` holds its records and options.
     fn say(&mut self, database: u8, key: &[u8], rest: &[&[u8]]) -> anyhow::Result<()> {
         let command: [&[u8]; 3] = [b"RING", b"RESTORE", key];
         let words = [&command[..], rest].concat();
@@ -298,7 +298,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// A policy that the cluster has not is said again.
+    /// Restores a policy, unless the cluster has one for that prefix.
     fn policy(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
         let [b"POLICY", b"SET", prefix, ..] = words else {
             return Ok(());
@@ -321,7 +321,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Sends what waits, and what was not taken again, until all of it is.
+    /// Sends the queued requests, and retries those that get a transient error.
     fn flush(&mut self) -> anyhow::Result<()> {
         self.bytes = 0;
         let mut waiting = std::mem::take(&mut self.waiting);
@@ -363,7 +363,7 @@ impl Sender<'_> {
 }
 
 impl Outcome {
-    /// May the cluster lack something that it had when it was saved?
+    /// Whether the cluster may lack data that it had at the time of the backup.
     pub(super) fn is_incomplete(&self) -> bool {
         self.forgotten + self.incomplete > 0 || !self.too_long.is_empty()
     }
@@ -376,7 +376,7 @@ impl Outcome {
         ))
     }
 
-    /// For people and programs.
+    /// The report, to be printed as text or JSON.
     pub(super) fn answer(&self) -> Value {
         let fields = [
             ("taken", self.taken),
@@ -420,7 +420,7 @@ mod tests {
         }
     }
 
-    /// One string of the greatest length, which no node takes back, kept all other keys from being restored.
+    /// One string of the maximum length must not prevent the restore of other keys.
     #[test]
     fn what_no_node_takes_is_passed_over_and_asks_for_no_other_setting() {
         let mut longest = Longest::default();
@@ -433,7 +433,7 @@ mod tests {
         let is_taken = |copies: &[usize]| is_ever_taken(copies.iter().copied());
         assert!(is_taken(&[7, MAX_BULK_BYTES]));
         assert!(!is_taken(&[7, MAX_BULK_BYTES + 1]));
-        // Copies of one key, each of which would be taken by itself.
+        // Records of one key, each small enough on its own.
         assert!(is_taken(&[400 << 20; 2]) && !is_taken(&[400 << 20; 3]));
     }
 }

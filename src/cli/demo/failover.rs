@@ -21,7 +21,7 @@ struct Link {
     retry_at: u64,
 }
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Default)]
 pub(super) struct Sent {
     /// `None`: no node answered.

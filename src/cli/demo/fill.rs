@@ -1,4 +1,4 @@
-//! Keys that are there to be moved and repaired: written many at a time, and looked for in the end.
+//! Sample keys for the demo to rebalance and repair. They are written in batches and verified at the end.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::{Demo, say};
 use crate::cli::client::request;
 use crate::resp::Value;
 
-/// Commands on their way at a time.
+/// Commands per pipelined batch.
 const BATCH: u64 = 200;
 
 const TRIES: usize = 50;
@@ -24,7 +24,7 @@ fn value(number: u64) -> String {
 }
 
 impl Demo {
-    /// Writes keys; what is refused fails.
+    /// Writes the given number of keys. Fails if a write is rejected.
     pub(super) fn fill(&mut self, rest: &str) -> anyhow::Result<()> {
         let count: u64 = rest.parse().context("expected a number of keys")?;
         let from = self.filled;
@@ -37,7 +37,7 @@ impl Demo {
         Ok(say(&format!("{count} keys"))?)
     }
 
-    /// All of them are to be there, as node `number` reads them.
+    /// Checks that node `number` can read all the keys.
     pub(super) fn check_filled(&mut self, number: usize) -> anyhow::Result<()> {
         let words = |number| vec!["GET".to_owned(), key(number)];
         self.each(number, 0..self.filled, words, |place, answer| {
@@ -71,7 +71,7 @@ impl Demo {
         Ok(())
     }
 
-    /// The answers to some requests; they are asked again while one is refused, as a busy machine may.
+    /// Sends a batch and returns its replies. Retries while any is an error, as can happen on a busy machine.
     fn answered(&mut self, node: usize, requests: &[Vec<u8>]) -> anyhow::Result<Vec<Value>> {
         let client = self.nodes.client(node)?;
         let mut answers = Vec::new();

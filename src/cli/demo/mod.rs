@@ -1,4 +1,4 @@
-//! `dynamo demo`: a cluster on this machine, and a prompt that takes Redis's commands and cuts links.
+//! `dynamo demo`: a local cluster, with a prompt that runs Redis commands and injects faults.
 
 mod failover;
 mod fill;
@@ -79,7 +79,7 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// A file with commands, or the commands themselves.
+/// Parses `exec`, which is a script or the path of one.
 fn script_of(exec: &str) -> anyhow::Result<Vec<String>> {
     let text = if std::path::Path::new(exec).is_file() {
         std::fs::read_to_string(exec).context("cannot read the script")?
@@ -89,7 +89,7 @@ fn script_of(exec: &str) -> anyhow::Result<Vec<String>> {
     Ok(words::commands(&text))
 }
 
-/// Ctrl-C and SIGTERM end the nodes too.
+/// Kills the nodes and exits on Ctrl-C or SIGTERM.
 fn end_on_interrupt(nodes: &Nodes) -> anyhow::Result<()> {
     let remains = Arc::clone(&nodes.remains);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -117,7 +117,7 @@ struct Demo {
     plan: String,
     /// Keys that \\fill has written.
     filled: u64,
-    /// Times that \\workload was on.
+    /// How often \\workload has been started.
     runs: u64,
     workload: Option<Workload>,
     failed: bool,
@@ -160,7 +160,7 @@ impl Demo {
         Ok(true)
     }
 
-    /// A command to one node, its answer as redis-cli shows it.
+    /// Sends a command to one node, and prints the reply as redis-cli does.
     fn ask(&mut self, number: usize, typed: &[String]) -> anyhow::Result<()> {
         let words: Vec<&str> = typed
             .iter()

@@ -1,5 +1,5 @@
-//! The nodes of a demonstration: processes of this very program on loopback, each with a directory that
-//! is gone at the end. What cuts links is `RING CUT` of each node, so nothing here needs root.
+//! The demo's nodes: child processes of this binary on loopback, with temporary data directories. Network partitions
+//! use `RING CUT`, so root is not needed.
 
 mod console;
 mod members;
@@ -20,20 +20,20 @@ use crate::cli::client::{Client, Connector, TlsArgs};
 use crate::resp::Value;
 use crate::tls::Generated;
 
-/// A command that is not answered for so long is given up.
+/// Timeout for a command.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often a node is asked whether it is so far.
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Looks before giving up: a start on a busy machine takes its time.
+/// Polls before giving up. A node can be slow to start on a busy machine.
 const LOOKS: usize = 1_200;
 
-/// Files of a data directory that tell who the node is, and whom it knows.
+/// This file and `MEMBERS` hold a node's identity and its known peers.
 const IDENTITY: &str = "node.toml";
 const MEMBERS: &str = "cluster.bin";
 
-/// What is to be cleared away, by whoever ends the program.
+/// The processes and the directory to clean up on exit.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     directory: PathBuf,
@@ -41,13 +41,13 @@ pub(super) struct Remains {
 }
 
 impl Remains {
-    /// Ends all nodes and removes their directories.
+    /// Kills all nodes and removes their directories.
     pub(super) fn clear(&self) {
         for pid in std::mem::take(&mut *self.running.lock()).into_values() {
-            // One that has ended by itself is what is wanted.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::KILL);
         }
-        // A node that is just ending may still hold a file open: a second look finds it closed.
+        // Retry, because a dying node may still have a file open.
         for _ in 0..20 {
             if fs::remove_dir_all(&self.directory).is_ok() || !self.directory.exists() {
                 return;
@@ -63,12 +63,12 @@ struct OneNode {
     data: PathBuf,
     child: Option<Child>,
     paused: bool,
-    /// It has given its data away, and never comes back.
+    /// The node has handed off its data and left the cluster for good.
     left: bool,
     client: Option<Client>,
 }
 
-/// See the module's head. Nodes are numbered from 1.
+/// The demo's nodes, numbered from 1.
 pub(super) struct Nodes {
     all: Vec<OneNode>,
     first_port: u16,
@@ -76,7 +76,7 @@ pub(super) struct Nodes {
     /// The certificates and a client that trusts them, if the nodes use TLS.
     pub(super) tls: Option<(Generated, Connector)>,
     pub(super) remains: Arc<Remains>,
-    /// From whom to whom nothing is sent.
+    /// Blocked links, as (sender, receiver).
     cuts: BTreeSet<(usize, usize)>,
 }
 
@@ -90,7 +90,7 @@ impl Drop for Nodes {
 }
 
 impl Nodes {
-    /// Starts so many nodes as one cluster, and waits until each knows all.
+    /// Starts a cluster of `count` nodes, and waits until they all know each other.
     pub(super) fn start(
         count: u16,
         port: u16,
@@ -173,7 +173,7 @@ impl Nodes {
         });
     }
 
-    /// How many have not left.
+    /// The number of nodes that have not left.
     pub(super) fn members(&self) -> usize {
         self.all.iter().filter(|node| !node.left).count()
     }
@@ -197,7 +197,7 @@ impl Nodes {
         Some(node.port)
     }
 
-    /// Whether a node answers, for people.
+    /// A node's state, for display.
     pub(super) fn state(&self, number: usize) -> &'static str {
         let node = number.checked_sub(1).and_then(|at| self.all.get(at));
         if node.is_some_and(|node| node.left) {
@@ -274,7 +274,7 @@ impl Nodes {
         bail!("node {number} does not answer")
     }
 
-    /// A command to one node.
+    /// Sends a command to one node.
     pub(super) fn call<W: AsRef<[u8]>>(
         &mut self,
         number: usize,
@@ -287,7 +287,7 @@ impl Nodes {
         answer
     }
 
-    /// The connection to a node that runs.
+    /// The connection to a running node.
     pub(super) fn client(&mut self, number: usize) -> anyhow::Result<&mut Client> {
         let (state, tls) = (self.state(number), self.connector());
         let node = self.node(number)?;
@@ -314,7 +314,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// SIGSTOP: it holds its connections and says nothing.
+    /// Sends SIGSTOP. The node's connections stay open, but it stops responding.
     pub(super) fn pause(&mut self, number: usize) -> anyhow::Result<()> {
         let node = self.node(number)?;
         let child = node.child.as_ref().context("the node is down")?;
@@ -323,7 +323,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Starts what was killed, goes on with what was paused.
+    /// Restarts a killed node, or resumes a paused one.
     pub(super) fn go_on(&mut self, number: usize) -> anyhow::Result<()> {
         let node = self.node(number)?;
         if let Some(child) = &node.child {
@@ -337,7 +337,7 @@ impl Nodes {
         self.cut()
     }
 
-    /// Kills a node and takes its records from it; who it is it keeps, as after a change of disks.
+    /// Kills a node and deletes its data but not its identity, to imitate a disk replacement.
     pub(super) fn wipe(&mut self, number: usize) -> anyhow::Result<()> {
         if self.state(number) != "down" {
             self.kill(number)?;
@@ -357,13 +357,13 @@ impl Nodes {
         self.go_on(number)
     }
 
-    /// Do all nodes run, with no link cut?
+    /// Whether all members are running and no link is cut.
     pub(super) fn are_whole(&self) -> bool {
         let mut all = 1..=self.len();
         self.cuts.is_empty() && all.all(|number| self.answers(number) || self.has_left(number))
     }
 
-    /// Nothing is sent from whom to whom.
+    /// Replaces the set of blocked links, given as (sender, receiver).
     pub(super) fn set_cuts(&mut self, cuts: BTreeSet<(usize, usize)>) -> anyhow::Result<()> {
         self.cuts = cuts;
         self.cut()

@@ -1,5 +1,4 @@
-//! Looking on: a cluster on its way to another layout, nodes that get back what they have lost, and what the
-//! doctor makes of it.
+//! Shows the progress of rebalancing and rebuilds in the demo, and the doctor's findings.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -11,14 +10,14 @@ use super::{Demo, say};
 use crate::cli::admin::{Access, Diagnosis};
 use crate::resp::Value;
 
-/// Between two looks.
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Looks without an end to wait for: longer than a demonstration's data take to move.
+/// Maximum polls if no duration is given. Enough for a demo's data to move.
 const LOOKS: u32 = 1_200;
 
 impl Demo {
-    /// Says how it stands whenever that has changed, until nothing changes any more.
+    /// Prints the status whenever it changes, until the cluster is stable or the given time has passed.
     pub(super) fn watch(&mut self, rest: &str) -> anyhow::Result<()> {
         let looks = match rest {
             "" => None,
@@ -47,7 +46,7 @@ impl Demo {
         Ok(())
     }
 
-    /// How it stands, and whether that is the end.
+    /// Returns the status line, and whether the cluster is stable.
     fn look(&mut self) -> anyhow::Result<(String, bool)> {
         let (mut change, mut lacking) = ("none".to_owned(), Vec::new());
         let mut exchanges = BTreeMap::new();
@@ -64,7 +63,7 @@ impl Demo {
             if lacks > 0 {
                 lacking.push(format!("node {number} is rebuilding {lacks} partitions"));
             }
-            // Any node tells it of all.
+            // Any node reports the transfers of the whole cluster.
             let name = |one: &Value| one.field("node").map(Value::plain).unwrap_or_default();
             if let (true, Value::Array(transfers)) = (
                 exchanges.is_empty(),

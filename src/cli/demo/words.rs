@@ -1,7 +1,6 @@
-//! What is typed at the prompt: words with quotes, as redis-cli takes them, and scripts as lines.
+//! Parses demo input: splits scripts into commands, and commands into words with redis-cli's quotes.
 
-/// The commands of a script: one a line, or several on a line with `;` between them. What stands in
-/// quotes is left alone; empty lines and those that begin with `#` are nothing.
+/// Splits a script at newlines and unquoted semicolons. Skips empty lines and those that begin with `#`.
 pub(super) fn commands(script: &str) -> Vec<String> {
     let mut all = Vec::new();
     for line in script
@@ -49,7 +48,7 @@ pub(super) fn words(line: &str) -> Vec<String> {
     all
 }
 
-/// Groups of nodes: `1,2 | 3`. `None`: not that.
+/// Parses groups of nodes, such as `1,2 | 3`. Returns `None` if the text is invalid.
 pub(super) fn groups(text: &str) -> Option<Vec<Vec<usize>>> {
     let group = |part: &str| -> Option<Vec<usize>> {
         part.split([',', ' '])

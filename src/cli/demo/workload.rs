@@ -14,10 +14,10 @@ use crate::cli::client::{Client, Connector};
 use crate::env::task;
 use crate::resp::Value;
 
-/// Between two commands.
+/// Delay between commands.
 const PACE: Duration = Duration::from_millis(2);
 
-/// Keys that are written.
+/// The number of distinct keys to write.
 const KEYS: u64 = 200;
 
 /// Each run writes greater numbers than earlier runs, so that their values are not mistaken for its own.
@@ -36,7 +36,7 @@ struct Outcomes {
     failovers: u64,
 }
 
-/// Runs until it is dropped.
+/// A background client that runs until it is dropped.
 pub(super) struct Workload {
     stop: Arc<AtomicBool>,
     outcomes: Arc<Mutex<Outcomes>>,
@@ -44,7 +44,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    /// `number` counts the runs.
+    /// Starts the workload. `number` distinguishes this run's values from those of earlier runs.
     pub(super) fn start(
         ports: Vec<u16>,
         tls: Option<Connector>,

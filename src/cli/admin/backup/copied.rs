@@ -5,29 +5,29 @@ use std::path::Path;
 
 use crate::resp::Value;
 
-/// What has been copied.
+/// The result of a backup.
 #[derive(Debug, Default)]
 pub(in crate::cli::admin) struct Copied {
     pub(super) records: u64,
     pub(super) partitions: u64,
-    /// Of the records.
+    /// The total size of the records.
     pub(super) bytes: u64,
     pub(super) elapsed_ms: u64,
     /// Partitions of which too few owners could be read: acknowledged writes may be missing.
     pub(super) incomplete: Vec<u64>,
-    /// Nodes whose hints could not be read: the same.
+    /// Nodes whose hints could not be read: acknowledged writes may be missing.
     pub(super) unread_hints: BTreeSet<String>,
     /// Why nodes could not be read.
     pub(super) problems: Vec<String>,
 }
 
 impl Copied {
-    /// May something that was acknowledged be missing?
+    /// Whether acknowledged writes may be missing.
     pub(in crate::cli::admin) fn is_incomplete(&self) -> bool {
         !self.incomplete.is_empty() || !self.unread_hints.is_empty()
     }
 
-    /// For people and programs.
+    /// The report, to be printed as text or JSON.
     pub(in crate::cli::admin) fn answer(&self, directory: &Path) -> Value {
         let number = |number: u64| Value::Integer(number as i64);
         let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());

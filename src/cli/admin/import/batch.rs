@@ -7,11 +7,11 @@ use crate::cli::client::parse;
 use crate::resp::{Value, append_request};
 use crate::types::Printable;
 
-/// A batch is full with so many commands or bytes.
+/// A batch is full with this many commands or bytes.
 const COMMANDS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 512 << 10;
 
-/// Of a key in a message.
+/// Keys in messages are truncated to this length.
 const KEY_BYTES_SHOWN: usize = 200;
 
 /// What the second attempt at a piece of a large stream gets, if the first has taken effect.

@@ -28,7 +28,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// A server sends PING every 10 s. This is the default of Redis's `repl-timeout`.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 
-/// The import finishes only after the server has had no write for so long.
+/// The import finishes only after the server has had no write for this long.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// A transaction of the source is applied as one, up to this size.

@@ -30,7 +30,7 @@ pub(super) enum Start {
     Continue(Option<String>),
 }
 
-/// See the module's head.
+/// A connection that reads the source's replication stream.
 pub(in crate::cli::admin) struct Replica {
     stream: BufReader<Client>,
     /// Changes that have arrived, and how many of their bytes have been returned.

@@ -1,4 +1,4 @@
-//! Nodes that come and go, and the wait until all know what is so.
+//! Adds and removes demo nodes, and waits for membership to converge.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -9,7 +9,7 @@ use super::{LOOK, LOOKS, Nodes};
 use crate::resp::Value;
 
 impl Nodes {
-    /// Starts one more node, and waits until it is a member, if it becomes one by itself.
+    /// Starts another node. With `cluster.auto_join`, waits until it is a member.
     pub(in crate::cli::demo) fn add(&mut self) -> anyhow::Result<()> {
         self.make();
         let number = self.len();
@@ -30,13 +30,13 @@ impl Nodes {
         all.find(|number| self.answers(*number)).unwrap_or(1)
     }
 
-    /// Members, as a node counts them.
+    /// The member count that node `number` reports.
     fn counted(&mut self, number: usize) -> anyhow::Result<usize> {
         let status = self.call(number, &["RING", "STATUS"])?;
         Ok(status.count("members") as usize)
     }
 
-    /// Waits until there are so many members, and all have what they own.
+    /// Waits until there are `count` members and rebalancing has finished.
     pub(super) fn until_members(&mut self, count: usize) -> anyhow::Result<()> {
         for _ in 0..LOOKS {
             if self.counted(self.first())? == count && self.is_unchanging()? {
@@ -50,7 +50,7 @@ impl Nodes {
         )
     }
 
-    /// Is no node on its way to another layout?
+    /// Whether no node has a layout change in progress.
     fn is_unchanging(&mut self) -> anyhow::Result<bool> {
         for number in 1..=self.len() {
             if self.answers(number) {
@@ -63,7 +63,7 @@ impl Nodes {
         Ok(true)
     }
 
-    /// Has a node give its data away; waits until it has ended by itself.
+    /// Makes a node leave the cluster, and waits until it has handed off its data and exited.
     pub(in crate::cli::demo) fn leave(&mut self, number: usize) -> anyhow::Result<()> {
         let name = format!("node{number}");
         let words = ["RING", "STAGE", "LEAVE", &name, "NOW"];
@@ -83,8 +83,7 @@ impl Nodes {
         bail!("node {number} is still handing over its data; see \\status")
     }
 
-    /// Waits until every node believes of every other what is so, and keeps nothing for one that it
-    /// reaches.
+    /// Waits until every node sees the true state of its peers, and holds no hints for a reachable one.
     pub(in crate::cli::demo) fn settle(&mut self) -> anyhow::Result<()> {
         for _ in 0..LOOKS {
             let (mut settled, mut counts) = (true, BTreeSet::new());
@@ -128,11 +127,11 @@ impl Nodes {
             let cut = |from, to| self.cuts.contains(&(from, to));
             let (there, back) = (cut(number, other), cut(other, number));
             if there != back {
-                // What a node believes of a link cut one way depends on who asked whom.
+                // With a one-way cut, the reported state depends on which node probed the other.
                 continue;
             }
             let reaches = self.answers(other) && !there;
-            // What is kept for one node may wait while another is away.
+            // Hints for one node may stay pending while another node is unreachable.
             let owes = node.count("hints") + node.count("missed") > 0 && self.are_whole();
             if state.ends_with("unreachable") == reaches || (reaches && owes) {
                 return Ok(false);

@@ -34,7 +34,7 @@ pub(in crate::cli::admin::import) enum Step<'a> {
 struct Unit(i64, bool);
 
 impl Unit {
-    /// Of an option, or of a command in lower case.
+    /// Parses an option, or a command name in lower case.
     fn of(word: &[u8]) -> Option<Self> {
         Some(match word {
             b"ex" | b"setex" | b"expire" | b"hexpire" => Self(1_000, true),
