@@ -1,10 +1,12 @@
-//! A Redis-protocol server that is a Dynamo inside. Modules in reading order, lowest layer first;
-//! each imports only what stands above it in this list (`tests/tidy/main.rs` holds the walls).
+//! A Redis-protocol server with Dynamo-style replication.
+//!
+//! The modules are listed in reading order, lowest layer first. `tests/tidy/main.rs` defines and enforces which may
+//! import which.
 
 // `eprintln!` blocks on a full pipe and panics on a closed one. Use `tracing`.
 #![warn(clippy::print_stderr)]
 
-// Ground: ids, time and chance, settings.
+// Foundations: IDs, time, randomness and settings.
 pub mod types;
 
 mod tls;
@@ -15,7 +17,7 @@ pub mod config;
 
 pub mod metrics;
 
-// Values: pure data and algebra.
+// Pure data types and their operations.
 pub mod datatypes;
 pub mod glob;
 pub mod rdb;
@@ -29,22 +31,22 @@ pub mod ring;
 
 mod acl;
 
-// Machines: protocols as pure steps.
+// Protocols, as pure state machines.
 pub mod membership;
 
 pub mod protocol;
 
-// Disk: synchronous storage.
+// Synchronous storage.
 pub mod store;
 
-// Shell: connections' state, the links between nodes, the node.
+// Shared state: sessions, peer links and the node.
 pub mod session;
 
 pub mod peer;
 
 pub mod node;
 
-// Surface: Redis's commands, the server.
+// Redis commands and the server.
 pub mod commands;
 
 pub mod replication;

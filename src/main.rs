@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     code
 }
 
-/// The error and its causes, but for those that it names itself.
+/// Formats an error and its causes, omitting those that the message already includes.
 fn told(error: &anyhow::Error) -> String {
     let mut text = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {

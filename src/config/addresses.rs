@@ -1,9 +1,9 @@
-//! Where others reach this node: what it tells the cluster of itself.
+//! The addresses that this node advertises to the cluster.
 
 use super::Config;
 use super::value::{is_any, is_loopback};
 
-/// With this port, unless it names one.
+/// Appends `port`, unless `host` includes one.
 fn with_port(host: &str, port: u16) -> String {
     let is_bare_v6 = host.matches(':').count() > 1 && !host.starts_with('[');
     let has_port = host
@@ -30,8 +30,8 @@ fn of_bind(bind: &str) -> &str {
     }
 }
 
-/// A port that is given, or follows the client port so that several nodes start side by side.
-/// `None`: there is no such port.
+/// The `given` port or, if it is 0, an offset from the client port, so that several nodes can share a host. `None` on
+/// overflow.
 fn port_or(given: u16, client: u16, above: u16) -> Option<u16> {
     match given {
         0 => client.checked_add(above),
@@ -59,12 +59,12 @@ impl Config {
         self.client_hosts().into_iter().all(is_loopback)
     }
 
-    /// The port of peers.
+    /// The port for peer connections.
     pub fn peer_port(&self) -> Option<u16> {
         port_or(self.peer.port, self.client_port(), 10_000)
     }
 
-    /// The port of metrics and health.
+    /// The port for metrics and health checks.
     pub fn http_port(&self) -> Option<u16> {
         port_or(self.http.port, self.client_port(), 2_000)
     }
@@ -78,8 +78,8 @@ impl Config {
         with_port(host, self.peer_port().unwrap_or(0))
     }
 
-    /// Where clients reach it: as it was told, else at the one address that it listens on; where it listens on
-    /// several, or on all that the machine has, at the host that its peers know.
+    /// The address advertised to clients: `client.advertise`, or else the only bind address. With several bind
+    /// addresses or a wildcard, it uses the host advertised to peers.
     pub fn client_address(&self) -> String {
         let port = self.client_port();
         if !self.client.advertise.is_empty() {
@@ -118,7 +118,7 @@ impl Config {
         self.client.tls_port != 0 && port != self.client.port
     }
 
-    /// Where /metrics is; empty: nowhere.
+    /// The address of /metrics, or an empty string if HTTP is disabled.
     pub fn http_address(&self) -> String {
         let port = self.http_port().filter(|_| self.http.enabled);
         let peers = self.peer_address();
@@ -135,7 +135,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    /// `peer.bind`, `peer.advertise`, `client.bind`, `client.advertise`, and what follows from them.
+    /// `peer.bind`, `peer.advertise`, `client.bind`, `client.advertise`, and the expected peer and client addresses.
     const KNOWN: &[[&str; 6]] = &[
         [
             "127.0.0.1",

@@ -27,21 +27,21 @@ pub struct ClientConfig {
     pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
     pub advertise: String,
-    /// Databases that SELECT knows.
+    /// The number of databases.
     pub databases: u8,
-    /// Connections at most.
+    /// The maximum number of connections.
     pub max_clients: u32,
     /// A command that needs what a script holds gets BUSY once the script has run for this long.
     pub busy_reply_threshold_ms: u64,
     /// Every command of a pipeline waits for the earlier ones.
     pub has_strict_pipelines: bool,
-    /// For AUTH; empty: none needed.
+    /// The password for AUTH; empty: none is required.
     pub password: String,
     /// The file that `password` is read from; empty: none.
     pub password_file: String,
     /// Without a password, refuse clients that are not on loopback.
     pub protected_mode: bool,
-    /// Close idle connections after so many seconds; 0: never.
+    /// Close idle connections after this many seconds; 0: never.
     pub timeout_seconds: u64,
     /// Longest bulk string.
     pub max_bulk_bytes: u64,

@@ -1,4 +1,4 @@
-//! What is written from the table of settings: `dynamo.toml` and `docs/configuration.md`.
+//! Generates `dynamo.toml` and `docs/configuration.md` from the settings table.
 
 use std::fmt::Write as _;
 
@@ -273,7 +273,7 @@ mod tests {
             .count();
         assert_eq!(keys, SETTINGS.len());
         assert!(text.lines().all(|line| line.len() <= 100));
-        // The policy in its last comment is one that loads.
+        // The commented-out example policy must be valid.
         let uncommented = text
             .replace("# [policy", "[policy")
             .replace("# conflict", "conflict");

@@ -1,18 +1,18 @@
-//! Settings of Redis that rule nothing here: how much it packs, defragments and samples, and when it forks.
-//! CONFIG SET takes them, so that scripts which prepare a Redis go on, and CONFIG GET answers with
-//! what was said last. They live as long as the process does, on its node alone.
+//! Redis settings that have no effect here, such as those for encodings, defragmentation, sampling and forking. CONFIG
+//! SET accepts them so that setup scripts keep working, and CONFIG GET returns the last value. Values are local to the
+//! node and are lost on restart.
 //!
-//! What would promise something that is not kept is not among them: `save` and `min-replicas-to-write`.
+//! `save` and `min-replicas-to-write` are excluded, because accepting them would imply guarantees that do not hold.
 
 use super::Config;
 use super::value::bytes;
 
-/// One of them.
+/// A no-op setting.
 #[derive(Debug)]
 pub struct Idle {
     /// Its names in Redis, old and new.
     pub names: &'static [&'static str],
-    /// What Redis has unless told otherwise: also says which values it takes.
+    /// Redis's default, which also determines the type of the value.
     pub default: &'static str,
 }
 
@@ -20,7 +20,7 @@ const fn idle(names: &'static [&'static str], default: &'static str) -> Idle {
     Idle { names, default }
 }
 
-/// All of them.
+/// All no-op settings.
 pub const IDLE: &[Idle] = &[
     idle(&["activedefrag"], "no"),
     idle(&["activerehashing"], "yes"),
@@ -71,19 +71,19 @@ pub const IDLE: &[Idle] = &[
 ];
 
 impl Idle {
-    /// The one of this name.
+    /// Finds a setting by name, ignoring case.
     pub fn find(name: &str) -> Option<&'static Self> {
         let is_it = |known: &&str| known.eq_ignore_ascii_case(name);
         IDLE.iter().find(|idle| idle.names.iter().any(is_it))
     }
 
-    /// What was said last.
+    /// The last value set, or the default.
     pub fn get<'c>(&self, config: &'c Config) -> &'c str {
         let said = self.names.first().and_then(|name| config.idle.get(name));
         said.map_or(self.default, String::as_str)
     }
 
-    /// Is it a size?
+    /// Whether the value is a size in bytes.
     fn bytes(&self) -> bool {
         let is_size = |name: &&str| {
             let ends = ["-value", "-bytes", "-size", "maxmemory-clients"];
@@ -92,7 +92,7 @@ impl Idle {
         self.names.iter().any(is_size)
     }
 
-    /// Remembers a value, or says in Redis's words why it is none.
+    /// Stores a value, or returns Redis's error text if it is invalid.
     pub fn set(&self, config: &mut Config, value: &str) -> Result<(), &'static str> {
         let is_switch = |text: &str| text == "yes" || text == "no";
         let is_number = |text: &str| {

@@ -11,17 +11,17 @@ use super::settings::{find, set};
 use super::{Config, PolicyConfig, redis_conf, rules, value};
 use crate::types::Reads;
 
-/// What is wrong with the configuration: one line a problem.
+/// Configuration errors, one per line.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct LoadError(pub Vec<String>);
 
-/// A configuration to start with.
+/// A loaded configuration and its warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loaded {
     /// The settings.
     pub config: Config,
-    /// What the operator should know, one line each.
+    /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
 }
 
@@ -186,7 +186,7 @@ fn in_file_order<'a, 'i>(table: &'a DeTable<'i>) -> Vec<Entry<'a, 'i>> {
     all
 }
 
-/// A value as the environment and flags would write it.
+/// Converts a TOML value to the text form that flags and environment variables use.
 fn plain(found: &DeValue<'_>) -> Option<String> {
     Some(match found {
         DeValue::String(text) => text.to_string(),
@@ -201,7 +201,7 @@ fn plain(found: &DeValue<'_>) -> Option<String> {
     })
 }
 
-/// One `[policy."prefix"]`.
+/// Parses one `[policy."prefix"]` section.
 fn policy(prefix: &str, found: &DeValue<'_>) -> Result<PolicyConfig, String> {
     if has_escapes(prefix) {
         return Err(format!("the prefix of a policy {NOT_UTF8}"));
@@ -309,7 +309,7 @@ mod tests {
         );
     }
 
-    /// CONFIG REWRITE had written what the cluster has, and a flag of the unit ruled one of both.
+    /// CONFIG REWRITE may have saved the cluster's N and W, while a flag in the service unit overrides only N.
     #[test]
     fn quorums_beyond_n_are_no_reason_not_to_start() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -1,4 +1,4 @@
-//! The configuration: one struct per section of `dynamo.toml`, one name everywhere.
+//! The configuration, with one struct per section of `dynamo.toml`. A setting has the same name in every source.
 
 mod addresses;
 mod client;
@@ -60,7 +60,7 @@ pub struct Config {
     pub log: LogConfig,
     /// `[policy."prefix"]`, in order of prefixes.
     pub policies: Vec<PolicyConfig>,
-    /// What CONFIG SET has said of settings that rule nothing, by name.
+    /// Values that CONFIG SET has given to no-op settings, by name.
     pub idle: BTreeMap<&'static str, String>,
     /// The file that was read, for CONFIG REWRITE.
     pub file: Option<PathBuf>,
@@ -69,11 +69,11 @@ pub struct Config {
 /// `[node]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeConfig {
-    /// Where the node keeps its log and tree.
+    /// The directory of the commit log and the LSM tree.
     pub data_dir: String,
-    /// Its name; empty: from its id.
+    /// The node's name; empty: derived from its ID.
     pub name: String,
-    /// Replicas of a key are in distinct zones where that can be.
+    /// The failure domain. A key's replicas are in distinct zones where possible.
     pub zone: String,
     /// Share of the data, relative to other nodes.
     pub capacity: f64,
@@ -90,11 +90,11 @@ pub struct PeerConfig {
     pub port: u16,
     /// Address that others reach this node at; empty: `bind`.
     pub advertise: String,
-    /// What nodes prove to each other that they know.
+    /// The shared secret that authenticates peers.
     pub secret: String,
     /// The file that `secret` is read from; empty: none.
     pub secret_file: String,
-    /// Taken from others as well: the next secret, or the last one, while it is changed.
+    /// A second accepted secret, for rotation: the next one or the previous one.
     pub other_secret: String,
     /// The file that `other_secret` is read from; empty: none.
     pub other_secret_file: String,
@@ -133,7 +133,7 @@ pub enum Durability {
     /// fsync each second.
     #[default]
     Everysec,
-    /// Whenever the system likes.
+    /// The operating system decides when to write back.
     Os,
 }
 
@@ -144,9 +144,9 @@ pub struct StorageConfig {
     pub engine: Engine,
     /// See [`Durability`].
     pub durability: Durability,
-    /// Logical bytes of the table over the tree.
+    /// The memtable's size as a cache of the LSM tree, in logical bytes.
     pub cache_bytes: u64,
-    /// Logical bytes of records that the tree does not have; beyond, writes wait.
+    /// The limit on unflushed records, in logical bytes. Above it, writes wait.
     pub dirty_bytes: u64,
     /// Size of a log segment.
     pub segment_bytes: u64,
@@ -158,20 +158,20 @@ pub struct StorageConfig {
     pub eviction: String,
 }
 
-/// What keeps the data.
+/// The storage engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Engine {
     /// Commit log and LSM tree.
     #[default]
     Fjall,
-    /// The table alone: a cache.
+    /// The memtable only, for use as a cache.
     Memory,
 }
 
 /// `[cluster]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterConfig {
-    /// Q.
+    /// The number of partitions (Q in the Dynamo paper).
     pub partitions: u16,
     /// Replicas.
     pub n: u8,
@@ -179,48 +179,48 @@ pub struct ClusterConfig {
     pub r: u8,
     /// Acknowledgements for a write.
     pub w: u8,
-    /// Of them, after an fsync.
+    /// How many of the W acknowledgements require an fsync.
     pub dw: u8,
-    /// Others stand in for owners that cannot be reached.
+    /// Fallback nodes accept writes for unreachable owners.
     pub sloppy: bool,
-    /// Nodes that arrive join without a committed plan.
+    /// New nodes join without a committed plan.
     pub auto_join: bool,
     /// The number of nodes that form a new cluster together; 0: off.
     pub(crate) bootstrap_expect: u16,
-    /// Milliseconds.
+    /// The request timeout in milliseconds.
     pub request_timeout_ms: u64,
 }
 
 /// `[repair]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct RepairConfig {
-    /// Hash trees are compared with other owners'.
+    /// Compare Merkle trees with other owners.
     pub enabled: bool,
     /// Time between two comparisons with one node.
     pub interval_ms: u64,
     /// When comparisons may begin.
     pub window: Window,
-    /// What is dead is remembered for so long at least, where several nodes own it.
+    /// The minimum retention of a tombstone, if its partition has several owners.
     pub forget_after_ms: u64,
-    /// What one in a hundred requests may take longer than, while there is background work; 0: anything.
+    /// The p99 request latency above which background work is throttled; 0: no limit.
     pub foreground_p99_ms: u64,
 }
 
 /// `[slowlog]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct SlowlogConfig {
-    /// Log commands slower than so many microseconds; negative: none.
+    /// Log commands slower than this many microseconds; negative: none.
     pub slower_than_us: i64,
     /// Entries kept.
     pub max_len: u64,
-    /// Commands that take so many milliseconds are events of LATENCY; 0: none is.
+    /// LATENCY records commands that take at least this many milliseconds; 0: disabled.
     pub latency_threshold_ms: u64,
 }
 
 /// `[log]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// What is written to standard error.
+    /// The level of the server log.
     pub level: String,
     /// Each line is a JSON object.
     pub(crate) is_json: bool,

@@ -2,12 +2,12 @@
 
 use crate::types::Reads;
 
-/// `[policy."prefix"]`: what holds for the keys under one prefix, when the data is made.
+/// `[policy."prefix"]`: the initial policy for the keys under one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyConfig {
     /// The prefix.
     pub prefix: String,
-    /// Concurrent versions are the application's to reconcile, not masked by the last writer.
+    /// Keep concurrent versions for the application to reconcile, instead of letting the last writer win.
     pub siblings: bool,
     /// Read quorum, when it differs from the cluster's.
     pub r: Option<u8>,

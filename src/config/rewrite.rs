@@ -1,8 +1,8 @@
-//! CONFIG REWRITE: brings the settings in force into the operator's file.
+//! CONFIG REWRITE: saves the current settings to the configuration file.
 //!
-//! Only settings that CONFIG SET may change are written: never a directory, an address or a port, so
-//! that a client cannot move where a later start writes or listens. Everything else of the file
-//! stays as it is, comments and order too. What would not be read back is not written.
+//! Only settings that CONFIG SET may change are written, never a directory, address or port. A client therefore cannot
+//! choose where a later start writes or listens. The rest of the file is preserved, including comments and order. The
+//! result is written only if it parses back to the same settings.
 //!
 //! The edits replace spans that the `toml` parser reports. `toml_edit` would change more of the file: it turns CRLF
 //! into LF, regroups dotted keys, and puts a new section above the comments of a file that has only comments.
@@ -18,16 +18,16 @@ use super::settings::{SETTINGS, Setting};
 use super::value::list;
 use super::{Config, encoding, load, redis_conf};
 
-/// Why the file is as it was.
+/// Why the file was not rewritten.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
-    /// There is none.
+    /// The node has no configuration file.
     #[error("The server is running without a config file")]
     NoFile,
-    /// It could not be read or replaced.
+    /// The file could not be read or replaced.
     #[error("Rewriting config file: {0}")]
     Io(#[from] std::io::Error),
-    /// It does not load any more, or has a form that cannot be added to.
+    /// The file no longer loads, or has a form that cannot be edited.
     #[error("Rewriting config file: {0}")]
     Content(String),
 }
@@ -50,12 +50,12 @@ pub fn rewrite(wanted: &Config) -> Result<(), RewriteError> {
 
 /// Replaces the file atomically.
 fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
-    // A link stays a link.
+    // Replace the target of a symlink, not the link.
     let path = path.canonicalize()?;
     let beside = path.with_extension("rewritten");
     let written = write_like(&path, &beside, text).and_then(|()| std::fs::rename(&beside, &path));
     if written.is_err() {
-        // What failed is what the client is told.
+        // Ignore a cleanup failure, and report the original error.
         let _ = std::fs::remove_file(&beside);
     }
     written?;
@@ -74,7 +74,7 @@ fn write_like(path: &Path, beside: &Path, text: &[u8]) -> std::io::Result<()> {
     file.sync_all()
 }
 
-/// The text with every live setting as it is wanted; the error says why that cannot be.
+/// Returns the text with every mutable setting at its value in `wanted`.
 fn rewritten(text: &str, wanted: &Config) -> Result<String, String> {
     let before = read(text)?;
     let mut new = text.to_owned();
@@ -107,7 +107,7 @@ fn read(text: &str) -> Result<Config, String> {
     problems.into_iter().next().map_or(Ok(config), Err)
 }
 
-/// A value as the file writes it.
+/// Formats a value as a TOML literal.
 pub(super) fn literal(setting: &Setting, value: &str) -> String {
     match setting.default {
         _ if setting.is_list() => {
@@ -136,7 +136,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// The text with one setting written in its place.
+/// Returns the text with one setting replaced or added.
 fn with(text: &str, setting: &Setting, literal: &str) -> String {
     let (place, new) = place(text, setting, literal);
     let before = text.get(..place.start).unwrap_or(text);
@@ -149,7 +149,7 @@ fn with(text: &str, setting: &Setting, literal: &str) -> String {
     [before, end, &new, after].concat()
 }
 
-/// What of the text is replaced, and by what.
+/// The span to replace, and its replacement.
 fn place(text: &str, setting: &Setting, literal: &str) -> (Range<usize>, String) {
     let (section, key) = (setting.section(), setting.key());
     let at_end = (
@@ -209,7 +209,7 @@ mod tests {
             "a\"b\\\n#".clone_into(&mut c.client.password);
             c.client.protected_mode = false;
             c.slowlog.max_len = 7;
-            // Not live: the file's stays.
+            // These settings are immutable, so the file keeps its values.
             c.client.port = 1;
             "/elsewhere".clone_into(&mut c.node.data_dir);
             c.client.bind = vec!["*".to_owned()];

@@ -1,10 +1,9 @@
-//! What no single setting can know: settings that contradict each other, and settings that this
-//! build cannot honour yet. Nothing that was asked for is ignored in silence.
+//! Checks across settings: contradictions, and values that this build cannot honour. No setting is silently ignored.
 
 use super::value::{is_any, is_loopback};
 use super::{ClientAuth, Config, PeerTls};
 
-/// Contradictions: the node does not start.
+/// Contradictions that prevent the node from starting.
 pub fn problems(config: &Config) -> Vec<String> {
     let mut found = tls_problems(config);
     if config.peer.secret.is_empty() && !is_loopback(&config.peer.bind) {
@@ -98,8 +97,8 @@ fn tls_problems(config: &Config) -> Vec<String> {
     found
 }
 
-/// Quorums that contradict each other: no cluster begins with them or takes them on. What a cluster has already holds,
-/// whatever the files of its nodes say.
+/// Contradictory quorums, which are rejected when a cluster is created or reconfigured. An existing cluster keeps its
+/// quorums, regardless of its nodes' files.
 pub fn quorum_problems(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let cluster = &config.cluster;
@@ -120,7 +119,7 @@ pub fn quorum_problems(config: &Config) -> Vec<String> {
     found
 }
 
-/// What the operator should know; the node starts.
+/// Warnings that do not prevent the node from starting.
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let open = config.client.password.is_empty();

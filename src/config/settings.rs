@@ -1,5 +1,5 @@
-//! What a setting is, and how one is found. The settings themselves are rows of `config::table`:
-//! the file, the environment, flags, CONFIG GET, CONFIG SET and the documentation go through it.
+//! The `Setting` type, and lookup by name. The settings are the rows of `config::table`, which drives the file, the
+//! environment, flags, CONFIG GET, CONFIG SET and the documentation.
 
 use super::Config;
 pub use super::table::SETTINGS;
@@ -10,23 +10,23 @@ use super::value::expand_home;
 pub struct Setting {
     /// `section.key`.
     pub name: &'static str,
-    /// Names that Redis's tools ask for.
+    /// The equivalent Redis names.
     pub aliases: &'static [&'static str],
-    /// The default, as the file writes it.
+    /// The default, as a TOML literal.
     pub default: &'static str,
-    /// What it may be: completes "must be ...".
+    /// The allowed values, phrased to follow "must be".
     pub allowed: &'static str,
-    /// Of the number that CONFIG GET shows; empty: none.
+    /// The unit of the number that CONFIG GET returns, if any.
     pub unit: &'static str,
-    /// One sentence.
+    /// A one-sentence description.
     pub doc: &'static str,
     /// May CONFIG SET change it?
     pub mutable: bool,
-    /// A fact of the cluster, the same on all nodes: taken from the file by the one that founds it.
+    /// A cluster-wide setting. Its initial value comes from the node that bootstraps the cluster.
     pub shared: bool,
     /// Its present value as text.
     pub get: fn(&Config) -> String,
-    /// Sets it from text; `None`: not allowed, and nothing was changed.
+    /// Sets the value from text. Returns `None` and changes nothing if it is invalid.
     pub put: fn(&mut Config, &str) -> Option<()>,
 }
 
@@ -36,7 +36,7 @@ impl Setting {
         (self.get)(config)
     }
 
-    /// Sets it from text; the error says what is allowed, and nothing was changed.
+    /// Sets the value from text. On failure nothing changes, and the error lists the allowed values.
     pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
         let text = if self.is_path() {
             expand_home(text)?
@@ -57,12 +57,12 @@ impl Setting {
         self.default.starts_with('[')
     }
 
-    /// The part of the name before the point.
+    /// The part of the name before the dot.
     pub fn section(&self) -> &'static str {
         self.name.split_once('.').map_or("", |(section, _)| section)
     }
 
-    /// The part of the name after the point.
+    /// The part of the name after the dot.
     pub fn key(&self) -> &'static str {
         self.name.split_once('.').map_or(self.name, |(_, key)| key)
     }
@@ -77,7 +77,7 @@ impl Setting {
     }
 }
 
-/// A setting by its name or one of Redis's.
+/// Finds a setting by name or Redis alias, ignoring case.
 pub fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| {
         std::iter::once(&setting.name)
@@ -86,7 +86,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
     })
 }
 
-/// Sets one by its name; the error says what is wrong with either.
+/// Sets a setting by name. Fails for an unknown name or an invalid value.
 pub fn set(config: &mut Config, name: &str, text: &str) -> Result<(), String> {
     match find(name) {
         Some(setting) => setting
@@ -96,7 +96,7 @@ pub fn set(config: &mut Config, name: &str, text: &str) -> Result<(), String> {
     }
 }
 
-/// What to say of a name that no setting has.
+/// The error message for an unknown name.
 pub(super) fn unknown(name: &str) -> String {
     match nearest(name) {
         Some(near) => format!("unknown setting {name}; did you mean {near}?"),
@@ -104,8 +104,7 @@ pub(super) fn unknown(name: &str) -> String {
     }
 }
 
-/// The name most like an unknown one, when it is like enough: by its whole name, or by its key in
-/// another section.
+/// Suggests the most similar setting, if one is close enough. Compares full names, and keys regardless of section.
 pub fn nearest(name: &str) -> Option<&'static str> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
     let likeness = |setting: &Setting| {
@@ -157,7 +156,7 @@ mod tests {
     fn what_is_not_allowed_changes_nothing() {
         for setting in SETTINGS {
             let mut config = Config::default();
-            // No setting but the free texts takes this.
+            // Only free-text settings accept this value.
             let Err(reason) = setting.set(&mut config, "\u{1}") else {
                 assert!(setting.default.starts_with('"'), "{}", setting.name);
                 continue;

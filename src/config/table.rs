@@ -11,7 +11,7 @@ use super::settings::Setting;
 const ANY: &str = "a text";
 const YES_NO: &str = "true or false (or yes, no)";
 
-/// A row that has no Redis name, no unit, is read at the start only, and is each node's own.
+/// Defaults for a row: no Redis alias, no unit, immutable and local to the node.
 const PLAIN: Setting = Setting {
     name: "",
     aliases: &[],
@@ -41,7 +41,7 @@ const COUNT: usize = {
     count
 };
 
-/// All of them.
+/// All settings.
 pub const SETTINGS: &[Setting] = &{
     let mut all = [PLAIN; COUNT];
     let (mut rest, mut parts) = (all.as_mut_slice(), PARTS);

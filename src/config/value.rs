@@ -15,7 +15,7 @@ pub(super) fn number<T: FromStr + PartialOrd>(text: &str, allowed: RangeInclusiv
     text.parse().ok().filter(|number| allowed.contains(number))
 }
 
-/// yes or no, as Redis and as TOML write it.
+/// Parses a boolean in Redis's or TOML's notation.
 pub(super) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" | "1" => Some(true),
@@ -29,7 +29,7 @@ pub(super) fn yes_no(on: bool) -> String {
     if on { "yes" } else { "no" }.to_owned()
 }
 
-/// The word that stands for a value.
+/// Parses one of the keywords in `words`.
 pub(super) fn word<T: Copy>(text: &str, words: &[(&str, T)]) -> Option<T> {
     let found = words
         .iter()
@@ -42,7 +42,7 @@ pub(super) fn no_optional_yes<T: Copy>(text: &str, words: &[(&str, T)]) -> Optio
     word(&truth(text).map_or_else(|| text.to_owned(), yes_no), words)
 }
 
-/// The first word that stands for a value.
+/// The first keyword for a value.
 pub(super) fn word_of<T: PartialEq>(value: &T, words: &[(&str, T)]) -> String {
     let found = words.iter().find(|(_, other)| other == value);
     found.map_or_else(String::new, |(word, _)| (*word).to_owned())

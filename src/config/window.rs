@@ -6,12 +6,12 @@ use crate::types::WallMs;
 
 const DAY_MINUTES: u64 = 24 * 60;
 
-/// See the module's head. The default is all day.
+/// A daily time window in UTC. The default is all day.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window(Option<(u16, u16)>);
 
 impl Window {
-    /// Reads it; an empty text is all day.
+    /// Parses `HH:MM-HH:MM`. An empty string means all day.
     pub fn parse(text: &str) -> Option<Self> {
         if text.is_empty() {
             return Some(Self(None));
@@ -21,13 +21,13 @@ impl Window {
         (both.0 != both.1).then_some(Self(Some(both)))
     }
 
-    /// Is it the time?
+    /// Whether `now` is within the window.
     pub fn has(self, now: WallMs) -> bool {
         let minute = (now.0 / 60_000 % DAY_MINUTES) as u16;
         match self.0 {
             None => true,
             Some((from, to)) if from < to => (from..to).contains(&minute),
-            // Over midnight.
+            // The window spans midnight.
             Some((from, to)) => minute >= from || minute < to,
         }
     }

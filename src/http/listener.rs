@@ -1,5 +1,5 @@
-//! Connections of the http port, bounded in number and in time: a visitor who trickles, or never
-//! leaves, has one of a few places for half a minute, or until somebody new comes and all are taken.
+//! Limits the number and lifetime of HTTP connections. A slow or idle client keeps its slot for 30 s at most, or until
+//! a new client needs it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,18 +19,17 @@ use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::env::net::tls::{self, Port};
 
-/// Connections at one time: a few scrapers, probes and people.
+/// The connection limit: enough for a few scrapers, probes and browsers.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Every connection is closed after so long: a page takes milliseconds, and a scraper that keeps
-/// its connection opens another.
+/// The maximum age of a connection. A page takes milliseconds, and a scraper that uses keep-alive reconnects.
 const LIFETIME: Duration = Duration::from_secs(30);
 
-/// Accepts everybody; where there is no place the one who has been here longest goes.
+/// A listener that accepts every connection, and closes the oldest at the limit.
 pub(super) struct Bounded {
     listener: TcpListener,
     https: Option<Https>,
-    /// Who is here, by arrival. A visit ends when its sender is dropped.
+    /// The open connections, oldest first. Dropping a sender closes its connection.
     visits: VecDeque<oneshot::Sender<()>>,
 }
 
@@ -43,7 +42,7 @@ impl Bounded {
         }
     }
 
-    /// Gives the end of a visit that begins.
+    /// Registers a new connection, and returns a future that completes when it must close.
     fn take_place(&mut self) -> End {
         self.visits.retain(|visit| !visit.is_closed());
         if self.visits.len() >= CONNECTIONS_MAX {
@@ -66,7 +65,7 @@ impl axum::serve::Listener for Bounded {
 
     async fn accept(&mut self) -> (Visit, SocketAddr) {
         loop {
-            // A lost connection is the visitor's to repeat.
+            // If accept fails, the client has to retry.
             if let Ok((stream, from)) = self.listener.accept().await {
                 let end = Some(self.take_place());
                 let state = match &self.https {
@@ -97,10 +96,10 @@ impl Connected<IncomingStream<'_, Bounded>> for Peer {
     }
 }
 
-/// One connection, and its end.
+/// A connection with a limited lifetime.
 pub(super) struct Visit {
     state: State,
-    /// `None`: its time is up.
+    /// `None` once the connection has expired.
     end: Option<End>,
 }
 

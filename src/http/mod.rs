@@ -84,7 +84,7 @@ async fn serve_on(
     axum::serve(listener::Bounded::new(listener, https), service).await
 }
 
-/// What both answer while the log is replayed.
+/// The response while the commit log is being replayed.
 const LOADING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "loading\n");
 
 async fn ready(State(opening): State<Opening>) -> axum::response::Response {
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// They had all places for half a minute, and a balancer took the node for dead.
+    /// If idle clients could hold all slots, a load balancer's probes would fail.
     #[test]
     fn whoever_says_nothing_keeps_nobody_out() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

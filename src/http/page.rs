@@ -119,7 +119,7 @@ fn transactions(node: &Node, page: &mut Page) {
     );
 }
 
-/// The cluster as this node sees it, and its part in it.
+/// Writes the metrics for this node's view of the cluster and its role in it.
 fn cluster(node: &Node, page: &mut Page) {
     let Report {
         layout,
@@ -255,7 +255,7 @@ fn tls(node: &Node, page: &mut Page) {
     page.put(catalog::TLS_EXPIRING, u8::from(is_expiring));
 }
 
-/// By command; those never called are left out.
+/// Writes per-command metrics, omitting commands that were never called.
 fn commands(node: &Node, page: &mut Page) {
     type Of = fn(&CommandStats) -> u64;
     let plain: [(Metric, Of); 3] = [

@@ -45,11 +45,11 @@ const EXPIRING_HASH_LISTPACK: u8 = 25;
 /// The version of Redis 7.4, which brought [`EXPIRING_HASH`].
 const EXPIRING_HASH_VERSION: u16 = 12;
 
-/// What a node of a quicklist's second form is: an element by itself, or a listpack.
+/// The node types of a version 2 quicklist: a single plain element, or a listpack.
 const PLAIN: usize = 1;
 const PACKED: usize = 2;
 
-/// Redis's nodes of a list are about this long.
+/// The approximate size of a quicklist node in Redis.
 const NODE_BYTES: usize = 8 * 1024;
 
 /// The payload of a list.

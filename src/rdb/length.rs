@@ -10,12 +10,12 @@
 
 use super::input::Input;
 
-/// What a length field says.
+/// A decoded length field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Length {
-    /// That so many bytes or elements follow.
+    /// The number of bytes or elements that follow.
     Plain(u64),
-    /// That a string in this encoding follows.
+    /// A string in this encoding follows.
     Encoded(u8),
 }
 

@@ -1,17 +1,17 @@
 //! Listpacks: how Redis 7 packs a short collection, or a part of a list, into one string.
 //!
 //! ```text
-//! | bytes in all, 4 | elements, 2 | element, its size to be read from behind ... | 0xff |
+//! | total bytes, 4 | elements, 2 | element, back length ... | 0xff |
 //!
 //! 0xxxxxxx                   integer of 7 bits
-//! 10xxxxxx                   text of so many bytes
+//! 10xxxxxx                   text of x bytes
 //! 110xxxxx + 1 byte          integer of 13 bits, signed
 //! 1110xxxx + 1 byte          text whose length has 12 bits
 //! 11110000 + 4 bytes         text whose length has 32 bits
 //! 11110001, 2, 3, 4          integer of 2, 3, 4 or 8 bytes
 //! ```
 //!
-//! The integers of 13 and the length of 12 bits have their high bits first, all else is little-endian.
+//! The 13-bit integer and the 12-bit length are big-endian. Everything else is little-endian.
 
 use super::Texts;
 use super::length::{take, take_array};
@@ -44,7 +44,7 @@ pub fn read(packed: &[u8], texts: &mut Texts) -> Option<()> {
             return None;
         }
     }
-    // More than the header can say: it says nothing.
+    // A count of `u16::MAX` means unknown.
     (count == u16::MAX || usize::from(count) == texts.len() - before).then_some(())
 }
 
@@ -58,7 +58,7 @@ fn read_element(input: &mut &[u8], texts: &mut Texts) -> Option<()> {
         0x80..=0xbf => usize::from(first & 0x3f),
         0xc0..=0xdf => {
             let [low] = take_array(input)?;
-            // Shifted up and down again, so that the highest of 13 bits is the sign.
+            // Shift left and back to sign-extend the 13 bits.
             let high = i16::from_be_bytes([first << 3, 0]);
             texts.push_integer(i64::from(high >> 3 | i16::from(low)));
             return Some(());
@@ -96,8 +96,8 @@ pub(super) fn read_24(input: &mut &[u8]) -> Option<i32> {
     Some(i32::from_le_bytes([0, low, middle, high]) >> 8)
 }
 
-/// An element's size as it stands behind it: seven bits a byte, to be read from the last one on, which
-/// all but the first mark as not the last.
+/// The size that follows each element, for backward traversal. It has seven bits per byte and is read from the last
+/// byte. Every byte except the first has the continuation bit set.
 struct SizeBehind {
     bytes: [u8; 5],
     len: usize,
@@ -105,7 +105,7 @@ struct SizeBehind {
 
 impl SizeBehind {
     fn of(size: usize) -> Self {
-        // As Redis has it, a byte more is taken one short of what the bytes before could hold.
+        // Like Redis, switch to three or more bytes one value earlier than necessary.
         let len = match size {
             0..=127 => 1,
             128..16_383 => 2,
@@ -147,12 +147,12 @@ impl Listpack {
         self.bytes.len()
     }
 
-    /// Has it no element?
+    /// Whether the listpack has no elements.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Appends an element: a text that is the one of its integer as that.
+    /// Appends an element. A canonical decimal integer is encoded as an integer.
     pub fn push(&mut self, text: &[u8]) {
         let start = self.bytes.len();
         match parse_integer(text) {
@@ -201,7 +201,7 @@ impl Listpack {
         self.bytes.extend_from_slice(text);
     }
 
-    /// The whole string.
+    /// Completes the listpack and returns its bytes.
     pub fn finish(mut self) -> Vec<u8> {
         self.bytes.push(END);
         let bytes = (self.bytes.len() as u32).to_le_bytes();

@@ -1,6 +1,6 @@
 //! LZF, the compression of strings in RDB.
 //!
-//! A compressed text is a row of items:
+//! Compressed data is a sequence of items:
 //!
 //! ```text
 //! 000LLLLL + L+1 bytes            these bytes
@@ -8,29 +8,28 @@
 //! 111ooooo LLLLLLLL oooooooo      L+9 bytes from o+1 back
 //! ```
 //!
-//! A copy may overlap its own end (a run of one byte is a copy from 1 back). Which of the possible
-//! rows a compressor finds is its own affair; this one looks where liblzf in Redis's settings
-//! looks, so that payloads are the same byte for byte.
+//! A copy may overlap its own end (a run of one byte is a copy from 1 back). Many encodings of an input
+//! are valid. This compressor searches as liblzf does with the settings of Redis,
+//! so that payloads are the same byte for byte.
 
-/// A row of literal bytes is at most this long.
+/// The longest run of literal bytes.
 const MAX_LITERAL: usize = 1 << 5;
 
 /// How far back a copy reaches.
 const MAX_OFFSET: usize = 1 << 13;
 
-/// The most that one copy gives.
+/// The longest copy.
 const MAX_COPY: usize = (1 << 8) + (1 << 3);
 
-/// A copy of [`MAX_COPY`] bytes takes three: no text grows more than by this factor.
+/// The maximum expansion ratio: a copy of [`MAX_COPY`] bytes is encoded in three.
 const MAX_GROWTH: usize = MAX_COPY / 3;
 
-/// Up to so many comparable bytes the match length is found without the long stride.
+/// With at most this many bytes to compare, liblzf skips its unrolled comparison.
 const SHORT_MATCH: usize = 16;
 
 const HASH_BITS: u32 = 16;
 
-/// Compresses one text after the other. The table of where each three bytes were last seen takes
-/// 256 KiB, made for the first text and good for all.
+/// A reusable compressor. Its 256 KiB hash table of three-byte sequences is allocated on first use.
 #[derive(Debug, Default)]
 pub struct Compressor {
     seen: Seen,
@@ -86,9 +85,9 @@ fn compress(input: &[u8], limit: usize, seen: &mut Seen) -> Option<Vec<u8>> {
     Some(out.finish())
 }
 
-/// The text that `compressed` stands for, which must be exactly `length` bytes long.
+/// Decompresses data. Returns `None` unless it is valid and yields exactly `length` bytes.
 pub fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
-    // Before the allocation: no input can grow that much.
+    // Reject an impossible length before allocating.
     if length > compressed.len().saturating_mul(MAX_GROWTH) {
         return None;
     }
@@ -129,7 +128,7 @@ fn copy_back(out: &mut Vec<u8>, back: usize, length: usize) -> Option<()> {
     let start = out.len().checked_sub(back)?;
     let mut left = length;
     while left > 0 {
-        // What lies there repeats with period `back`, so each round can take all there is by now.
+        // The data repeats with period `back`, so each round can copy everything from `start` on.
         let step = left.min(out.len() - start);
         out.extend_from_within(start..start + step);
         left -= step;
@@ -137,15 +136,15 @@ fn copy_back(out: &mut Vec<u8>, back: usize, length: usize) -> Option<()> {
     Some(())
 }
 
-/// Where each three bytes, by their hash, were last seen. 0 is both "nowhere" and the start of
-/// the text, which no copy is therefore taken from.
+/// The last position of each three-byte sequence, by hash. 0 means both "not seen" and the start of the input, so no
+/// copy starts there.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Counted from the first text on, so that what an earlier text left counts as nowhere.
+    /// Positions continue across inputs, so that entries from earlier inputs count as not seen.
     positions: Vec<u32>,
-    /// Where this text starts.
+    /// The position at which this input starts.
     start: u32,
-    /// Where the next one does.
+    /// The position at which the next input starts.
     end: u32,
 }
 
@@ -160,7 +159,7 @@ impl Seen {
         self.end += length;
     }
 
-    /// Notes `position` and returns what was noted before.
+    /// Stores `position` and returns the previous one.
     #[allow(
         clippy::indexing_slicing,
         reason = "the hash has as many bits as the table"
@@ -174,8 +173,8 @@ impl Seen {
     }
 }
 
-/// The compressed text under way. The last `literals` bytes are a row still open, and the byte
-/// before them is kept for its length.
+/// The output so far. The last `literals` bytes are an unfinished run, and the byte before them is reserved for its
+/// length.
 struct Output {
     bytes: Vec<u8>,
     literals: usize,
@@ -211,7 +210,7 @@ impl Output {
         Some(())
     }
 
-    /// Writes the open row's length before it, or takes that byte back if the row is empty.
+    /// Writes the length of the unfinished run, or removes the reserved byte if the run is empty.
     fn close_row(&mut self) {
         if self.literals == 0 {
             self.bytes.pop();
@@ -230,7 +229,7 @@ impl Output {
     }
 }
 
-/// The three bytes at a position, the first in the highest place.
+/// The three bytes at a position, as a big-endian integer.
 fn triple(input: &[u8], at: usize) -> Option<u32> {
     let [first, second, third] = *input.get(at..)?.first_chunk::<3>()?;
     Some(u32::from_be_bytes([0, first, second, third]))
@@ -245,10 +244,10 @@ fn copy_offset(input: &[u8], at: usize, earlier: usize, three: u32) -> Option<us
     (offset < MAX_OFFSET && triple(input, earlier) == Some(three)).then_some(offset)
 }
 
-/// How many bytes at `earlier` and `at` are taken as one copy, the first three being the same.
+/// The length of the match between `earlier` and `at`, whose first three bytes are equal.
 ///
-/// liblzf leaves the text's last two bytes out of the comparison, except where it compares
-/// sixteen in one stride; equal payloads need the same ends.
+/// liblzf excludes the input's last two bytes, except in its unrolled comparison of sixteen bytes. Identical payloads
+/// require the same behaviour.
 fn match_length(input: &[u8], earlier: usize, at: usize) -> usize {
     let most = (input.len() - at - 2).min(MAX_COPY);
     let same = |length: usize| input.get(earlier + length) == input.get(at + length);
@@ -287,7 +286,7 @@ mod tests {
             }
         }
 
-        /// What earlier texts have left in the table must not show in later ones.
+        /// Table entries from earlier inputs must not affect later ones.
         #[test]
         fn a_compressor_that_was_used_compresses_as_a_new_one(
             texts in proptest::collection::vec(proptest::collection::vec(0_u8..3, 1..200), 1..6),

@@ -1,4 +1,4 @@
-//! Redis's serialization of one value, which DUMP answers and RESTORE takes, and of all keys in a file (`file`).
+//! Redis's serialization of one value, used by DUMP and RESTORE, and of all keys in a file (`file`).
 //!
 //! ```text
 //! | type, 1 byte | the value, as in an RDB file | RDB version, 2 | CRC-64 of all before, 8 |
@@ -11,10 +11,10 @@
 //!
 //! A payload of any version is accepted if its type is known. Redis and Valkey number their newer types differently.
 //!
-//! The checksum guards against accidents, not against malice, so what stands behind it is read as
+//! The checksum guards against accidents, not against malice, so the content is treated like
 //! any other client input: a length is checked against the bytes that are there, and against
-//! [`crate::datatypes::string::MAX_LENGTH`], before anything is allocated. What is
-//! read takes a small multiple of the payload, or of what its compressed strings stand for.
+//! [`crate::datatypes::string::MAX_LENGTH`], before anything is allocated. The decoded
+//! value takes a small multiple of the size of the payload, with its strings decompressed.
 
 pub mod collection;
 pub mod crc64;
@@ -45,7 +45,7 @@ const VERSION_WRITTEN: u16 = 10;
 /// Version and checksum at the end of a payload.
 const FOOTER: usize = 10;
 
-/// A value taken from a payload. A collection has at least one element, and none twice but a list.
+/// A decoded value. A collection is never empty, and only a list has duplicates.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Restored {
     /// A string, also one that Redis would hold as an integer.
@@ -54,7 +54,7 @@ pub enum Restored {
     List(Texts),
     /// A set's members.
     Set(Texts),
-    /// Each field with its value behind it.
+    /// A hash's fields and values, alternating.
     Hash(Texts),
     /// A sorted set's members, and the score of each; none is NaN.
     SortedSet(Texts, Vec<f64>),
@@ -154,7 +154,7 @@ impl Payload {
         string::write(&mut self.bytes, value, &mut self.compressor);
     }
 
-    /// Version and checksum.
+    /// Appends the version and the checksum.
     fn seal(self) -> Vec<u8> {
         self.seal_as(VERSION_WRITTEN)
     }

@@ -38,7 +38,7 @@ const SAME_FIELDS: i64 = 2;
 pub(crate) const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4_096;
 
-/// A node has its field names once, and each entry gets a copy. Together the copies may take so many bytes, and
+/// A node has its field names once, and each entry gets a copy. Together the copies may take this many bytes, and
 /// [`COPIES_FACTOR`] times the size of the nodes.
 const COPIES_BYTES: usize = 64 << 20;
 const COPIES_FACTOR: usize = 64;

@@ -21,7 +21,7 @@ const LONGEST_INTEGER: usize = 11;
 /// Redis does not try to compress strings up to this length.
 const NEVER_COMPRESSED: usize = 20;
 
-/// A compressed string must save at least so many bytes, which its longer header costs.
+/// Compression must save at least this many bytes, to pay for its longer header.
 const LEAST_SAVED: usize = 4;
 
 /// Appends a string in the form Redis would choose.
@@ -70,7 +70,7 @@ fn within_limit<'input>(length: usize, input: &mut impl Input<'input>) -> Option
     Some(length)
 }
 
-/// The integer of which `value` is the one and only decimal form.
+/// Parses `value` if it is the canonical decimal form of an integer.
 fn exact_integer(value: &[u8]) -> Option<i32> {
     if value.len() > LONGEST_INTEGER {
         return None;

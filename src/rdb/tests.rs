@@ -35,7 +35,7 @@ pub(super) fn unhex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// A payload with a right footer around whatever body.
+/// Appends a valid footer to any body.
 pub(super) fn seal(body: &[u8], version: u16) -> Vec<u8> {
     let mut payload = body.to_vec();
     payload.extend_from_slice(&version.to_le_bytes());
@@ -67,7 +67,7 @@ fn restore_reads_what_redis_writes() {
 
 #[test]
 fn types_that_are_not_known_are_bad_data() {
-    // Modules', streams', and those of versions to come.
+    // The types of modules, streams and later versions.
     for kind in [6, 7, 8, 15, 19, 21, 22, 255] {
         let body = [kind, 1, 1, b'x'];
         assert_eq!(restore(&seal(&body, 10)), Err(RestoreError::Format));
@@ -107,7 +107,7 @@ fn a_length_that_is_not_there_is_refused_without_allocating_it() {
     let huge = u64::MAX.to_be_bytes();
     let plain = [&[string::TYPE, 0x81][..], &huge].concat();
     assert_eq!(restore(&seal(&plain, 10)), Err(RestoreError::Format));
-    // 512 MB of text said to stand in six compressed bytes.
+    // Six compressed bytes that claim to expand to 512 MB.
     let bomb = [
         string::TYPE,
         0xc3,

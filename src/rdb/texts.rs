@@ -1,13 +1,12 @@
-//! The elements of a collection as they were read: texts in one allocation, so that a million of two
-//! bytes each do not take fifty megabytes.
+//! Stores decoded elements in one buffer, so that a million two-byte elements do not take 50 MB.
 
 use std::fmt;
 
-/// See the module's head.
+/// A sequence of byte strings in one buffer.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Texts {
     bytes: Vec<u8>,
-    /// Where each ends, and the next begins.
+    /// The end offset of each string.
     ends: Vec<usize>,
 }
 
@@ -21,7 +20,7 @@ impl Texts {
         self.push(itoa::Buffer::new().format(integer).as_bytes());
     }
 
-    /// How many there are.
+    /// The number of strings.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
@@ -32,7 +31,7 @@ impl Texts {
         self.bytes.len() + PER_TEXT * self.len()
     }
 
-    /// Is there none?
+    /// Whether there are no strings.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
@@ -45,12 +44,12 @@ impl Texts {
         self.bytes.get(range).unwrap_or_default()
     }
 
-    /// All of them, in order.
+    /// Iterates over the strings in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         (0..self.len()).map(|index| self.get(index))
     }
 
-    /// All of them by twos.
+    /// Iterates over consecutive pairs.
     pub fn pairs(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
         let pairs = 0..self.len() / 2;
         pairs.map(|index| (self.get(2 * index), self.get(2 * index + 1)))

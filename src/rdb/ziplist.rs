@@ -1,17 +1,17 @@
-//! Ziplists and zipmaps: what listpacks were before Redis 7. They are read, never written.
+//! Ziplists and zipmaps: the predecessors of listpacks, used before Redis 7. They are read, never written.
 //!
 //! ```text
-//! | bytes in all, 4 | place of the last element, 4 | elements, 2 | size before, element ... | 0xff |
+//! | total bytes, 4 | offset of the last element, 4 | elements, 2 | previous size, element ... | 0xff |
 //!
-//! 00xxxxxx                   text of so many bytes
+//! 00xxxxxx                   text of x bytes
 //! 01xxxxxx + 1 byte          text whose length has 14 bits
 //! 10000000 + 4 bytes         text whose length has 32 bits
 //! c0, d0, e0, f0, fe         integer of 2, 4, 8, 3 or 1 bytes
 //! 1111xxxx                   the integer x - 1, 0 to 12
 //! ```
 //!
-//! Lengths have their high bits first, all else is little-endian. The size of the element before takes a
-//! byte, or `0xfe` and four.
+//! Lengths are big-endian, and everything else is little-endian. The size of the previous element takes one
+//! byte, or `0xfe` and four bytes.
 
 use super::Texts;
 use super::length::{take, take_array};
@@ -20,7 +20,7 @@ use super::listpack::read_24;
 const HEADER: usize = 10;
 const END: u8 = 0xff;
 
-/// A length or size that does not fit in this byte follows in four.
+/// Marks a length or size that follows in four bytes.
 const LONG: u8 = 0xfe;
 
 /// Appends the elements of a ziplist; `None` if anything about it is wrong.
@@ -81,7 +81,7 @@ fn read_element(input: &mut &[u8], texts: &mut Texts) -> Option<()> {
     Some(())
 }
 
-/// Appends the fields and values of a zipmap, in which hashes were before Redis 2.6; `None` if anything
+/// Appends the fields and values of a zipmap, the hash encoding before Redis 2.6; `None` if anything
 /// about it is wrong.
 ///
 /// ```text

@@ -80,7 +80,7 @@ pub(crate) struct Peers {
     pub(crate) is_required: bool,
 }
 
-/// See the module's head.
+/// The TLS configurations of a node's ports, and the expiry times of its certificates.
 pub(crate) struct Credentials {
     pub(crate) clients: Arc<ServerConfig>,
     /// Asks for no client certificate, because health probes cannot send one.

@@ -1,4 +1,4 @@
-//! How data is kept: by how many, in what, and how it is repaired.
+//! Settings for replication, storage and repair.
 
 use super::{PLAIN, YES_NO};
 use crate::config::settings::Setting;

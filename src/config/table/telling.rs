@@ -1,4 +1,4 @@
-//! What a node tells of itself: slow commands, its log.
+//! Settings for the slow log and the server log.
 
 use super::PLAIN;
 use crate::config::settings::Setting;

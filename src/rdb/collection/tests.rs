@@ -40,8 +40,8 @@ fn dumped() -> Vec<(Restored, &'static str)> {
     ]
 }
 
-/// Payloads in the forms of earlier and later servers, each of which redis-server 7.0.15 restored to the
-/// same values, but for the last: that is the form of short sets in 7.2.
+/// Payloads in the encodings of older and newer servers. redis-server 7.0.15 restores each to these values, except the
+/// last, which is the encoding of small sets in 7.2.
 #[rustfmt::skip]
 fn other_forms() -> Vec<(Restored, &'static [&'static str])> {
     vec![
@@ -100,7 +100,7 @@ fn collections_are_read_in_every_form_that_redis_reads() {
     }
 }
 
-/// Bodies whose checksum is right and whose insides are not.
+/// Invalid bodies with valid checksums.
 #[test]
 fn what_no_server_writes_is_refused() {
     let refused = |body: &[u8], why: &str| {
@@ -161,7 +161,7 @@ fn a_long_list_has_many_nodes_and_comes_back() {
     assert_eq!(restore(&payload), Ok(Restored::List(list)));
 }
 
-/// Texts that are integers of every width, and texts that are none.
+/// Integer strings of every width, and arbitrary strings.
 fn text() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         (any::<i64>(), 0_u32..64).prop_map(|(n, shift)| (n >> shift).to_string().into_bytes()),
@@ -180,7 +180,7 @@ fn value() -> impl Strategy<Value = Restored> {
     prop_oneof![
         vec(text(), 1..200).prop_map(move |list| Restored::List(all(&list))),
         btree_set(text(), 1..200).prop_map(|set| {
-            // As a short set of integers is written.
+            // Use the order in which an intset is written.
             let mut members: Vec<Vec<u8>> = set.into_iter().collect();
             members.sort_by_key(|member| parse_integer(member).ok());
             Restored::Set(members.iter().map(Vec::as_slice).collect())
@@ -202,7 +202,7 @@ proptest! {
         prop_assert_eq!(restore(&dump(&value)), Ok(value));
     }
 
-    /// Damage behind a right checksum ends in an error or in another value that holds together.
+    /// Damage with a valid checksum yields an error or another well-formed value.
     #[test]
     fn damage_never_panics(
         which in any::<prop::sample::Index>(),
@@ -224,7 +224,7 @@ proptest! {
     }
 }
 
-/// OBJECT ENCODING has to know what would fit into one.
+/// OBJECT ENCODING uses the computed size to decide what fits a listpack.
 #[test]
 fn a_listpack_takes_what_it_is_said_to_take() {
     let ends = [0, 7, 12, 15, 23, 31, 62].map(|bits| (1i64 << bits) - 1);

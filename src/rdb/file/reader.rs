@@ -22,7 +22,7 @@ const RESERVED_BYTES: usize = 64 << 10;
 
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 
-/// Of a key in an error.
+/// Keys in errors are truncated to this length.
 const KEY_BYTES_SHOWN: usize = 200;
 
 /// What a file holds.
@@ -208,7 +208,7 @@ struct Reader<R> {
     input: FileInput<R>,
     dialect: Dialect,
     database: u64,
-    /// Of the next key.
+    /// The expiry time of the next key.
     deadline: Option<WallMs>,
     /// The offset and the key of the current record.
     start: u64,

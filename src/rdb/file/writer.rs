@@ -8,7 +8,7 @@ use crate::types::{Database, WallMs};
 /// Collects the bytes of a file until they are taken.
 pub(crate) struct FileWriter {
     bytes: Vec<u8>,
-    /// Of the bytes that have been taken.
+    /// The checksum of the bytes that have been taken.
     checksum: Running,
     database: Option<Database>,
 }
