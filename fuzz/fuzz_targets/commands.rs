@@ -1,11 +1,10 @@
-//! Mutated command streams through the dispatcher, on a node without a disk and two connections: no
-//! stream may panic, every command is answered by whole replies of its protocol, and the sums that
-//! the node keeps stay those of its keys.
+//! Fuzzes the dispatcher with command streams from two connections, on a memory-only node. No stream may cause a panic,
+//! every reply must be complete and valid in its protocol, and the node's totals must match its keys.
 //!
-//! First byte below 128: the rest is what a client sends, inline or not. From 128 on it is a program:
-//! each command is drawn from the table, its arguments from the command's own documentation, now and
-//! then with one too many, one too few, or one of another kind. A string that was answered may come
-//! back as an argument: so contexts and DUMP's payloads find their way into PUTCTX and RESTORE.
+//! If the first byte is below 128, the rest is raw client input, inline or not. Otherwise the rest drives a generator.
+//! It picks commands from the command table and arguments from their documentation, and sometimes adds or drops an
+//! argument or uses the wrong type. A string from a reply may be reused as an argument, so that PUTCTX and RESTORE
+//! receive valid contexts and payloads.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -100,7 +99,7 @@ const NUMBERS: &[&[u8]] = &[
     b"99999999999999",
 ];
 
-/// What the fuzzer chooses by.
+/// Fuzzer input, consumed as a sequence of choices.
 struct Choices<'a>(&'a [u8]);
 
 impl<'a> Choices<'a> {
@@ -160,7 +159,7 @@ impl Bench {
         }
     }
 
-    /// Runs a command and looks at what it answers.
+    /// Runs a command and checks its reply.
     fn run(&mut self, client: usize, argv: Argv<'_>) {
         if is_huge(argv) {
             return;
@@ -182,7 +181,7 @@ impl Bench {
                 let replies = self.replies(&out);
                 let mode = self.sessions[client].reply_mode;
                 let silenced = !answers || mode != ReplyMode::On;
-                // UNSUBSCRIBE and its kin answer once a channel, a skipped command never.
+                // Commands such as UNSUBSCRIBE reply once per channel. A skipped command does not reply.
                 assert!(silenced || replies >= 1, "no reply to {argv:?}");
             }
             Ended::Hold => self.pass(60_000),
@@ -206,7 +205,7 @@ impl Bench {
         }
     }
 
-    /// Lets time pass, and does what a worker does between commands.
+    /// Advances the clock and runs a worker's housekeeping.
     fn pass(&mut self, millis: u64) {
         let now = self.time.fetch_add(millis, Ordering::Relaxed) + millis;
         let (node, now) = (&self.node, dynamo::types::WallMs(now));
@@ -223,7 +222,7 @@ impl Bench {
         }
     }
 
-    /// Counts whole replies; there must be nothing else.
+    /// Counts the replies in `bytes`, which must contain only complete replies.
     fn replies(&mut self, mut bytes: &[u8]) -> usize {
         let mut count = 0;
         while !bytes.is_empty() {
@@ -233,7 +232,7 @@ impl Bench {
         count
     }
 
-    /// What stands behind one reply.
+    /// Checks one reply and returns the bytes after it.
     fn reply<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let end = bytes
             .windows(2)
@@ -268,8 +267,7 @@ impl Bench {
         }
     }
 
-    /// The table's bytes, summed up command by command, are those of its entries; and who exists is
-    /// counted.
+    /// Checks the running totals of memtable bytes and keys against the entries.
     fn check_sums(&mut self) {
         let keyspace = &self.node.keyspace;
         let (table, dirty) = (self.stage.table_bytes, self.stage.dirty_bytes);
@@ -300,7 +298,7 @@ impl Bench {
     }
 }
 
-/// Half a gigabyte is a legal value and would only cost time here.
+/// Whether the command could create a huge string. Half a gigabyte is legal, but would only slow the fuzzer down.
 fn is_huge(argv: Argv<'_>) -> bool {
     let name = argv.get(0).unwrap_or_default().to_ascii_lowercase();
     let grows: [&[u8]; 3] = [b"setbit", b"setrange", b"bitfield"];
@@ -324,7 +322,7 @@ fn plain(choices: &mut Choices<'_>, last_bulk: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Arguments as the command's documentation has them.
+/// Generates arguments that follow the command's documented syntax.
 fn documented(args: &[Arg], choices: &mut Choices<'_>, last: &[u8], out: &mut Vec<Vec<u8>>) {
     for arg in args {
         if arg.optional && choices.next().is_multiple_of(3) {

@@ -1,8 +1,8 @@
-//! The context decoder before a stranger: no token may make it panic or name an actor unless this
-//! cluster made it, and one that it accepts is the only spelling of its history.
+//! Fuzzes the context decoder. No token may cause a panic, or register an actor unless this cluster signed it. An
+//! accepted token must be the only encoding of its history.
 //!
-//! A first byte below 128: the rest is a token as it came. From 128 on: the rest is the body of a
-//! token that an insider signs, so that the parser behind the tag is reached too.
+//! If the first byte is below 128, the rest is a raw token. Otherwise the rest is signed with the cluster's key, so
+//! that it passes the signature check and reaches the parser.
 
 #![cfg_attr(not(test), no_main)]
 

@@ -1,8 +1,8 @@
-//! A segment of the commit log with any content: it opens, or is refused with its damage; a loss that
-//! is accepted opens; and nothing is allocated or reported beyond what is there.
+//! Fuzzes commit log recovery. A segment must open, or be rejected with a damage report. It must open once the loss is
+//! accepted. Allocations and reported sizes must not exceed the input.
 //!
-//! The first byte chooses what the rest of the input is: a whole segment; what follows a good header;
-//! or a payload inside a good group, which no checksum guards.
+//! The first byte selects what the rest is: a full segment, the bytes after a valid header, or the payload of a group
+//! with a valid checksum.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -13,7 +13,7 @@ use dynamo::store::log::{
 };
 use dynamo::types::WallMs;
 
-/// A log whose only segment is what the input says.
+/// Builds a log with one segment from the input.
 fn disk_of(choice: u8, bytes: &[u8], config: LogConfig) -> SimDisk {
     let disk = SimDisk::new();
     if choice.is_multiple_of(3) {

@@ -1,8 +1,7 @@
-//! What a peer, or who passes for one, may send: frames, whole or in chunks, and the messages of a
-//! handshake. No bytes may panic or allocate beyond themselves, and what is accepted
-//! has one spelling.
+//! Fuzzes the peer protocol: frames, chunked frames and handshake messages. No input may cause a panic or an allocation
+//! larger than itself. An accepted message must have only one encoding.
 //!
-//! The first byte chooses what the rest of the input is.
+//! The first byte selects what the rest of the input is.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -50,7 +49,7 @@ pub(crate) fn check(input: &[u8]) {
             assert!(dialer.welcomed(&padded::<WELCOME_BYTES>(bytes)).is_err());
         }
         _ => {
-            // Fields of any content with a right tag: the decoder behind the tag is reached.
+            // Sign arbitrary fields, so that they reach the decoder.
             let mut hello = padded::<HELLO_BYTES>(bytes);
             hello[..8].copy_from_slice(b"dynpeer1");
             let (fields, tag) = hello.split_at_mut(HELLO_BYTES - PROOF_BYTES);
@@ -65,7 +64,7 @@ pub(crate) fn check(input: &[u8]) {
     }
 }
 
-/// Frames in pieces, as a connection brings them; and one whose checksum is made right.
+/// Feeds the input to the reader in small pieces, and then tries it as a frame with a valid checksum.
 fn frames(bytes: &[u8]) {
     let mut reader = FrameReader::new(ClusterId(7));
     let mut given = 0;
@@ -111,7 +110,7 @@ fn frames(bytes: &[u8]) {
     }
 }
 
-/// Chunks whose checksums are right: whatever they hold reaches what puts them together.
+/// Wraps the input in chunks with valid checksums, so that it reaches reassembly.
 fn chunks(bytes: &[u8]) {
     let header = Header {
         kind: FrameKind::CHUNK,
@@ -134,7 +133,7 @@ fn chunks(bytes: &[u8]) {
 
 fn handshake(bytes: &[u8]) {
     let hello = padded::<HELLO_BYTES>(bytes);
-    // The only hello that is good without the secret is one that was heard: the corpus has it.
+    // Without the secret, only a replayed hello is valid. The corpus has one.
     if let Ok(acceptor) = Acceptor::greeted(&local(1), &hello, nonce(2)) {
         assert!(acceptor.proved(&padded(bytes)).is_err());
     }

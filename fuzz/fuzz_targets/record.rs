@@ -1,5 +1,5 @@
-//! The record decoder before a damaged disk or a broken peer: no bytes may make it panic, what it
-//! accepts has one spelling, and what it accepts merges with itself to itself.
+//! Fuzzes the record decoder with bytes that a damaged disk or a broken peer could supply. No input may cause a panic.
+//! An accepted record must have only one encoding, and merging it with itself must not change it.
 
 #![cfg_attr(not(test), no_main)]
 

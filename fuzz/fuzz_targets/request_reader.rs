@@ -1,8 +1,6 @@
-//! The request reader before a stranger: no bytes may make it panic, and how the network cuts them
-//! may not change what is read.
+//! Fuzzes the request parser. No input may cause a panic, and the result must not depend on how the input is split.
 //!
-//! The first byte of an input chooses the limits, the second the length of the pieces; the rest is
-//! what the client sends.
+//! The first byte selects the limits, and the second the length of the pieces. The rest is client input.
 
 #![cfg_attr(not(test), no_main)]
 

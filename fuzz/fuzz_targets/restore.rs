@@ -1,8 +1,8 @@
-//! RESTORE before a stranger: no payload may make it panic or allocate what is not there, and a value
-//! that it takes comes back from its own DUMP.
+//! Fuzzes RESTORE. No payload may cause a panic, or an allocation for data that it does not contain. An accepted value
+//! must survive a round trip through DUMP.
 //!
-//! The input is a payload without its footer, so that the fuzzer need not find a checksum; it is
-//! also tried as it is, with Valkey's version, and as the records of an RDB file.
+//! The input is a payload without its footer, so that the fuzzer need not find a checksum. It is also tried unchanged,
+//! with Valkey's version, and as the records of an RDB file.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -43,7 +43,7 @@ pub(crate) fn check(body: &[u8]) {
     if let Ok(value) = restore(&payload) {
         let again = restore(&dump(&value)).expect("what was dumped here is read here");
         match (&value, &again) {
-            // An intset is written in the order of its numbers.
+            // An intset is written in numeric order.
             (Restored::Set(first), Restored::Set(second)) => assert_eq!(first.len(), second.len()),
             _ => assert_eq!(value, again),
         }

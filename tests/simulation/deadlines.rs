@@ -1,12 +1,12 @@
-//! Collections whose time is up, or was, as far as one of their copies knows.
+//! Tests the expiry of collections whose replicas disagree about the TTL.
 
 use dynamo::sim::{Wrong, script};
 use dynamo::types::planted::plant;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// A node that was away while others prolonged a deadline takes nothing from them when it is back: neither one that was
-/// down, nor one that was cut off and saw the old time pass. Where each copy ends by itself, it takes all.
+/// A node that missed a TTL extension must not delete the data when it returns, whether it was down or partitioned.
+/// With the injected bug, each replica expires its own copy, and all data is lost.
 #[test]
 fn who_missed_that_a_deadline_was_moved_ends_nothing() {
     for (wrong, is_down) in [
@@ -48,7 +48,7 @@ fn who_missed_that_a_deadline_was_moved_ends_nothing() {
     }
 }
 
-/// F13: what was added on the other side of a cut, out of sight of EXPIRE, outlives the deadline.
+/// F13: a member added concurrently with EXPIRE, across a network partition, survives the expiry.
 #[test]
 fn f13_an_add_that_expire_has_not_seen_outlives_the_deadline() {
     script(5, |cluster| async move {

@@ -1,10 +1,10 @@
-//! A DEL of a large collection, at owners that have elements which it had not seen.
+//! Tests deleting a large collection whose owners have elements that the delete has not seen.
 
 use dynamo::sim::script;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// Few stay, or most do; and more is added while the DEL comes.
+/// Covers few and many survivors, with more elements added while the DEL propagates.
 #[test]
 fn a_delete_leaves_what_the_other_side_has_added() {
     for (seen, unseen) in [(3_000, 5), (3_000, 2_500), (500, 2_500)] {
@@ -43,7 +43,7 @@ fn a_delete_leaves_what_the_other_side_has_added() {
     }
 }
 
-/// It comes through any node, by itself or in a transaction; what stays is not sent again.
+/// DELCTX runs through each node, alone or in a transaction. The surviving elements are not sent again.
 #[test]
 fn a_delete_with_a_context_leaves_what_was_added_since() {
     script(5, |cluster| async move {

@@ -1,11 +1,11 @@
-//! A flush reaches every owner, whoever has heard of it first.
+//! Tests that FLUSHALL reaches every owner, whichever node learns of it first.
 
 use dynamo::sim::script;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// A flush was told to a node when a connection to it came to stand. Who heard of it afterwards told nobody: two owners
-/// differed for ever, and the key was there or not by which of them was asked.
+/// A node must relay a FLUSHALL that it learns of after its links are up. Otherwise two owners would differ
+/// permanently.
 #[test]
 fn a_flush_that_was_heard_at_second_hand_is_passed_on() {
     script(3, |cluster| async move {

@@ -1,6 +1,7 @@
-//! The simulator's runs: `cargo simulate` (docs/internals/simulator.md). `SIM_SEED=7` replays one seed with its whole
-//! log, `SIM_KEY=c:0` adds all that was asked of a key,
-//! `SIM_LOG=dynamo=debug` what nodes say; `SIM_SECONDS=60` and `SIM_FROM=1` say how long to go on from which seed.
+//! Simulator tests, run with `cargo simulate` (docs/internals/simulator.md).
+//!
+//! `SIM_SEED=7` replays one seed with its full log. `SIM_KEY=c:0` adds all operations on a key, and
+//! `SIM_LOG=dynamo=debug` adds the nodes' logs. `SIM_SECONDS=60` and `SIM_FROM=1` set the duration and the first seed.
 
 #![allow(
     clippy::print_stdout,
@@ -40,7 +41,7 @@ use std::time::{Duration, Instant};
 use dynamo::sim::{Outcome, Violation, Wrong, simulate};
 use parking_lot::Mutex;
 
-/// The server's own: a run is a million small allocations.
+/// Use the server's allocator, because a run makes about a million small allocations.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -49,7 +50,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// The wrong rule of this name.
+/// The injected bug with this name.
 fn named(name: &str) -> Option<Wrong> {
     let mut all = Wrong::ALL.iter().copied();
     all.find(|wrong| format!("{wrong:?}") == name)
@@ -81,9 +82,8 @@ const SEEN: &str = "a read sees what was acknowledged";
 const COVERED: &str = "what is covered is live or superseded";
 const COUNTED: &str = "an increment is counted";
 
-/// Wrong rules, a seed that catches each, and the promise that it must break: whatever else it breaks may be no work
-/// of the rule. A change of the code changes what a seed does: then the next that catches it is looked for among fresh
-/// ones, and told.
+/// Each injected bug, a seed that catches it, and the invariant that it must violate. Other violations may be unrelated
+/// to the bug. If a code change makes a seed miss its bug, the test searches for another seed and prints it.
 const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::OverwritesInsteadOfMerging, 1, LOST),
     (Wrong::DotsAreIgnored, 1, LOST),
@@ -135,7 +135,7 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::EvictsDuringFlush, 3, LOST),
     (Wrong::FilterMissesEvictions, 2, LOST),
     (Wrong::SegmentGoesEarly, 3, COVERED),
-    // The oracle of dots: counterexamples F1a, F1b, F2 and F3.
+    // The dot oracle: counterexamples F1a, F1b, F2 and F3.
     (Wrong::HistoryIsFlat, 1, COVERED),
     (Wrong::FallbackExtends, 19, COVERED),
     (Wrong::ClearedIsAVector, 22, COVERED),
@@ -145,17 +145,17 @@ const RECORDED: &[(Wrong, u64, &str)] = &[
     (Wrong::CellsShareADot, 1, "no dot is minted twice"),
 ];
 
-/// Fresh seeds among which a wrong rule must be caught.
+/// The number of new seeds within which an injected bug must be caught.
 const FRESH: u64 = 500;
 
-/// Does this seed catch the rule, by this promise? What was broken, which is not without the rule.
+/// Returns the violation if this seed violates the invariant with the bug, and passes without it.
 fn caught(seed: u64, wrong: Wrong, promise: &str) -> Option<Violation> {
     let mut broken = simulate(seed, Some(wrong)).violations.into_iter();
     let broken = broken.find(|one| one.invariant.starts_with(promise))?;
     is_clean(seed).then_some(broken)
 }
 
-/// Does a seed break nothing by the right rules? Several wrong ones share each.
+/// Whether a seed passes without an injected bug. Cached, because several bugs share a seed.
 fn is_clean(seed: u64) -> bool {
     static KNOWN: Mutex<BTreeMap<u64, bool>> = Mutex::new(BTreeMap::new());
     let known = KNOWN.lock().get(&seed).copied();
@@ -164,7 +164,7 @@ fn is_clean(seed: u64) -> bool {
     is_clean
 }
 
-/// Does something with each of these, in two threads.
+/// Calls `act` for each item, on two threads.
 fn each<T: Sync>(all: &[T], act: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
     let work = || {

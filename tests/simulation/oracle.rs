@@ -1,4 +1,4 @@
-//! The checker is checked first: histories made by hand, good ones and one for each promise broken.
+//! Tests the checker with fixed histories: valid ones, and one that violates each invariant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ fn read(key: &str, from_ms: u64, shown: &[&str]) -> Event {
     event(key, from_ms, Ended::Acknowledged, what)
 }
 
-/// The promises that a history breaks, when every owner holds this in the end.
+/// The invariants that a history violates if every owner ends with `held`.
 fn broken(events: Vec<Event>, held: &[&str]) -> Vec<&'static str> {
     broken_between(events, &[held, held], 0, 1_000)
 }
@@ -81,7 +81,7 @@ fn a_chain_of_contexts_leaves_its_last() {
         put("c:k", 10, "b", Some(&["a"]), OK),
         put("c:k", 20, "c", Some(&["b"]), Ended::Unknown),
     ];
-    // The last may have been done, or not.
+    // The last write has an unknown outcome.
     assert!(broken(events.clone(), &["c"]).is_empty());
     assert!(broken(events.clone(), &["b"]).is_empty());
     assert_eq!(
@@ -177,7 +177,7 @@ fn reads_are_strict_where_nothing_is_broken() {
         broken_between(stale.clone(), both, 100, 1_000),
         ["a read sees what was acknowledged"]
     );
-    // Under faults a stale read is no broken promise.
+    // A stale read is allowed during faults.
     assert!(broken_between(stale, both, 5, 1_000).is_empty());
     let concurrent = vec![
         put("p:k", 0, "a", None, OK),
@@ -205,7 +205,7 @@ fn a_plain_write_goes_only_for_one_that_may_have_seen_it() {
     assert_eq!(broken(events, &["a"]), ["no acknowledged write is lost"]);
 }
 
-/// One write of unknown outcome excused the loss of all that came after it.
+/// A write with an unknown outcome must not excuse the loss of all later writes.
 #[test]
 fn a_plain_write_does_not_go_for_one_that_is_not_there_either() {
     let events = |first| vec![first, put("p:k", 100, "a", None, OK)];
@@ -232,7 +232,7 @@ fn counters_have_bounds() {
     assert!(between(&events, &["3"]).is_empty());
     assert_eq!(between(&events, &["4"]), ["an increment is counted"]);
     assert_eq!(between(&events, &["1"]), ["an increment is counted"]);
-    // Also where something was broken, and where nothing is left.
+    // The bound also holds with faults, and if the key is missing.
     let broken = |held: &[&str]| broken_between(events.clone(), &[held, held], 5, 1_000);
     assert!(broken(&["2"]).is_empty());
     assert_eq!(broken(&["1"]), ["an increment is counted"]);
@@ -332,14 +332,14 @@ fn an_add_that_no_removal_has_seen_stays() {
     let both = |events: &[Event], held: &[&str], broken_from_ms| {
         broken_between(events.to_vec(), &[held, held], broken_from_ms, 1_000)
     };
-    // Whoever removed it had looked before it was added again.
+    // The removal's read preceded the second add.
     let unseen = [added(0), added(100), removed(200, 50, 60, OK)];
     assert!(both(&unseen, &["m"], 0).is_empty());
     assert_eq!(
         both(&unseen, &[], 0),
         ["an add stays that no removal has seen"]
     );
-    // It may have looked in time: then both are well, unless nothing was broken.
+    // The removal may have seen the add. With faults, both results are valid.
     let seen = [added(0), added(100), removed(200, 200, 205, OK)];
     assert!(both(&seen, &["m"], 0).is_empty());
     assert!(both(&seen, &[], 1_000).is_empty());
@@ -385,7 +385,7 @@ fn the_last_write_of_an_only_writer_stays() {
         broken(events(Ended::Unknown), &["1"]),
         ["the last write of an only writer stays"]
     );
-    // Where its writes need not have seen each other, it is one of them.
+    // If the writes may have been concurrent, any of them may win.
     let unseen = |held: &[&str]| {
         let told = Told {
             events: events(OK),
@@ -436,7 +436,7 @@ fn lists_have_one_order_and_each_client_its_own_in_it() {
         same("l:0", &["b", "x", "a"]),
         ["who pushes keeps its order"]
     );
-    // Where elements are pushed at the front it is the other way round.
+    // Pushing at the front reverses the order.
     assert!(same("l:1", &["b", "x", "a"]).is_empty());
     assert_eq!(
         same("l:1", &["a", "b", "x"]),

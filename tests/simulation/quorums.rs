@@ -1,11 +1,11 @@
-//! Quorums as clients meet them: who takes a write, how long it takes, and what settings change.
+//! Tests quorums from the client's side: which nodes accept writes, their latency, and the effect of settings.
 
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::script;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// Two owners that do not hear each other take the seat from each other once a second.
+/// Two owners with a broken link take the seat from each other once a second.
 #[test]
 fn both_ends_of_a_cut_link_take_every_write_at_once() {
     for nodes in [3, 5] {
@@ -29,11 +29,11 @@ fn both_ends_of_a_cut_link_take_every_write_at_once() {
     }
 }
 
-/// It had not heard that another had taken its seat meanwhile, and decided by its own copy until one of its writes was
-/// answered with that news: a number was given out twice, and pushes stood before those that it had missed.
+/// A stalled node may have lost its seat without knowing. If it relied on its own copy, INCR would return a number
+/// twice, and pushes would be ordered before those that it missed.
 #[test]
 fn a_seat_that_has_stood_still_reads_before_it_writes() {
-    // The command waits for it, or comes when it has woken; its connections may have broken meanwhile.
+    // The command arrives during or after the stall, and the connections may have been reset.
     for (is_waiting, is_reset) in [(true, false), (false, false), (true, true)] {
         script(3, move |cluster| async move {
             let incr = format!("INCR {}", key_of(&cluster, |owners| owners[0] == 0));

@@ -1,4 +1,4 @@
-//! Counterexamples by name, each on a whole cluster: what must be seen, whatever the mechanism.
+//! Named fault scenarios on a simulated cluster. They check observable results, not mechanisms.
 
 use std::rc::Rc;
 
@@ -7,14 +7,14 @@ use dynamo::sim::{Cluster, Wrong, script};
 use dynamo::types::planted::plant;
 use tokio::task::spawn_local;
 
-/// A key whose owners are these, in this order.
+/// A key whose ordered owners satisfy `owned`.
 pub(super) fn key_of(cluster: &Cluster, owned: impl Fn(&[u8]) -> bool) -> String {
     let keys = (0..10_000).map(|number| format!("k{number}"));
     let mut fitting = keys.filter(|key| owned(&cluster.owners(key)));
     fitting.next().expect("some key has such owners")
 }
 
-/// A write at a node that knows that it reaches nobody: refused, but for a client that is content with one copy.
+/// Writes at a node that knows it is isolated. The write must fail with W = 2 and succeed with W = 1.
 pub(super) async fn write_alone(cluster: &Cluster, node: u8, write: &str) {
     let said = cluster
         .ask_all(node, &[write, "QUORUM ONCE W 1", write])
@@ -23,11 +23,11 @@ pub(super) async fn write_alone(cluster: &Cluster, node: u8, write: &str) {
     assert!(!said[2].starts_with('-'), "{said:?}");
 }
 
-/// Longer than a detector needs to believe a node down, or up again.
+/// Longer than the failure detector needs to mark a node as down or up.
 pub(super) const NOTICED_MS: u64 = 4_000;
 
-/// F1a: a context that has seen one version of a coordinator, used at an owner that has seen none, kills
-/// nothing else.
+/// F1a: a context that covers one of a coordinator's versions supersedes only that one, even at an owner that has seen
+/// none.
 #[test]
 fn f1a_a_context_at_an_owner_that_lags() {
     script(3, |cluster| async move {
@@ -50,8 +50,8 @@ fn f1a_a_context_at_an_owner_that_lags() {
     });
 }
 
-/// F5: what a node wrote whose clock is ten minutes ahead hides nothing that is acknowledged after it, not even by an
-/// owner that has missed it: times travel with every frame.
+/// F5: a write from a clock that is ten minutes ahead does not shadow later writes, even at an owner that missed it.
+/// Every peer frame carries a timestamp.
 #[test]
 fn f5_a_clock_ten_minutes_ahead() {
     for wrong in [None, Some(Wrong::TimesStayAtHome)] {
@@ -60,7 +60,7 @@ fn f5_a_clock_ten_minutes_ahead() {
             let key = key_of(&cluster, |owners| owners[1] == 0);
             let owners = cluster.owners(&key);
             cluster.set_clock(0, 600_000);
-            // The first owner hears nothing of the second: each gives the other up, and takes itself for the seat.
+            // The first owner receives nothing from the second. Each considers the other down and takes the seat.
             cluster.deafen(0, owners[0]);
             cluster.wait_ms(NOTICED_MS).await;
             assert_eq!(cluster.ask(0, &format!("SET {key} v1")).await, "OK");
@@ -112,8 +112,7 @@ fn a_clock_that_is_ahead_returns_and_hides_nothing() {
     });
 }
 
-/// What is watched was compared with the copy of whoever came after a seat that had died: it had missed the last write, and
-/// the lock did not hold.
+/// The new seat has missed the last write. EXEC must not check the watched key against that copy alone.
 #[test]
 fn a_lock_holds_whose_seat_dies_before_an_exec_over_several_seats() {
     script(3, |cluster| async move {
@@ -126,14 +125,14 @@ fn a_lock_holds_whose_seat_dies_before_an_exec_over_several_seats() {
         let cluster = Rc::new(cluster);
         let client = Rc::clone(&cluster);
         let said = spawn_local(async move {
-            // There are no nine: it waits for 300 ms.
+            // Nine replicas do not exist, so WAIT pauses for 300 ms.
             let commands = [watch.as_str(), "WAIT 9 300", "MULTI", &set, "EXEC"];
             client.ask_all(third, &commands).await
         });
         cluster.wait_ms(200).await;
         cluster.deafen(0, heir);
         assert_eq!(cluster.ask(0, &format!("SET {lock} v2")).await, "OK");
-        // So that it takes the heir a while to hear of it.
+        // Delay the write on its way to the next seat.
         cluster.slow(heir, third, 100);
         cluster.slow(third, heir, 100);
         cluster.kill(0);
@@ -143,8 +142,7 @@ fn a_lock_holds_whose_seat_dies_before_an_exec_over_several_seats() {
     });
 }
 
-/// F7: a flush does not reach a write that was made after it on the other side of a partition, by a clock
-/// that is half a minute behind.
+/// F7: FLUSHALL does not delete a later write from across a network partition, even if that clock is 30 s behind.
 #[test]
 fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
     script(5, |cluster| async move {
@@ -167,7 +165,7 @@ fn f7_a_flush_and_a_slow_clock_beyond_a_partition() {
     });
 }
 
-/// F8: a node whose log has failed counts for nothing: without a third node a write has no quorum.
+/// F8: a node with a failed log does not count towards W, so a write needs the third node.
 #[test]
 fn f8_a_failed_log_does_not_count() {
     script(3, |cluster| async move {
@@ -185,7 +183,7 @@ fn f8_a_failed_log_does_not_count() {
     });
 }
 
-/// A seat that takes no writes refused all of its keys, though two owners were well.
+/// The keys must stay writable while two owners are healthy.
 #[test]
 fn a_node_whose_log_has_failed_gives_its_seats_away_until_it_writes_again() {
     script(3, |cluster| async move {
@@ -211,7 +209,7 @@ fn a_node_whose_log_has_failed_gives_its_seats_away_until_it_writes_again() {
     });
 }
 
-/// It answered nothing of what it was sent any more. That piled up at the others, until none of them took a write.
+/// The node must keep replying. Otherwise its peers' queues fill up until they reject all writes.
 #[test]
 fn a_node_whose_log_has_failed_holds_nobody_up() {
     script(3, |cluster| async move {
@@ -226,7 +224,7 @@ fn a_node_whose_log_has_failed_holds_nobody_up() {
     });
 }
 
-/// It was to take what it lacked first, and refused that: changes that were to relieve it never ended.
+/// A layout change that relieves the node must not require it to accept missing records first.
 #[test]
 fn a_member_that_takes_no_writes_gives_away_what_it_has() {
     script(4, |cluster| async move {
@@ -244,7 +242,7 @@ fn a_member_that_takes_no_writes_gives_away_what_it_has() {
         for change in ["WEIGHT n3 0.5", "LEAVE n3"] {
             let command = format!("RING STAGE {change} NOW");
             assert_eq!(cluster.ask(0, &command).await, "OK");
-            // Whoever gets a partition has writes of it that the old owner never took.
+            // The new owners get writes that the old owner never accepted.
             for key in keys.iter().cycle().take(1_000) {
                 cluster.ask(0, &format!("SET {key} v2")).await;
             }
@@ -260,8 +258,7 @@ fn a_member_that_takes_no_writes_gives_away_what_it_has() {
     });
 }
 
-/// A write that was held back at its seat ran long after its client had been told that it had failed, and
-/// over whatever had been acknowledged meanwhile.
+/// A paused write must not run after its client got an error, since it could overwrite acknowledged writes.
 #[test]
 fn what_is_held_back_is_refused_in_time_and_never_runs() {
     script(3, |cluster| async move {
@@ -275,8 +272,8 @@ fn what_is_held_back_is_refused_in_time_and_never_runs() {
     });
 }
 
-/// It lay in a socket for as long as its seat was cut off, and ran when the cut was healed, over whatever had been
-/// acknowledged meanwhile.
+/// A forwarded write waits in a socket during a network partition. Running it afterwards would overwrite acknowledged
+/// writes.
 #[test]
 fn a_write_that_comes_late_never_runs() {
     script(3, |cluster| async move {
@@ -296,8 +293,7 @@ fn a_write_that_comes_late_never_runs() {
     });
 }
 
-/// R + W > N: a read at an owner that the write has not reached yet sees it all the same; and does not where
-/// reads ask nobody.
+/// With R + W > N, a read at a lagging owner sees the write. The injected bug reads only locally, and misses it.
 #[test]
 fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
     for wrong in [None, Some(Wrong::ReadsAskNobody)] {
@@ -313,7 +309,7 @@ fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
     }
 }
 
-/// G7: three nodes have no fallback; one that was away catches up by what the others noted, unread.
+/// G7: three nodes have no fallback. A returning node catches up from the missed lists, without read repair.
 #[test]
 fn g7_a_node_that_was_away_catches_up_unread() {
     script(3, |cluster| async move {
@@ -330,7 +326,7 @@ fn g7_a_node_that_was_away_catches_up_unread() {
     });
 }
 
-/// Paper, section 4.7: what nobody has noted, and nobody reads, is found by comparing hash trees.
+/// Section 4.7 of the paper: Merkle trees find a missed write that has no hint and is never read.
 #[test]
 fn what_was_missed_and_forgotten_is_found_by_comparing_trees() {
     plant(Some(Wrong::MissedAreForgotten));
@@ -347,7 +343,7 @@ fn what_was_missed_and_forgotten_is_found_by_comparing_trees() {
     plant(None);
 }
 
-/// A node whose disk was emptied is whole again without being read, and says so until then.
+/// A node with a wiped disk rebuilds without read repair, and reports the missing data until then.
 #[test]
 fn a_lost_disk_is_made_good_unread() {
     script(3, |cluster| async move {
@@ -368,7 +364,7 @@ fn a_lost_disk_is_made_good_unread() {
     });
 }
 
-/// G8: both other owners are down, and the copy that a fallback keeps outlives its own kill -9.
+/// G8: both other owners are down, and a fallback's hint survives kill -9.
 #[test]
 fn g8_a_hint_outlives_its_holder() {
     script(5, |cluster| async move {
@@ -382,7 +378,7 @@ fn g8_a_hint_outlives_its_holder() {
         for node in &others {
             cluster.kill(*node);
         }
-        // The coordinator's disk is lost: what is left is what the fallbacks kept.
+        // The coordinator loses its disk, so only the hints remain.
         cluster.kill(0);
         cluster.wipe(0);
         for node in 0..5 {
@@ -396,7 +392,7 @@ fn g8_a_hint_outlives_its_holder() {
     });
 }
 
-/// A coordinator that comes back on an old copy of its disk supersedes nothing that it has forgotten.
+/// A coordinator that restarts from an old disk image does not supersede its own lost writes.
 #[test]
 fn an_old_copy_of_the_coordinators_disk() {
     script(3, |cluster| async move {
@@ -421,7 +417,7 @@ fn an_old_copy_of_the_coordinators_disk() {
     });
 }
 
-/// Power loss with `always`: what was acknowledged is on the disk.
+/// With `always`, acknowledged writes survive a power loss.
 #[test]
 fn power_goes_everywhere_after_an_acknowledgement() {
     script(3, |cluster| async move {
@@ -438,7 +434,7 @@ fn power_goes_everywhere_after_an_acknowledgement() {
     });
 }
 
-/// A node that dies while it joins, whenever that is, goes on with it when it is back.
+/// A node that crashes at any point of its join completes the join after a restart.
 #[test]
 fn who_dies_while_joining_is_a_member_after_all() {
     for moment in [0, 2, 4, 6, 8, 12, 20, 300, 1_100, 1_300] {
@@ -458,8 +454,8 @@ fn who_dies_while_joining_is_a_member_after_all() {
     }
 }
 
-/// F1b and F12 for counters: both halves of a cluster count and set, owners and fallbacks, twice in a row; every
-/// increment that nobody who set the number has seen counts.
+/// F1b and F12 for counters: owners and fallbacks on both sides of a network partition increment and set, in two
+/// rounds. Every increment that no SET has seen must count.
 #[test]
 fn f12_both_halves_of_a_cluster_count() {
     script(5, |cluster| async move {
@@ -498,8 +494,8 @@ fn f12_both_halves_of_a_cluster_count() {
     });
 }
 
-/// Whoever keeps a hint may come to own its partition: what it kept is then its own record, and no hint any
-/// more. Of four nodes one keeps no copy of a key, and three are left.
+/// A fallback that becomes an owner turns its hint into a record. One of four nodes holds a hint, and then the cluster
+/// shrinks to three.
 #[test]
 fn a_hint_whose_holder_becomes_an_owner_is_kept_no_longer() {
     script(4, |cluster| async move {
@@ -519,8 +515,7 @@ fn a_hint_whose_holder_becomes_an_owner_is_kept_no_longer() {
     });
 }
 
-/// What it had been sent was never acknowledged, and its connections stood: the change waited for that for ever, and with
-/// it all that came after.
+/// The lost node's connections stay open with an unacknowledged write. Layout changes must not wait for it.
 #[test]
 fn a_member_that_went_silent_in_the_middle_of_a_write_can_be_given_up() {
     script(4, |cluster| async move {
@@ -536,8 +531,7 @@ fn a_member_that_went_silent_in_the_middle_of_a_write_can_be_given_up() {
     });
 }
 
-/// Writes that are passed to a member as it gives away its last partition, by a slow network: whoever passed
-/// them on hears how they ended.
+/// Writes are forwarded over a slow network to a node that is handing off its last partition. All must get a reply.
 #[test]
 fn writes_through_a_member_that_leaves_are_answered() {
     script(4, |cluster| async move {
@@ -570,8 +564,8 @@ fn writes_through_a_member_that_leaves_are_answered() {
     });
 }
 
-/// Two owners that hear each other one way only swap the seat. Who owns nothing there hears of no claim, and asked
-/// the one that had yielded for a second at a time.
+/// Two owners with a one-way link keep swapping the seat. A non-owner sees no claims, but must not keep asking the
+/// former seat for a second each time.
 #[test]
 fn a_seat_that_has_moved_unheard_is_found() {
     script(5, |cluster| async move {
@@ -591,7 +585,7 @@ fn a_seat_that_has_moved_unheard_is_found() {
                 break;
             }
             let said = cluster.ask(2, &format!("SET {key} {turn}")).await;
-            // It takes some time until the two have given each other up.
+            // The two owners need some time to mark each other as down.
             if began > cut + 2_000 {
                 let took = simulated_ms() - began;
                 assert_eq!(said, "OK", "{key} after {took} ms, {began}");
@@ -602,7 +596,7 @@ fn a_seat_that_has_moved_unheard_is_found() {
     });
 }
 
-/// A hundred sets on three nodes, of which the first is far from the others.
+/// Creates 100 sets on three nodes, and slows the links of the first node.
 async fn sets_far_apart(cluster: &Cluster) -> String {
     let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
     for key in &keys {
@@ -615,7 +609,7 @@ async fn sets_far_apart(cluster: &Cluster) -> String {
     keys.join(" ")
 }
 
-/// The first node answers so, and before it could have asked for one key after the other.
+/// Checks the first node's reply, and that it takes less than one round trip per key.
 async fn is_soon_told(cluster: &Cluster, command: &str, wanted: &str) {
     let began = simulated_ms();
     assert_eq!(cluster.ask(0, command).await, wanted);
@@ -623,7 +617,6 @@ async fn is_soon_told(cluster: &Cluster, command: &str, wanted: &str) {
     assert!(took < 1_000, "{command}: {took} ms");
 }
 
-/// Each of its keys took a round trip.
 #[test]
 fn a_watch_asks_for_all_its_keys_at_once() {
     script(3, |cluster| async move {
@@ -632,7 +625,6 @@ fn a_watch_asks_for_all_its_keys_at_once() {
     });
 }
 
-/// Each of their keys took a round trip, those of a script two.
 #[test]
 fn commands_on_copies_read_their_keys_together() {
     script(3, |cluster| async move {

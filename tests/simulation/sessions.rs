@@ -1,4 +1,4 @@
-//! What a connection is promised on a cluster: by WATCH, and by the quorums of its keys.
+//! Tests a connection's guarantees on a cluster: WATCH and per-key quorums.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,8 +8,8 @@ use tokio::task::spawn_local;
 
 use super::scenarios::{NOTICED_MS, key_of};
 
-/// WATCH saw a write at the seat that was still on its way to the other owners. These answered the read behind it, and
-/// EXEC overwrote what its client had never been shown.
+/// WATCH may see a write at the seat that other owners lack. If the next read missed it, EXEC would overwrite a value
+/// that the client never saw.
 #[test]
 fn a_read_behind_watch_shows_what_watch_has_seen() {
     script(5, |cluster| async move {
@@ -18,7 +18,7 @@ fn a_read_behind_watch_shows_what_watch_has_seen() {
         let cluster = Rc::new(cluster);
         let third = cluster.owners(&key).into_iter().find(|owner| *owner > 1);
         let third = third.expect("there are three");
-        // An owner that has no part in the partition's writes yet, and whose answers the seat waits for.
+        // A node that does not own the key.
         let outsider = (2..5).find(|node| !cluster.owners(&key).contains(node));
         let outsider = outsider.expect("two of five own nothing of it");
         for owner in [1, third] {
@@ -53,7 +53,7 @@ fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
     }
 }
 
-/// Only what may write needs W nodes.
+/// Only calls that may write need W nodes.
 #[test]
 fn a_node_that_is_alone_reads_by_commands_that_could_write() {
     script(3, |cluster| async move {
@@ -68,7 +68,7 @@ fn a_node_that_is_alone_reads_by_commands_that_could_write() {
     });
 }
 
-/// The policy of one key of an MSET was taken for all, and the other was acknowledged with a single copy.
+/// One key's policy must not lower W for the other keys of an MSET.
 #[test]
 fn a_policy_lowers_w_for_its_own_keys_only() {
     script(3, |cluster| async move {

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::common::needs::require;
 use crate::common::ports::free_ports;
 
-/// The story in the block that begins so: what is typed at the prompt.
+/// Extracts the typed commands from the documented session that starts with `begins`.
 fn story(begins: &str) -> String {
     let told = concat!(
         include_str!("../../docs/getting-started.md"),
@@ -25,13 +25,13 @@ fn story(begins: &str) -> String {
     typed.join("\n")
 }
 
-/// What the demo says to a script. Panics unless it ends well.
+/// Runs a demo script, which must succeed, and returns its output.
 fn demo(nodes: u16, script: &str) -> String {
     demo_with(&[], nodes, script)
 }
 
 fn demo_with(flags: &[&str], nodes: u16, script: &str) -> String {
-    // Whoever is added has the next port.
+    // Reserve one more port for an added node.
     let ports = free_ports(nodes + 1);
     let done = Command::new(env!("CARGO_BIN_EXE_dynamo"))
         .args(["demo", "--nodes", &nodes.to_string()])
@@ -45,7 +45,7 @@ fn demo_with(flags: &[&str], nodes: u16, script: &str) -> String {
     said
 }
 
-/// What was said to one command.
+/// The output of one command.
 fn after<'s>(said: &'s str, command: &str) -> &'s str {
     let from = said.find(&format!("dynamo> {command}\n")).expect(command) + 8 + command.len();
     let rest = &said[from..];

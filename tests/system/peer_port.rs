@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// What each stranger sends; kept for all of them it would be 64 MB.
+/// Each connection's input. Buffering it for all would take 64 MB.
 static GARBAGE: [u8; 64 << 10] = [b'd'; 64 << 10];
 
 fn local(node: u128) -> Local {
@@ -34,13 +34,13 @@ fn resident_bytes() -> usize {
     pages.parse::<usize>().expect("a number") * 4_096
 }
 
-/// One who sends garbage that begins as a hello does, or as none, and hears nothing.
+/// Sends `begin` and then garbage, and checks that the server does not reply.
 async fn knock(address: &str, begin: &[u8]) {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     let _ = stream.write_all(begin).await;
     let _ = stream.write_all(&GARBAGE).await;
     let mut heard = Vec::new();
-    // A reset is a close too: there were bytes that nobody wanted to read.
+    // The close may be a reset, since the server left bytes unread.
     let _ = stream.read_to_end(&mut heard).await;
     assert_eq!(heard, b"");
 }

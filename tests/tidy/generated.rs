@@ -1,4 +1,4 @@
-//! What is generated is committed and current. `BLESS=1` writes it anew.
+//! Checks that the committed generated files are current. `BLESS=1` regenerates them.
 
 use std::collections::BTreeSet;
 use std::fs;

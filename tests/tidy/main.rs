@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Module → what it may import. A row may name only rows above it, so no circle can exist.
+/// Each module and the modules that it may import. A row names only earlier rows, which rules out cycles.
 const LAYERS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("tls", &["types"]),
@@ -19,7 +19,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("metrics", &["types"]),
     ("resp", &["types"]),
     ("config", &["types", "tls", "glob", "resp"]),
-    // Values: pure data and algebra.
+    // Pure data types and their operations.
     ("glob", &[]),
     ("datatypes", &["types", "resp"]),
     ("rdb", &["types", "datatypes", "resp"]),
@@ -27,15 +27,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("record", &["types", "datatypes", "version"]),
     ("ring", &["types"]),
     ("acl", &["types", "glob", "version"]),
-    // Machines: protocols as pure steps.
+    // Protocols, as pure state machines.
     ("membership", &["types", "version", "ring"]),
     (
         "protocol",
         &["types", "version", "record", "ring", "membership"],
     ),
-    // Disk: synchronous, no sockets, no Redis.
+    // Synchronous storage, without sockets or Redis.
     ("store", &["types"]),
-    // Shell: connections' state; the node with its keys, threads and settings.
+    // Shared state: sessions, and the node with its keys, threads and settings.
     ("session", &["types", "glob", "resp", "acl"]),
     (
         "peer",
@@ -219,7 +219,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Pure modules: decisions and data. Time, chance, files, sockets and tasks are arguments.
+/// Pure modules. They receive time and randomness as arguments, and use no files, sockets or tasks.
 const PURE: &[&str] = &[
     "types",
     "glob",
@@ -234,7 +234,7 @@ const PURE: &[&str] = &[
     "protocol",
 ];
 
-/// What pure code may not name, beside what clippy forbids everywhere.
+/// Names that pure code may not use, in addition to those that clippy forbids everywhere.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::fs",
@@ -245,7 +245,7 @@ const IMPURE: &[&str] = &[
     "std::env::",
 ];
 
-/// The database stays below, Redis above: what the disk must not know.
+/// Names that `store` may not use, since it is synchronous and has no network access.
 const FOREIGN_TO_STORE: &[&str] = &["tokio", ".await", "std::net"];
 
 fn sources() -> Vec<(PathBuf, String)> {
@@ -416,7 +416,7 @@ fn pure_code_names_no_outside_world() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-/// So the simulator, which drives nodes as servers do, can have no way of its own to decide a write.
+/// Only `node` and `store` access the memtable, so the simulator cannot bypass the real write path.
 #[test]
 fn the_table_is_the_nodes_alone() {
     let mut wrong = Vec::new();
@@ -469,7 +469,7 @@ fn nothing_is_left_for_later() {
     );
 }
 
-/// Files that documents name in backquotes, relative to the root, to `src` or to the document.
+/// Checks the paths that documents cite in backquotes, relative to the root, to `src` or to the document.
 #[test]
 fn documents_name_files_that_are_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -518,7 +518,7 @@ fn documents_name_files_that_are_there() {
 
 #[test]
 fn the_lines_of_code_are_found() {
-    // The checks above must be able to fail: a planted import and a planted word are seen.
+    // The checks above must be able to fail, so verify that they detect an injected import and word.
     let planted = "//! x\nuse crate::server::Server;\n// crate::server in a comment\n";
     let seen: Vec<_> = code(planted)
         .flat_map(|(_, line)| words_after(line, "crate::"))

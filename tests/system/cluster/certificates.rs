@@ -45,7 +45,7 @@ impl Authority {
         Self { issuer, file }
     }
 
-    /// A certificate for 127.0.0.1 that expires in so many days. It replaces an earlier one of the same file name.
+    /// A certificate for 127.0.0.1 that expires in this many days. It replaces an earlier one of the same file name.
     pub(crate) fn issue(&self, file: &str, days: i64) -> Issued {
         self.issue_for(file, days, &["127.0.0.1"])
     }

@@ -1,6 +1,6 @@
-//! All that is done to a cluster while it serves, one after the other on the same nodes: each is stopped and
-//! started again, one takes another one's place, joins, gets another weight and another zone, is lost. Clients
-//! check what they were told; one of them walks over all keys meanwhile, each step at another node.
+//! Runs a series of operations on one cluster under load: a rolling restart, a replacement, a join, weight and zone
+//! changes, and a node loss. The clients' histories are checked. Another client scans all keys throughout, and sends
+//! each SCAN call to a different node.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use super::history::Outcome;
 use super::nodes::{Cluster, Engine, SOON, field, number, texts};
 use crate::common::wire::{Reply, Wire};
 
-/// Between two walks.
+/// Delay between scans.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// One step of SCAN at a node, if it answers.
@@ -28,7 +28,7 @@ fn step((host, port): &(String, u16), cursor: &str) -> Option<(String, Vec<Strin
     Some((String::from_utf8(at.bytes().unwrap()).unwrap(), texts(keys)))
 }
 
-/// Walks over all keys until told to stop; what some walk did not return.
+/// Scans all keys repeatedly until stopped. Returns the number of scans, and what they missed.
 fn walk(addresses: &[(String, u16)], stop: &AtomicBool) -> (usize, Vec<String>) {
     let (mut walks, mut wrong, mut turn) = (0, Vec::new(), 0);
     while walks == 0 || !stop.load(Ordering::Relaxed) {
@@ -41,7 +41,7 @@ fn walk(addresses: &[(String, u16)], stop: &AtomicBool) -> (usize, Vec<String>) 
                     found.extend(keys);
                     cursor = next;
                 }
-                // The cursor is good for the next node.
+                // Retry the same cursor at the next node.
                 None => sleep(Duration::from_millis(5)),
             }
             if cursor == "0" && !found.is_empty() {
@@ -59,7 +59,7 @@ fn walk(addresses: &[(String, u16)], stop: &AtomicBool) -> (usize, Vec<String>) 
     (walks, wrong)
 }
 
-/// The same beside what else is done.
+/// Runs `walk` concurrently with `during`.
 fn walked(addresses: &[(String, u16)], during: impl FnOnce()) -> Vec<String> {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -75,7 +75,7 @@ fn walked(addresses: &[(String, u16)], during: impl FnOnce()) -> Vec<String> {
     })
 }
 
-/// Asks for a change as soon as it can be made, and waits until so many members serve by it.
+/// Retries a membership command until it is accepted, and waits for a new layout with this many members.
 fn change(cluster: &Cluster, command: &str, members: i64) {
     let began = Instant::now();
     let mut wire = cluster.wire(0);
@@ -101,9 +101,9 @@ fn restarts_and_changes_of_members_are_not_noticed() {
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     fill(&mut cluster.wire(0), SOME);
 
-    // Each is stopped as an operating system does it. Who is refused a connection tries again.
+    // Stop each node with SIGTERM. Clients retry refused connections.
     let all: Vec<_> = (0..3).map(|n| cluster.address(n)).collect();
-    // How little clients notice is measured elsewhere: here they would hold up each change.
+    // Disable throttling, which would slow down every change. Client latency is tested elsewhere.
     cluster.set("repair.foreground_p99_ms=0");
     let began = Instant::now();
     let (history, mut wrong) = with_load(("restart", began), &all, || {
@@ -137,7 +137,7 @@ fn restarts_and_changes_of_members_are_not_noticed() {
     wrong.extend(broken(cluster, &history, false, began.elapsed()).0);
     fail("rolling restart", wrong);
 
-    // A machine that has much else to do is no node that fails.
+    // Use a long timeout, so that a busy machine does not look like a node failure.
     for setting in ["auto_join no", "request_timeout_ms 2500"] {
         let set = format!("CONFIG SET cluster.{setting}");
         assert_eq!(cluster.wire(0).ask(&set).unwrap(), Reply::ok());

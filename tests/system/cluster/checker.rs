@@ -1,14 +1,14 @@
-//! The checks: what a history and the final siblings of every key say of the promises. The writes of a
-//! key are a graph, an edge from each to the values it had seen; what lies below a write was superseded
-//! by it. No context is decoded and no clock of a node is believed.
+//! Checks a history and the final siblings of every key against the consistency guarantees. The writes of a key form
+//! a graph, with an edge from each write to the values that it had seen. A value is "below" a write if it is reachable
+//! from it, and so superseded. The checker decodes no context and trusts no node's clock.
 //!
 //! | check | finds |
 //! |---|---|
-//! | lost | an acknowledged write that is neither there nor below anything that is |
-//! | resurrected | a value that is there and below an acknowledged write or delete |
+//! | lost | an acknowledged write that neither survives nor is below a surviving value |
+//! | resurrected | a surviving value that is below an acknowledged write or delete |
 //! | phantom | a value that nobody wrote, or whose write was refused |
 //! | false sibling | a read that shows a value together with one that had seen it |
-//! | stale | in calm times: a read that misses what was acknowledged before it began |
+//! | stale | without faults: a read that misses a write acknowledged before it began |
 //! | diverged | nodes that answer differently in the end |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use super::history::{Did, Op, Outcome};
 
-/// The siblings of each key in the end, by the node that was asked.
+/// The final siblings of each key, by the node that was asked.
 pub(crate) type Finals = BTreeMap<String, BTreeMap<usize, Vec<String>>>;
 
-/// What is wrong; nothing, if all is well. Reads that begin within `calm` are held to R + W > N.
+/// Returns all violations. Reads within `calm` must satisfy the guarantee of R + W > N.
 pub(crate) fn violations(
     history: &[Op],
     finals: &Finals,
@@ -77,7 +77,7 @@ impl Bits {
         (0..self.0.len() * 64).filter(|bit| self.contains(*bit))
     }
 
-    /// Those of these that the other does not have.
+    /// The set difference.
     fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = usize> + 'a {
         let words = self.0.iter().zip(&other.0).enumerate();
         words
@@ -94,12 +94,12 @@ impl Bits {
 struct Graph<'h> {
     puts: Vec<(&'h str, &'h Op)>,
     index: BTreeMap<&'h str, usize>,
-    /// What each write had seen, directly or through what it had seen.
+    /// The writes that each write had seen, directly or transitively.
     down: Vec<Bits>,
 }
 
 impl<'h> Graph<'h> {
-    /// Of the operations of one key, in the order in which they began: what was seen began before.
+    /// Builds the graph from one key's operations, sorted by start time. A write can only have seen earlier ones.
     fn new(ops: &[&'h Op]) -> Self {
         let put = |op: &&'h Op| match &op.did {
             Did::Put { value, .. } => Some((value.as_str(), *op)),
@@ -161,7 +161,7 @@ impl<'h> Graph<'h> {
         )
     }
 
-    /// Phantoms and false siblings in what was found together.
+    /// Checks one set of siblings for phantoms and false siblings.
     fn check_values(&self, key: &str, values: &[String], found: &mut Vec<String>) {
         let below = self.below(values);
         for value in values {
@@ -236,7 +236,7 @@ impl<'h> Graph<'h> {
         }
     }
 
-    /// Every write that was acknowledged before a read began is in it, below it, or deleted.
+    /// Checks that every write acknowledged before a read began is returned, superseded or deleted.
     fn check_stale(
         &self,
         key: &str,

@@ -1,5 +1,5 @@
-//! Clients that record: each talks to one node, reads siblings, writes with the context it has, deletes
-//! now and then, and writes keys of its own once; whatever it is told goes into the history.
+//! Clients that generate load and record a history. Each uses one node. It reads siblings, writes with its context,
+//! sometimes deletes, and also writes private keys once each.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,13 +17,13 @@ pub(crate) const CLIENTS: usize = 3;
 /// Keys that all clients write.
 const SHARED: u64 = 40;
 
-/// A node that says nothing for so long is left.
+/// Timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Between two attempts to connect.
+/// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs clients on all of these nodes while `faults` does what it does; what all of them recorded.
+/// Runs clients on these nodes while `faults` runs. Returns their history and its result.
 pub(crate) fn with_load<T>(
     (phase, began): (&str, Instant),
     addresses: &[(String, u16)],
@@ -40,7 +40,7 @@ pub(crate) fn with_load<T>(
                 threads.push(scope.spawn(move || client.run(stop)));
             }
         }
-        // Whatever happens, the clients end.
+        // Stop the clients even if `faults` panics.
         let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(faults));
         stop.store(true, Ordering::Relaxed);
         let all = threads
@@ -135,13 +135,13 @@ impl Client {
         self.wire.as_mut().unwrap().call(&words)
     }
 
-    /// Notes what came of an operation; true: it was acknowledged.
+    /// Records an operation's outcome, and returns whether it was acknowledged.
     fn note(&mut self, key: String, did: Did, began: Duration, reply: io::Result<Reply>) -> bool {
         let (outcome, said) = match reply {
             Ok(Reply::Error(text)) => (outcome_of(&text), text),
             Ok(_) => (Outcome::Acknowledged, String::new()),
             Err(error) => {
-                // Half an answer may be on its way.
+                // Reconnect, because part of a reply may still arrive.
                 self.wire = None;
                 (Outcome::Unknown, error.to_string())
             }
@@ -173,7 +173,7 @@ impl Client {
         };
         self.note(name, did, began, reply);
         match returned {
-            // It covers this write, and through it what was seen before.
+            // The new context covers this write, and everything that it had seen.
             Some(context) => self.held.insert(key, (context, vec![value])),
             None => self.held.remove(&key),
         };

@@ -1,5 +1,4 @@
-//! What a client of any node sees of commands over all keys, over keys of several nodes, and on every
-//! node.
+//! Tests keyspace scans, multi-node commands and broadcast commands through every node.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,14 +14,14 @@ fn ask(wire: &mut Wire, command: &str) -> Reply {
     wire.ask(command).unwrap()
 }
 
-/// Each command has its reply.
+/// Runs each command and checks its reply.
 fn check(wire: &mut Wire, rows: &[(&str, Reply)]) {
     for (command, wanted) in rows {
         assert_eq!(&ask(wire, command), wanted, "{command}");
     }
 }
 
-/// All keys by SCAN, each as often as it came.
+/// The keys of a full SCAN, including duplicates.
 fn walk(wire: &mut Wire) -> Vec<String> {
     let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
     loop {
@@ -98,7 +97,7 @@ fn five_nodes_with_three_copies() {
     flushes(&mut wires);
     ask(&mut wires[4], "SET k v");
     drop(wires);
-    // With three of five gone that own a partition, a walk says that it cannot tell.
+    // A scan fails if all three owners of a partition are down.
     let key = "k".to_owned();
     for n in cluster.owners(std::slice::from_ref(&key))[&key].clone() {
         cluster.kill(n);
@@ -149,7 +148,7 @@ fn all_keys(wires: &mut [Wire]) {
 
 fn several_seats(wires: &mut [Wire]) {
     for (n, wire) in wires.iter_mut().enumerate() {
-        // So many that some are on one node and some are not.
+        // Use enough keys that some share a node and some do not.
         for m in 0..12 {
             let (a, b, c) = (
                 format!("a:{n}:{m}"),
@@ -193,8 +192,7 @@ fn several_seats(wires: &mut [Wire]) {
     }
 }
 
-/// Sets, sorted sets and lists whose commands name keys of several nodes.
-/// Commands of one pipeline on one key: each sees what stood before it, whichever node has the client.
+/// Each command of a pipeline sees the earlier writes to its key, whichever node the client uses.
 fn pipelines(wires: &mut [Wire]) {
     for (n, wire) in wires.iter_mut().enumerate() {
         for turn in 0..60 {
@@ -216,7 +214,7 @@ fn pipelines(wires: &mut [Wire]) {
             }
         }
     }
-    // What a transaction says of its client concerns no other, whichever node it runs on.
+    // A transaction's session changes do not affect other clients, whichever node runs it.
     for turn in 0..20 {
         for wire in &mut *wires {
             for command in ["MULTI", "CLIENT NO-TOUCH ON", "SELECT 3"] {
@@ -359,7 +357,7 @@ fn transactions(wires: &mut [Wire]) {
         );
         assert_eq!(ask(first, "EXEC"), Reply::Bulk(None), "nil: it was changed");
         assert_eq!(ask(first, &format!("GET {a}")), bulk("2"));
-        // Nothing waits, also behind a command that reads its keys first.
+        // Nothing blocks in EXEC, even after a command that reads its keys first.
         check(
             first,
             &[
@@ -390,7 +388,7 @@ fn transactions(wires: &mut [Wire]) {
     ));
 }
 
-/// An EXEC that was not run left its client in the database that it would have chosen, if its keys were elsewhere.
+/// A SELECT in an aborted EXEC must have no effect, even if the keys are on another node.
 fn chosen_databases(wires: &mut [Wire]) {
     let queued = || Reply::Simple("QUEUED".to_owned());
     let (first, rest) = wires.split_first_mut().unwrap();
@@ -410,7 +408,7 @@ fn chosen_databases(wires: &mut [Wire]) {
                     (&format!("SET {key} mine"), queued()),
                 ],
             );
-            // What comes with it waits to know.
+            // A command pipelined after EXEC waits until its database is known.
             let both = [encode(&[b"EXEC"]), encode(&[b"GET", key.as_bytes()])];
             first.send(&both.concat()).unwrap();
             let (done, value) = (first.read().unwrap(), first.read().unwrap());
@@ -425,8 +423,8 @@ fn chosen_databases(wires: &mut [Wire]) {
     }
 }
 
-/// Scripts over keys of several seats, and an INCR of one of these keys, all at once: whatever is answered counts.
-/// It was overwritten by the script that had read the key before.
+/// Runs multi-node scripts concurrently with an INCR of one of their keys. A script must not overwrite an acknowledged
+/// increment.
 fn scripts(wires: &mut [Wire]) {
     let both = "EVAL redis.call('incr',KEYS[2]);return(redis.call('incr',KEYS[1])) 2";
     for m in 0..8 {
@@ -521,7 +519,7 @@ fn quorums(wires: &mut [Wire]) {
     check(&mut wires[2], &[("POLICY DEL pol:", Reply::Integer(1))]);
 }
 
-/// Longer than any frame between nodes, and asked of whoever does not keep the key.
+/// Values larger than a peer frame, written and read through non-owners too.
 fn large_values(wires: &mut [Wire]) {
     let value = "0123456789".repeat(150_000);
     for wire in wires.iter_mut() {
@@ -602,7 +600,7 @@ fn pubsub(wires: &mut [Wire]) {
     for wire in rest.iter_mut() {
         assert_eq!(wire.read().unwrap(), wanted);
     }
-    // From a script, too: wherever it runs, and on copies where its keys have several seats.
+    // Scripts publish too, on any node, including those whose keys have several seats.
     for keys in ["0", "1 e:1", "1 e:2", "4 e:1 e:2 e:3 e:4"] {
         let script = "EVAL return(redis.call('publish',ARGV[1],ARGV[2]))";
         let reply = ask(first, &format!("{script} {keys} news hi"));
@@ -615,7 +613,7 @@ fn pubsub(wires: &mut [Wire]) {
         ask(wire, "UNSUBSCRIBE news");
     }
     assert_eq!(ask(first, "PUBLISH news hi"), Reply::Integer(0));
-    // In RESP3 the same connection does everything else too.
+    // In RESP3, a subscriber can run other commands.
     ask(first, "HELLO 3");
     assert!(matches!(ask(first, "SUBSCRIBE news"), Reply::Array(_)));
     let replies = [ask(first, "PUBLISH news hi"), first.read().unwrap()];
@@ -685,7 +683,7 @@ fn what_was_flushed_and_agreed_while_a_node_was_away_holds_there_too() {
         check(&mut first, &rows);
     }
     cluster.kill(2);
-    // The flush is asked for until nobody waits for the node that is gone.
+    // Retry FLUSHALL until it no longer waits for the dead node.
     let deadline = Instant::now() + SOON;
     while ask(&mut first, "FLUSHALL") != Reply::ok() {
         assert!(Instant::now() < deadline, "no flush after {SOON:?}");
@@ -714,7 +712,7 @@ fn what_was_flushed_and_agreed_while_a_node_was_away_holds_there_too() {
             && ask(wire, "GET k1") == bulk("new")
             && (2..50).all(|n| ask(wire, &format!("GET k{n}")) == Reply::Bulk(None))
     });
-    // And it stays so over a restart of the one that flushed.
+    // The result survives a restart of the node that ran FLUSHALL.
     cluster.kill(0);
     cluster.restart(0);
     cluster.until("it stays so", |wire| {

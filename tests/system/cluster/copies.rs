@@ -1,4 +1,4 @@
-//! Copies of what was written, where nothing fails.
+//! Tests replication without faults.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::nodes::{Cluster, Engine};
 use crate::common::wire::Reply;
 
-/// Nobody waits for these copies: they leave all the same, also where no log is written.
+/// With W = 1 no client waits for the copies. They must still be sent, even without a commit log.
 #[test]
 fn what_one_node_acknowledges_reaches_the_others_at_once() {
     const KEYS: usize = 20;

@@ -1,5 +1,5 @@
-//! Faults under load, one after the other on the same cluster, each with the checks of what the clients
-//! have recorded. A fault's keys are its own, so that what one leaves behind cannot excuse another.
+//! Injects a series of faults into one cluster under load, and checks the history after each. Every fault uses its own
+//! keys, so that its effects cannot mask another's violations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -11,20 +11,19 @@ use super::history::{Did, Op, Outcome};
 use super::nodes::{Cluster, siblings};
 use crate::common::wire::Reply;
 
-/// Load before a fault: strict quorums hold.
+/// Duration of the load before a fault, while strict quorums hold.
 const CALM: Duration = Duration::from_millis(400);
 
-/// Load after it.
+/// Duration of the load after a fault.
 const AFTER: Duration = Duration::from_millis(300);
 
-/// A node's failure is noticed by then, on a machine that has much else to do; from then on nothing may
-/// fail.
+/// Time to detect a failure, even on a busy machine. No write may fail after it.
 const NOTICED: Duration = Duration::from_millis(1_300);
 
-/// All replicas agree so soon after a fault has ended.
+/// Time allowed for the replicas to converge after a fault.
 const CONVERGED: Duration = Duration::from_secs(10);
 
-/// Every node can be asked for all replicas so soon after that.
+/// Time allowed until every node can read from all replicas.
 const WHOLE: Duration = Duration::from_secs(20);
 
 /// How long a fault lasts. It must outlast `NOTICED` by more than the 0.8 s for which a lost write is held back, or a
@@ -35,20 +34,19 @@ fn window() -> Duration {
     Duration::from_secs_f64(seconds.unwrap_or(2.5))
 }
 
-/// What a fault is, and what holds meanwhile.
+/// A fault, and what to expect while it lasts.
 pub(crate) struct Fault<'a> {
     pub(crate) name: &'a str,
-    /// Nodes that do not run, or do not reach W nodes: their clients are refused.
+    /// Nodes that are down or cannot reach W nodes. Their clients get errors.
     pub(crate) without_quorum: &'a [usize],
-    /// How often something fails: each time writes under way have an unknown outcome. After a single
-    /// failure all is well once it was noticed.
+    /// The number of failures. Each leaves in-flight writes with an unknown outcome. With only one, all writes must
+    /// succeed once it is detected.
     pub(crate) failures: usize,
-    /// A node has lost records: they come back with the keys that are read. That the others do, too, is
-    /// for the tests of repair to show.
+    /// A node has lost records, so read all keys to trigger read repair. The repair tests cover keys that are not read.
     pub(crate) is_read_back: bool,
 }
 
-/// One fault under load. Panics with everything that is wrong.
+/// Runs one fault under load, and panics if there are violations.
 pub(crate) fn suffer(
     cluster: &mut Cluster,
     fault: &Fault<'_>,
@@ -73,8 +71,7 @@ pub(crate) fn suffer(
     fail(fault.name, wrong);
 }
 
-/// What was promised and does not hold, once replicas agree, and when they did; strict quorums held until
-/// `calm`.
+/// Waits for convergence, and returns the violations and the time taken. Strict quorums held until `calm`.
 pub(crate) fn broken(
     cluster: &Cluster,
     history: &[Op],
@@ -99,7 +96,7 @@ pub(crate) fn broken(
     (wrong, after)
 }
 
-/// Panics with what is wrong, if anything is.
+/// Panics if there are violations.
 pub(crate) fn fail(name: &str, mut wrong: Vec<String>) {
     if !wrong.is_empty() {
         let count = wrong.len();
@@ -108,7 +105,7 @@ pub(crate) fn fail(name: &str, mut wrong: Vec<String>) {
     }
 }
 
-/// Reads every key from all its owners, so that each takes what another has.
+/// Reads every key from all its owners, to trigger read repair.
 fn read_back(cluster: &Cluster, keys: &[String], replicas: usize, healed: Instant) {
     let mut left = keys.to_vec();
     while !left.is_empty() {
@@ -138,7 +135,7 @@ fn strict(cluster: &Cluster, n: usize, keys: &[String], replicas: usize) -> Vec<
     cluster.ask_each_with(n, keys, &format!("QUORUM R {replicas}"), words)
 }
 
-/// Waits until all owners of each key hold the same; who does not in time.
+/// Waits until the owners of each key agree. On timeout, the error describes the difference.
 fn converged(cluster: &Cluster, keys: &[String], healed: Instant) -> Result<(), String> {
     let owners = cluster.owners(keys);
     let mut apart = keys.to_vec();
@@ -177,7 +174,7 @@ fn converged(cluster: &Cluster, keys: &[String], healed: Instant) -> Result<(), 
     }
 }
 
-/// What every node answers in the end.
+/// Reads the final siblings through every node.
 fn finals(cluster: &Cluster, keys: &[String], replicas: usize, healed: Instant) -> Finals {
     let mut finals = Finals::new();
     for n in cluster.running() {
@@ -213,9 +210,9 @@ fn writes_at(
     history.iter().filter(inside).filter(|op| op.is_write())
 }
 
-/// Writes at nodes that reach W others: 99.9 % of them succeed. A write that had left for a node when
-/// that failed, or the link to it, has an unknown outcome: one for each client and link at most. A short
-/// fault sees so few writes that these are counted apart.
+/// Checks that 99.9 % of writes succeed at nodes that have a quorum. A write in flight when a node or link fails has an
+/// unknown outcome, at most one per client and link. These are allowed separately, because a short fault sees few
+/// writes.
 fn unavailable(history: &[Op], fault: &Fault<'_>, (from, to): (Duration, Duration)) -> Vec<String> {
     let nodes = history.iter().map(|op| op.node).max().unwrap_or(0) + 1;
     let mut wrong = Vec::new();

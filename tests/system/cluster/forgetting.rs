@@ -1,5 +1,5 @@
-//! Forgetting between real processes: what was deleted leaves no trace, also while an owner is away, and does
-//! not come back with it.
+//! Tests tombstone GC with real processes. Tombstones are dropped even while an owner is down, and its return
+//! resurrects nothing.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -10,7 +10,8 @@ use crate::common::wire::Reply;
 
 const KEYS: usize = 2_000;
 
-/// Deleted first, by every node: once they are forgotten all know what each has written before.
+/// Keys that are deleted first, through every node. Once their tombstones are dropped, the floors cover all earlier
+/// writes.
 const EARLY: usize = 60;
 
 fn delete(cluster: &Cluster, keys: &[String]) {
@@ -24,8 +25,7 @@ fn until_forgotten(cluster: &Cluster, keys: usize) {
     });
 }
 
-/// Most of what an owner has is on its disk alone. Asked by another it said that it held nothing; with what it knew
-/// to be dead beside it, that deleted the other's copy.
+/// If an owner reported its cold keys as missing, its floor would make a peer delete its own copies.
 #[test]
 fn what_is_on_the_disk_alone_is_not_taken_for_dead() {
     let directory = tempfile::tempdir().unwrap();
@@ -86,7 +86,7 @@ fn what_is_deleted_is_forgotten_without_an_owner_and_does_not_come_back_with_it(
     });
     delete(cluster, late);
     until_forgotten(cluster, EARLY + KEYS);
-    // It has every one of them, and nobody has a tombstone.
+    // The stopped node still has all the keys, and no node has a tombstone.
     cluster.restart(2);
     cluster.until_whole();
     let deadline = Instant::now() + SOON;

@@ -1,4 +1,4 @@
-//! Clusters that hold records change their members while clients work.
+//! Tests membership changes on clusters with data, under load.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use super::history::{Op, Outcome};
 use super::nodes::{Cluster, Engine, field, number};
 use crate::common::wire::{Reply, Wire, encode};
 
-/// Keys that a cluster holds before it changes, where much is to be moved, and where little is.
+/// The number of keys written before a change, for a large transfer. `SOME` is for a small one.
 const MANY: usize = 100_000;
 pub(super) const SOME: usize = 10_000;
 
-/// Moving them on a busy machine, by a debug build.
+/// Time allowed for the transfer, in a debug build on a busy machine.
 const MOVED: Duration = Duration::from_secs(90);
 
 pub(super) fn fill(wire: &mut Wire, count: usize) {
@@ -30,7 +30,7 @@ pub(super) fn fill(wire: &mut Wire, count: usize) {
     }
 }
 
-/// Every key as it was written, by a node that asks R owners.
+/// Checks every key's value with quorum reads through node `n`.
 pub(super) fn all_there(cluster: &Cluster, n: usize, count: usize) {
     let keys: Vec<String> = (0..count).map(|n| format!("old:{n}")).collect();
     let replies = cluster.ask_each(n, &keys, |key| vec!["GET".to_owned(), key.to_owned()]);
@@ -47,7 +47,7 @@ pub(super) fn all_there(cluster: &Cluster, n: usize, count: usize) {
     );
 }
 
-/// Waits until `members` nodes serve by one layout, as all that run see it.
+/// Waits until all running nodes report a stable layout with this many members.
 pub(super) fn until_changed(cluster: &Cluster, members: usize) {
     let deadline = Instant::now() + MOVED;
     for n in cluster.running() {
@@ -74,14 +74,14 @@ pub(super) fn until_changed(cluster: &Cluster, members: usize) {
     }
 }
 
-/// What an operator is answered.
+/// Runs a command that must succeed.
 pub(super) fn told(wire: &mut Wire, command: &str) -> Reply {
     let reply = wire.ask(command).unwrap();
     assert!(!reply.is_error(), "{command}: {reply:?}");
     reply
 }
 
-/// Nothing failed but what a client library tries again by itself.
+/// The failed operations, except for errors that client libraries retry.
 pub(super) fn refused(history: &[Op]) -> Vec<String> {
     let again = ["TRYAGAIN", "CLUSTERDOWN", "LOADING"];
     let failed = history
@@ -110,7 +110,7 @@ fn one_node_with_records_grows_to_three_under_load() {
         sleep(Duration::from_millis(300));
         cluster.add();
         cluster.add();
-        // One of them dies in the middle, and goes on where it can.
+        // One node crashes during the transfer, and resumes it after a restart.
         cluster.until("the change has begun", |wire| {
             let status = wire.ask("RING STATUS").unwrap();
             let change = field(&status, "change").cloned().and_then(Reply::bytes);
@@ -131,7 +131,7 @@ fn one_node_with_records_grows_to_three_under_load() {
     let (mut wrong, _) = broken(cluster, &history, false, began.elapsed());
     wrong.extend(refused(&history));
     fail("growth", wrong);
-    // With three replicas any one of them may go.
+    // With three replicas, the data survives the loss of any node.
     cluster.kill(0);
     all_there(cluster, 1, MANY);
 }
@@ -150,7 +150,7 @@ fn members_come_and_go_under_load() {
         let missing = wire.ask("RING STAGE LEAVE n9").unwrap();
         assert!(matches!(missing, Reply::Error(text) if text.contains("no node is called 'n9'")));
         told(&mut wire, "RING STAGE LEAVE n2");
-        // Another node shows the same plan, and commits no other.
+        // Another node shows the same plan, and refuses to commit a different one.
         let mut other = cluster.wire(3);
         let plan = loop {
             let plan = other.ask("RING PLAN").unwrap();
@@ -172,7 +172,7 @@ fn members_come_and_go_under_load() {
         until_changed(cluster, 3);
     });
     let mut wrong = refused(&history);
-    // Who is drained has no seat, and nobody notices when it stops.
+    // A drained node has no seats, so stopping it does not affect clients.
     told(&mut cluster.wire(0), "RING DRAIN n4");
     cluster.until("n4 has no seat", |wire| {
         let status = wire.ask("RING STATUS").unwrap();

@@ -1,24 +1,24 @@
-//! What clients asked of a cluster and what they were told: the only thing that the checks believe.
-//! Values are unique, and never written a second time, so that a value names its write.
+//! The history of client requests and replies, which is all that the checker trusts. Each value is written only once,
+//! so it identifies its write.
 
 use std::time::Duration;
 
-/// What was asked.
+/// The type and data of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Did {
-    /// A write, and the values that came with the context it carried.
+    /// A write, and the values that its context covers.
     Put { value: String, seen: Vec<String> },
-    /// A delete, and the values that came with its context.
+    /// A delete, and the values that its context covers.
     Delete { seen: Vec<String> },
     /// A read of all siblings, and what it found.
     Read { found: Vec<String> },
 }
 
-/// What came of it.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Acknowledged,
-    /// Surely not done: the answer says so, or nothing was sent.
+    /// Certainly not applied: the reply says so, or the request was not sent.
     Refused,
     /// It may have been done, and may still become visible.
     Unknown,
@@ -31,7 +31,7 @@ pub(crate) struct Op {
     pub(crate) key: String,
     pub(crate) did: Did,
     pub(crate) outcome: Outcome,
-    /// The answer, where it was no success.
+    /// The error message, if the operation failed.
     pub(crate) said: String,
     pub(crate) began: Duration,
     pub(crate) ended: Duration,
@@ -56,7 +56,7 @@ const NOTHING_WRITTEN: [&str; 9] = [
     "ERR",
 ];
 
-/// What an error reply says of its write.
+/// The outcome of a write that got this error.
 pub(crate) fn outcome_of(error: &str) -> Outcome {
     let word = error.split(' ').next().unwrap_or_default();
     if NOTHING_WRITTEN.contains(&word) {

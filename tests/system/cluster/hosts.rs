@@ -1,10 +1,9 @@
-//! Hosts of their own: a network namespace for each node, joined by a bridge. A cut here is the network's:
-//! packets vanish without a word, and connections stay open on both sides, as between machines. Needs
-//! root and `ip`.
+//! Gives each node a network namespace, joined by a bridge. A cut drops packets silently and leaves connections open on
+//! both sides, as between real machines. Needs root and `ip`.
 
 use std::process::Command;
 
-/// Namespaces that are gone when this is dropped.
+/// Network namespaces, removed on drop.
 pub(crate) struct Hosts {
     prefix: String,
     /// Third byte of all addresses.
@@ -24,8 +23,8 @@ fn ip(words: &str) -> Result<(), String> {
 }
 
 impl Hosts {
-    /// Why they cannot be had is the error: no root, no `ip`, or the root of a container, who may make no namespace.
-    /// Whoever may make one may make all the rest: what fails then fails the test.
+    /// Returns an error if namespaces are unavailable: without root or `ip`, or in an unprivileged container. Once the
+    /// first namespace exists, any further failure fails the test.
     pub(crate) fn new(count: usize) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("only root makes network namespaces".to_owned());
@@ -43,10 +42,10 @@ impl Hosts {
 
     fn make(&self) -> Result<(), String> {
         let Self { prefix, net, count } = self;
-        // Not one letter: `ip` takes that for the beginning of an option.
+        // Avoid a one-letter name, which `ip` would read as an abbreviated option.
         ip(&format!("-n {prefix}s link add br0 type bridge"))?;
         ip(&format!("-n {prefix}s link set br0 up"))?;
-        // This process reaches them through a port of the bridge of its own.
+        // The test process reaches the nodes through its own bridge port.
         ip(&format!(
             "link add {prefix}r type veth peer name r netns {prefix}s"
         ))?;
@@ -78,7 +77,7 @@ impl Hosts {
         format!("10.77.{}.{}", self.net, n + 1)
     }
 
-    /// What one host sends to the other is lost: it goes to an address that no card has.
+    /// Drops the packets from one host to another, by sending them to an unused MAC address.
     pub(crate) fn cut(&self, from: usize, to: usize) {
         let (host, address) = (self.namespace(from), self.address(to));
         let neighbour = format!("{address} lladdr 02:00:00:00:00:99 dev eth0 nud permanent");
@@ -91,7 +90,7 @@ impl Hosts {
     }
 
     fn remove(&self) {
-        // What was not made cannot be removed.
+        // Ignore errors: setup may not have created everything.
         let _ = ip(&format!("link del {}r", self.prefix));
         for n in 0..self.count {
             let _ = ip(&format!("netns del {}", self.namespace(n)));

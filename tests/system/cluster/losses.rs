@@ -11,7 +11,7 @@ fn status(wire: &mut Wire, name: &str) -> String {
     String::from_utf8(found.unwrap()).unwrap()
 }
 
-/// Waits until all that run see no change under way, and so many members.
+/// Waits until all running nodes report this many members and no change in progress.
 fn until_settled(cluster: &Cluster, members: i64) {
     cluster.until("the change is over", |wire| {
         let count = number(&wire.ask("RING STATUS").unwrap(), "members");
@@ -19,7 +19,7 @@ fn until_settled(cluster: &Cluster, members: i64) {
     });
 }
 
-/// Stages it, looks at the plan, and commits that: what the plan warned of.
+/// Stages, plans and commits a replacement. Returns the plan's warnings.
 fn replace(wire: &mut Wire, gone: &str, new: &str) -> String {
     let stage = format!("RING STAGE REPLACE {gone} {new}");
     assert_eq!(wire.ask(&stage).unwrap(), Reply::ok());
@@ -47,7 +47,7 @@ fn a_dead_machine_is_replaced_by_a_new_one_that_has_come_by_itself() {
         number(&wire.ask("RING STATUS").unwrap(), "reachable") == 2
     });
     cluster.add();
-    // It would wait for the dead one, so nothing is committed; everybody says why.
+    // The join would wait for the dead node, so it is not committed. Every node reports why.
     cluster.until("n4 waits, and all know for whom", |wire| {
         status(wire, "change").contains("n4 waits for a layout while n3 is silent")
     });
@@ -58,7 +58,7 @@ fn a_dead_machine_is_replaced_by_a_new_one_that_has_come_by_itself() {
     );
     until_settled(cluster, 3);
 
-    // One dies in the middle of a change, or before anybody has noticed that it is dead.
+    // A node dies during a change, or the change starts before its death is detected.
     cluster.add();
     cluster.kill(1);
     cluster.until("n2 is missed, and n5 is there", |wire| {
@@ -74,8 +74,7 @@ fn a_dead_machine_is_replaced_by_a_new_one_that_has_come_by_itself() {
     }
 }
 
-/// What is heard of a member after it is believed dead must not bring it back: here the news of others'
-/// restarts.
+/// Gossip about a dead member, here triggered by other nodes' restarts, must not mark it as up.
 #[test]
 fn a_dead_member_stays_dead_for_those_that_were_started_since() {
     let directory = tempfile::tempdir().unwrap();
@@ -89,7 +88,7 @@ fn a_dead_member_stays_dead_for_those_that_were_started_since() {
             number(&status, "reachable") == 2 && number(&status, "partitions_without_seat") == 0
         });
     }
-    // Nor does anybody wait any longer for what only it could still have.
+    // After RING LOST, no node waits for data that only the dead one could have.
     let lost = cluster.wire(0).ask("RING LOST n3").unwrap();
     assert_eq!(lost, Reply::ok());
     until_settled(cluster, 2);
@@ -108,7 +107,7 @@ fn nodes_that_all_have_other_addresses_find_each_other_again() {
     assert_eq!(found, Reply::Bulk(Some(b"v".to_vec())));
 }
 
-/// Its machine is back under its name and address, with nothing on its disk: not even who it was.
+/// A machine returns with the same name and address, but without its data or node ID.
 #[test]
 fn a_machine_that_lost_everything_comes_back_by_itself() {
     let directory = tempfile::tempdir().unwrap();
@@ -123,7 +122,7 @@ fn a_machine_that_lost_everything_comes_back_by_itself() {
     cluster.restart(2);
     until_settled(cluster, 3);
     cluster.until_whole();
-    // Two nodes have been called n3 by now: the one that is gone is not asked for a backup.
+    // Two nodes have had the name n3. The backup must not query the former one.
     let backup = directory.path().join("backup").display().to_string();
     let copied = says(cluster.address(0).1, &["backup", &backup], 0);
     assert!(copied.contains("\"problems\":[]"), "{copied}");

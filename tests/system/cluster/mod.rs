@@ -1,8 +1,8 @@
-//! Clusters of real processes on loopback: commands that concern several nodes; and faults under load,
-//! with clients on every node that record what they are told, and checks of what was promised
-//! (`docs/internals/testing.md` names the guarantee that each scenario checks).
+//! Tests clusters of real processes on loopback: multi-node commands, and faults under load. Clients on every node
+//! record a history, which is checked against the guarantees. `docs/internals/testing.md` lists the guarantee of each
+//! scenario.
 //!
-//! `DYNAMO_FAULT_SECONDS=10` makes every fault last that long.
+//! `DYNAMO_FAULT_SECONDS=10` sets the duration of every fault.
 
 mod bootstrap;
 mod certificates;

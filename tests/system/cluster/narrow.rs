@@ -1,12 +1,12 @@
-//! Commands on a large set and a small one of other nodes: they answer as where both have one seat, and no node is asked
-//! for all of the large one.
+//! Tests commands on a large and a small set with different seats. They must reply as with one seat, without fetching
+//! the entire large set.
 
 use super::nodes::{Cluster, Engine};
 use crate::common::wire::{Reply, Wire};
 
 const LARGE: usize = 20_000;
 
-/// `@` stands before the name of a key.
+/// `@` is a placeholder for the key prefix.
 const COMMANDS: &[&str] = &[
     "SINTERCARD 2 @set @few",
     "SINTERCARD 2 @set @set LIMIT 9",
@@ -31,7 +31,7 @@ const COMMANDS: &[&str] = &[
     "COPY @few @sorted REPLACE",
 ];
 
-/// What a command answers and stores, where the names of its keys begin so.
+/// A command's reply and its stored result, with `begin` as the key prefix.
 fn outcome(wire: &mut Wire, command: &str, begin: &str) -> [Reply; 2] {
     let stored = "ZUNION 1 @to WITHSCORES";
     [command, stored].map(|command| wire.ask(&command.replace('@', begin)).unwrap())

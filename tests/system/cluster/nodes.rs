@@ -1,5 +1,5 @@
-//! Several nodes as one cluster, each a process: started, killed, stopped, cut from one another, given an
-//! empty or an old disk. Only processes that were started here are ever signalled.
+//! A test cluster of processes, which can be started, killed, paused, partitioned, or given an empty or old disk. It
+//! signals only processes that it started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,10 +13,10 @@ use super::hosts::Hosts;
 use crate::common::server::{Launch, Server, free_port};
 use crate::common::wire::{Reply, Wire, encode};
 
-/// How long a cluster may take to do what it does by itself; a busy machine takes its time.
+/// Time allowed for the cluster to converge, even on a busy machine.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
-/// Commands in one pipeline when many keys are looked at.
+/// Commands per pipeline when querying many keys.
 const BATCH: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,12 +37,12 @@ pub(crate) struct Cluster {
     directory: PathBuf,
     hosts: Option<Hosts>,
     pub(crate) engine: Engine,
-    /// What nodes are told that start from now on.
+    /// Settings for nodes that are added later.
     settings: Vec<String>,
     cuts: BTreeSet<(usize, usize)>,
 }
 
-/// How a node is started, but for its seeds.
+/// A node's launch configuration, without seeds.
 fn launch_of(directory: &Path, engine: Engine, (n, port): (usize, u16), workers: usize) -> Launch {
     let data = directory.join(format!("n{}", n + 1));
     let mut launch = match engine {
@@ -56,7 +56,7 @@ fn launch_of(directory: &Path, engine: Engine, (n, port): (usize, u16), workers:
         .flag("--allow-faults")
 }
 
-/// What the nodes said last tells why a test failed.
+/// Prints the end of each node's log if the test failed.
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -71,17 +71,17 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes until every one knows all as members that it reaches, and can write every key.
+    /// Starts the nodes, and waits until each reaches all members and can write every key.
     pub(crate) fn start(directory: &Path, count: usize, engine: Engine) -> Self {
         Self::start_on(directory, count, engine, None, &[])
     }
 
-    /// The same with settings that all nodes have.
+    /// Like `start`, with these settings on all nodes.
     pub(crate) fn start_with(directory: &Path, count: usize, settings: &[&str]) -> Self {
         Self::start_on(directory, count, Engine::Fjall, None, settings)
     }
 
-    /// The same, each node on a host of its own.
+    /// Like `start_with`, optionally with each node in its own network namespace.
     pub(crate) fn start_on(
         directory: &Path,
         count: usize,
@@ -94,11 +94,11 @@ impl Cluster {
             hosts.map_or_else(|| "127.0.0.1".to_owned(), |hosts| hosts.address(n))
         };
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
-        // A cluster of three runs two workers a node, so that links between workers are many.
+        // Small clusters use two workers per node, to exercise multiple links between nodes.
         let workers = if count > 3 { 1 } else { 2 };
         let launch = |n: usize, seeded: bool| {
             let launch = launch_of(directory, engine, (n, ports[n]), workers);
-            // Whoever comes back finds the others through any of them.
+            // A restarted node uses all other nodes as seeds.
             let seeds = (0..count).filter(|seed| seeded && *seed != n);
             let launch = settings.iter().fold(launch, |launch, one| launch.set(one));
             let launch = seeds.fold(launch, |launch, seed| {
@@ -123,7 +123,7 @@ impl Cluster {
             launch
         };
         let one = |n: usize| {
-            // Nobody is there yet whom the founder could wait for.
+            // The first node bootstraps the cluster, so it starts without seeds.
             let first = launch(n, n > 0);
             One {
                 server: Some(first.start()),
@@ -131,7 +131,7 @@ impl Cluster {
                 paused: false,
             }
         };
-        // The founder first, the others all at once.
+        // Start the first node, then the others in parallel.
         let mut nodes = vec![one(0)];
         std::thread::scope(|scope| {
             let one = &one;
@@ -150,7 +150,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one more node, which joins whatever is there; it may not be a member yet.
+    /// Starts another node, which joins the cluster. It may not be a member yet on return.
     pub(crate) fn add(&mut self) {
         let (n, port) = (self.len(), free_port());
         let launch = launch_of(&self.directory, self.engine, (n, port), 2);
@@ -167,7 +167,7 @@ impl Cluster {
         });
     }
 
-    /// Nodes that start from now on, anew or for the first time, have this setting.
+    /// Applies a setting to all later starts and restarts.
     pub(crate) fn set(&mut self, setting: &str) {
         for one in &mut self.nodes {
             one.launch = one.launch.clone().set(setting);
@@ -175,13 +175,13 @@ impl Cluster {
         self.settings.push(setting.to_owned());
     }
 
-    /// One node has this setting from its next start.
+    /// Applies a setting to one node from its next start.
     pub(crate) fn set_one(&mut self, n: usize, setting: &str) {
         let one = &mut self.nodes[n];
         one.launch = one.launch.clone().set(setting);
     }
 
-    /// From its next start every node has another peer port: none is where the others remember it.
+    /// Changes every node's peer port from its next start, so that all stored addresses are stale.
     pub(crate) fn move_peers(&mut self) {
         let ports: Vec<u16> = (0..self.len()).map(|_| free_port() + 10_000).collect();
         let seeds = ports.iter().map(|port| format!("127.0.0.1:{port}"));
@@ -210,7 +210,7 @@ impl Cluster {
         self.nodes[n].server.as_ref().unwrap().connect()
     }
 
-    /// Connections to all that run.
+    /// Connections to all running nodes.
     pub(crate) fn wires(&self) -> Vec<Wire> {
         self.running().into_iter().map(|n| self.wire(n)).collect()
     }
@@ -230,8 +230,8 @@ impl Cluster {
         });
     }
 
-    /// Waits until the seats are where they stay: for a second after a change of layout they are handed over, and who
-    /// asks for much at once on a busy machine may be told to try again.
+    /// Waits until the seats are stable. Handover takes a second after a layout change, during which a large pipeline
+    /// on a busy machine may get TRYAGAIN.
     pub(crate) fn until_settled(&self) {
         self.until("the first owner of each partition is its seat", |wire| {
             let Reply::Array(rows) = wire.ask("RING MAP").unwrap() else {
@@ -244,7 +244,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every node that runs says so.
+    /// Waits until `holds` is true for every running node.
     pub(crate) fn until(&self, what: &str, mut holds: impl FnMut(&mut Wire) -> bool) {
         let deadline = Instant::now() + SOON;
         for n in self.running() {
@@ -280,14 +280,14 @@ impl Cluster {
         self.nodes[n].server.take().unwrap().kill();
     }
 
-    /// Waits until a node ends by itself.
+    /// Waits until a node exits.
     pub(crate) fn until_ended(&mut self, n: usize) {
         let status = self.nodes[n].server.as_mut().unwrap().wait();
         assert!(status.success(), "{status}\n{}", self.output(n));
         self.nodes[n].server = None;
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     pub(crate) fn stop(&mut self, n: usize) {
         let (status, output) = self.nodes[n].server.take().unwrap().terminate();
         assert!(status.success(), "{status}\n{output}");
@@ -304,7 +304,7 @@ impl Cluster {
         kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
     }
 
-    /// SIGSTOP: its connections stay, and say nothing.
+    /// Sends SIGSTOP. The node's connections stay open, but it stops responding.
     pub(crate) fn pause(&mut self, n: usize) {
         self.signal(n, Signal::STOP);
         self.nodes[n].paused = true;
@@ -315,7 +315,7 @@ impl Cluster {
         self.nodes[n].paused = false;
     }
 
-    /// Nothing gets from one of these to the other, neither way.
+    /// Cuts all links between the two groups, in both directions.
     pub(crate) fn separate(&mut self, some: &[usize], others: &[usize]) {
         for a in some {
             for b in others {
@@ -325,7 +325,7 @@ impl Cluster {
         self.apply_cuts();
     }
 
-    /// What `from` sends does not get to `to`.
+    /// Drops the traffic from `from` to `to`.
     pub(crate) fn cut_one_way(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
         self.apply_cuts();
@@ -361,7 +361,7 @@ impl Cluster {
         }
     }
 
-    /// Takes its records from a node that is down; who it is it keeps, as after a change of disks.
+    /// Deletes a stopped node's data but not its identity, to imitate a disk replacement.
     pub(crate) fn empty_disk(&self, n: usize) {
         assert!(self.nodes[n].server.is_none());
         for entry in fs::read_dir(self.data(n)).unwrap() {
@@ -378,13 +378,13 @@ impl Cluster {
         }
     }
 
-    /// A copy of the disk of a node that is down.
+    /// Copies a stopped node's data directory.
     pub(crate) fn save_disk(&self, n: usize, to: &Path) {
         assert!(self.nodes[n].server.is_none());
         copy(&self.data(n), to);
     }
 
-    /// Puts the copy back.
+    /// Restores a saved data directory.
     pub(crate) fn bring_back_disk(&self, n: usize, from: &Path) {
         assert!(self.nodes[n].server.is_none());
         fs::remove_dir_all(self.data(n)).unwrap();
@@ -393,7 +393,7 @@ impl Cluster {
 
     // Looking at keys.
 
-    /// What one node answers to a command for each key, many at a time.
+    /// Runs a command for each key on node `n`, in pipelines, and returns the replies.
     pub(crate) fn ask_each(
         &self,
         n: usize,
@@ -403,7 +403,7 @@ impl Cluster {
         self.ask_each_with(n, keys, "PING", command)
     }
 
-    /// The same on a connection that has said something first.
+    /// Like `ask_each`, but runs `first` on the connection beforehand.
     pub(crate) fn ask_each_with(
         &self,
         n: usize,
@@ -442,7 +442,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The siblings that an owner itself holds of each key.
+    /// The siblings of each key in node `n`'s local copy.
     pub(crate) fn held(&self, n: usize, keys: &[String]) -> Vec<BTreeSet<String>> {
         let words = |key: &str| ["GETVERSIONS", key, "LOCAL"].map(str::to_owned).to_vec();
         let replies = self.ask_each(n, keys, words);

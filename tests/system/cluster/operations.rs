@@ -1,5 +1,4 @@
-//! What an operator does, with the program's own verbs on real processes: ask what is wrong, back up while
-//! clients write, restore into another number of nodes.
+//! Tests `dynamo admin` on real processes: the doctor, backups under load, and restores into clusters of other sizes.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +20,7 @@ fn admin(port: u16, words: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// What a verb says that is to end with this code.
+/// Runs `dynamo admin`, checks its exit code and returns its output.
 pub(crate) fn says(port: u16, words: &[&str], code: i32) -> String {
     let output = admin(port, words);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -34,7 +33,7 @@ pub(crate) fn says(port: u16, words: &[&str], code: i32) -> String {
     text
 }
 
-/// Something of everything, in two databases.
+/// Keys of various types, in two databases.
 const EVERYTHING: &[&str] = &[
     "SET string value",
     "SET soon gone PX 600000",
@@ -153,7 +152,7 @@ fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
             Some(1),
             "not empty"
         );
-        // What was deleted or written since stays so.
+        // A restore does not undo later writes and deletes.
         let mut wire = cluster.wire(2);
         assert_eq!(wire.ask("DEL string k1").unwrap(), Reply::Integer(2));
         assert_eq!(wire.ask("SET k2 later").unwrap(), Reply::ok());
@@ -163,7 +162,7 @@ fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
             wire.ask("GET k2").unwrap(),
             Reply::Bulk(Some(b"later".to_vec()))
         );
-        // Unless it is wanted back.
+        // With `anew`, it recreates deleted keys.
         says(port, &["restore", &of(&all), "anew"], 0);
         assert_eq!(wire.ask("EXISTS string k1").unwrap(), Reply::Integer(2));
         assert_eq!(
@@ -171,20 +170,20 @@ fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
             Reply::Bulk(Some(b"later".to_vec()))
         );
     }
-    // A cluster's backup into one node, which a damaged one leaves as it is.
+    // Restore a cluster's backup into one node. A damaged backup changes nothing.
     let server = Launch::memory(&path("alone")).start();
     refuses_damage(&all, &path("damaged"), server.port);
     assert_eq!(server.connect().ask("DBSIZE").unwrap(), Reply::Integer(0));
     says(server.port, &["restore", &of(&all)], 0);
     has_everything(&mut server.connect(), KEYS);
     drop(server);
-    // One node's backup into three.
+    // Restore one node's backup into three nodes.
     let cluster = &mut Cluster::start(&path("second"), 3, Engine::Memory);
     says(cluster.address(0).1, &["restore", &of(&one)], 0);
     has_everything(&mut cluster.wire(2), KEYS);
 }
 
-/// Every node tells that clients reach it where the first one is: nobody may take that one for the others.
+/// All nodes advertise the first node's address. The backup must not mistake that node for the others.
 #[test]
 fn a_backup_that_did_not_reach_the_owners_is_not_called_whole() {
     let directory = tempfile::tempdir().unwrap();
@@ -198,7 +197,7 @@ fn a_backup_that_did_not_reach_the_owners_is_not_called_whole() {
         cluster.restart(n);
         cluster.until_whole();
     }
-    // As long as the first one coordinates everything it vouches for everything.
+    // While the first node holds all seats, it is authoritative for everything.
     cluster.until("each coordinates its part", |wire| {
         figure(wire, "partitions_seated") > 0
     });
@@ -238,7 +237,7 @@ fn a_backup_that_did_not_reach_the_owners_is_not_called_whole() {
     assert!(found.contains("\"asked\":[\"n1\"]"), "{found}");
 }
 
-/// The node closed the connection in the middle of the restore, each time at the same key.
+/// An oversized record would make the node close the connection mid-restore.
 #[test]
 fn a_record_that_the_node_does_not_take_is_named_before_anything_is_restored() {
     let directory = tempfile::tempdir().unwrap();
@@ -269,7 +268,7 @@ fn a_record_that_the_node_does_not_take_is_named_before_anything_is_restored() {
     assert_eq!(wire.ask("HLEN long").unwrap(), Reply::Integer(6));
 }
 
-/// Changed, cut, or without its last file: refused with the place, before anything is written.
+/// Checks that a corrupt, truncated or empty backup is rejected, with the damage's position, before any write.
 fn refuses_damage(whole: &Path, copy: &Path, port: u16) {
     type Damage = fn(&mut Vec<u8>);
     let damages: [(Damage, &str); 3] = [
@@ -296,7 +295,7 @@ fn refuses_damage(whole: &Path, copy: &Path, port: u16) {
         assert_eq!(output.status.code(), Some(1), "{complaint}");
         assert!(complaint.contains(place), "{complaint}");
     }
-    // What is left of a backup that was not finished ends with a whole group.
+    // An empty directory is rejected too.
     fs::remove_dir_all(copy).unwrap();
     fs::create_dir(copy).unwrap();
     let output = admin(port, &["restore", &copy.display().to_string()]);
@@ -337,7 +336,7 @@ fn a_running_cluster_takes_another_number_of_replicas() {
         });
         has_everything(&mut cluster.wire(3), KEYS);
     }
-    // Three copies again: any node may go.
+    // With three replicas again, the data survives the loss of any node.
     cluster.kill(0);
     cluster.until("the dead node is passed over", |wire| {
         let status = wire.ask("RING STATUS").unwrap();
@@ -351,7 +350,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_no_half_of_a_transactio
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let cluster = &mut Cluster::start(&path("cluster"), 3, Engine::Fjall);
-    // On a busy machine a transaction may take a while: none is to fail for that.
+    // Use a long timeout, so that no transaction fails on a busy machine.
     let patient = "CONFIG SET cluster.request_timeout_ms 20000";
     assert_eq!(cluster.wire(0).ask(patient).unwrap(), Reply::ok());
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -402,7 +401,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_no_half_of_a_transactio
             assert_eq!(both[0], both[1], "half of a transaction");
             let found = both[0].clone().bytes().unwrap();
             let found: u64 = String::from_utf8(found).unwrap().parse().unwrap();
-            // The last of its transactions that was acknowledged by then.
+            // This tag's last transaction that was acknowledged before the backup.
             let wanted = before - (before + TAGS - tag) % TAGS;
             assert!(
                 found >= wanted,
@@ -412,7 +411,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_no_half_of_a_transactio
     }
 }
 
-/// Pairs of keys that are written, and transactions in one pipeline.
+/// The number of key pairs, and of transactions per pipeline.
 const TAGS: u64 = 10;
 const TOGETHER: u64 = 20;
 

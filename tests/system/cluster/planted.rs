@@ -1,4 +1,4 @@
-//! The checker proves itself: it passes a good history and catches each of these bad ones.
+//! Tests the checker: it must pass a valid history, and catch each invalid one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn read(found: &[&str]) -> Did {
     }
 }
 
-/// The first words of what is found when the nodes answer so in the end.
+/// The kinds of violation found if the nodes end with these values.
 fn caught(all: &[(Did, Outcome)], nodes: &[&[&str]]) -> Vec<String> {
     let answers: BTreeMap<usize, Vec<String>> = nodes
         .iter()
@@ -94,7 +94,7 @@ fn each_broken_promise_is_caught_by_its_name() {
     );
     assert_eq!(caught(&over, &[&["a"]]), ["lost", "resurrected"]);
 
-    // What a write of unknown outcome had seen is lost, unless that write can be seen.
+    // A write with an unknown outcome supersedes a value only if the write itself is visible.
     let unknown = [(put("a", &[]), Acknowledged), (put("b", &["a"]), Unknown)];
     assert_eq!(caught(&unknown, &[&[]]), ["lost"]);
     assert_eq!(caught(&unknown, &[&["b"]]), [""; 0]);
@@ -131,7 +131,7 @@ fn reads_are_held_to_what_they_show_and_in_calm_times_to_what_they_miss() {
         (read(&["a", "b"]), Acknowledged),
     ];
     assert_eq!(caught(&shown, &[&["b"]]), ["false sibling"]);
-    // Far below, through a write of unknown outcome that somebody saw.
+    // Superseded transitively, through an observed write with an unknown outcome.
     let deep = [
         a(),
         (put("b", &["a"]), Unknown),

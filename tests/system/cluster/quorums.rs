@@ -1,12 +1,12 @@
-//! What a quorum counts: copies that stand-ins hold, and disks.
+//! Tests what counts towards a quorum: hints on fallbacks, and fsyncs.
 
 use std::time::Duration;
 
 use super::nodes::{Cluster, Engine, number};
 use crate::common::wire::Reply;
 
-/// With two of five nodes gone some partitions have one owner left. What is acknowledged then is held by it and by a
-/// stand-in: reads said that there was no quorum until the others were back.
+/// With two of five nodes down, some partitions have one owner left. A write then goes to that owner and a fallback,
+/// and both must count towards a read quorum.
 #[test]
 fn what_stand_ins_hold_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
@@ -35,7 +35,7 @@ fn what_stand_ins_hold_can_be_read() {
     }
 }
 
-/// DW copies are fsynced, whatever the log's own pace is; where there is no disk there is none.
+/// DW forces fsyncs regardless of `storage.durability`. The memory engine cannot satisfy it.
 #[test]
 fn disks_are_counted_where_there_are_some() {
     for (engine, set) in [

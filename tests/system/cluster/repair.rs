@@ -1,5 +1,5 @@
-//! Anti-entropy between real processes: a node that has lost its disk is whole again by itself, without an
-//! operator and without its keys being read; and where nothing differs nothing is repaired.
+//! Tests anti-entropy with real processes. A node that has lost its disk rebuilds without an operator or read repair,
+//! and equal replicas exchange no records.
 
 use std::fs;
 use std::thread::sleep;
@@ -10,12 +10,12 @@ use crate::common::wire::Reply;
 
 const KEYS: usize = 3_000;
 
-/// Members of a set that never travels in one piece.
+/// The size of a set that is too large to be sent in one piece.
 const LARGE: i64 = 2_000;
-/// Bytes of a value that travels by links of its own.
+/// The size of a value that needs the links for large requests.
 const LONG: usize = 3 << 20;
 
-/// Comparisons with each other node that must pass in peace.
+/// Comparisons with each peer that must find no difference.
 const PASSES: i64 = 3;
 
 fn keys() -> Vec<String> {
@@ -23,7 +23,7 @@ fn keys() -> Vec<String> {
 }
 
 fn write(cluster: &Cluster, at: usize, keys: &[String]) {
-    // While the layout changes a write may be told to try again.
+    // A write may get TRYAGAIN during a layout change.
     cluster.until("no layout is on its way", |wire| {
         let status = wire.ask("RING STATUS").unwrap();
         field(&status, "change") == Some(&Reply::Bulk(Some(b"none".to_vec())))
@@ -48,7 +48,7 @@ fn write(cluster: &Cluster, at: usize, keys: &[String]) {
     assert_eq!(cluster.wire(at).ask(&long).unwrap(), Reply::ok());
 }
 
-/// What a node alone has of all keys is what was written.
+/// Checks that node `n` has every written value locally.
 fn has_all(cluster: &Cluster, n: usize, keys: &[String]) {
     for (key, held) in keys.iter().zip(cluster.held(n, keys)) {
         assert_eq!(
@@ -58,7 +58,7 @@ fn has_all(cluster: &Cluster, n: usize, keys: &[String]) {
             n + 1
         );
     }
-    // Collections, too: with R = 1 they are answered from its own copy, once it knows itself alone.
+    // Check the collections too. With R = 1 the node reads locally, once it considers its peers down.
     cluster.until("the others are given up", |wire| {
         let status = wire.ask("RING STATUS").unwrap();
         number(&status, "reachable") == 1
@@ -74,7 +74,7 @@ fn has_all(cluster: &Cluster, n: usize, keys: &[String]) {
     assert_eq!(length, Reply::Integer(LONG as i64));
 }
 
-/// Two of three have acknowledged each write: this one may be behind.
+/// Waits until node `n` has all keys. It may lag, since only two of three nodes acknowledge a write.
 fn until_held(cluster: &Cluster, n: usize, keys: &[String]) {
     let mut keys = keys.to_vec();
     keys.push("long".to_owned());
@@ -95,7 +95,7 @@ fn until_whole(cluster: &Cluster) {
     });
 }
 
-/// Waits until nodes have compared their trees some times, and nothing was sent meanwhile.
+/// Waits until several Merkle tree comparisons pass without any record being sent.
 fn until_at_peace(cluster: &Cluster) {
     let sums = || {
         let of = |n: &usize| {
@@ -194,8 +194,8 @@ fn a_node_with_a_damaged_log_is_whole_again_by_itself() {
     has_all(cluster, 1, &keys);
 }
 
-/// Some blocks of its tree are damaged: what stood there was refused for ever, the partitions could be compared with nobody,
-/// and the next merge ended all writes, after each start again.
+/// A restart must repair damaged LSM blocks. Otherwise their keys stay unreadable, their partitions cannot be compared,
+/// and each compaction stops all writes.
 #[test]
 fn a_node_with_a_damaged_tree_is_whole_again_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
@@ -203,7 +203,7 @@ fn a_node_with_a_damaged_tree_is_whole_again_after_a_restart() {
     let keys = keys();
     write(cluster, 0, &keys);
     until_held(cluster, 1, &keys);
-    // Brings all of it into the tree.
+    // A graceful shutdown flushes everything to the LSM tree.
     cluster.stop(1);
     let tables = fs::read_dir(cluster.data(1).join("tree/keyspaces/1/tables")).unwrap();
     let tables = tables.map(|entry| entry.unwrap().path());
@@ -238,7 +238,7 @@ fn a_node_with_a_damaged_tree_is_whole_again_after_a_restart() {
     has_all(cluster, 1, &keys);
 }
 
-/// An old copy of its disk: whole in itself, so that only the others can tell that it lacks a life.
+/// An old disk image is self-consistent, so only peers can detect that it lacks an incarnation.
 #[test]
 fn a_node_with_an_old_disk_is_told_so() {
     let directory = tempfile::tempdir().unwrap();
@@ -274,7 +274,7 @@ fn a_node_with_an_old_disk_is_told_so() {
     has_all(cluster, 1, &keys);
 }
 
-/// A node that was away is told what it has missed of a large set, and no copy of the set is sent.
+/// A returning node receives only the changes that it missed, not the entire set.
 #[test]
 fn a_large_set_is_mended_member_by_member() {
     let directory = tempfile::tempdir().unwrap();
@@ -291,7 +291,7 @@ fn a_large_set_is_mended_member_by_member() {
         let status = wire.ask("RING STATUS").unwrap();
         number(&status, "missed_keys") == 0
     });
-    // Nor on its way: what was sent before the outage was noticed goes again by itself.
+    // Also wait for writes that were sent before the outage was detected. They are resent automatically.
     sleep(Duration::from_secs(1));
     cluster.kill(0);
     cluster.kill(1);
@@ -311,7 +311,7 @@ fn without_a_disk_a_restart_is_a_loss_that_is_made_good() {
     let keys = keys();
     write(cluster, 2, &keys);
     for n in 0..3 {
-        // One after the other: each gives the next what it has got back.
+        // Restart the nodes in turn, so that each rebuilds from those that have just rebuilt.
         cluster.kill(n);
         cluster.restart(n);
         until_whole(cluster);

@@ -1,5 +1,5 @@
-//! Which faults which clusters suffer. Owners, non-owners and fallbacks all coordinate, since clients are
-//! on every node: at three nodes each owns every key, at five two of five do not.
+//! The fault scenarios for each cluster size. Every node has clients, so requests enter at owners, non-owners and
+//! fallbacks. With three nodes each owns every key. With five, each key has two non-owners.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::hosts::Hosts;
 use super::nodes::{Cluster, Engine};
 use crate::common::report::skip;
 
-/// A fault that costs nobody its data.
+/// A fault in which no node loses data.
 fn cut<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     Fault {
         name,
@@ -19,7 +19,7 @@ fn cut<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     }
 }
 
-/// A fault that does.
+/// A fault in which a node loses data.
 fn loss<'a>(name: &'a str, without_quorum: &'a [usize]) -> Fault<'a> {
     Fault {
         is_read_back: true,
@@ -57,8 +57,7 @@ fn isolated(cluster: &mut Cluster, n: usize) {
     );
 }
 
-/// The two ends of a link that is cut by itself still reach W nodes, and take writes: the seat moves to and fro between
-/// them.
+/// Both ends of a single cut link still reach W nodes and accept writes. The seat alternates between them.
 fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
     suffer(
         cluster,
@@ -68,7 +67,7 @@ fn deaf(cluster: &mut Cluster, from: usize, to: usize) {
     );
 }
 
-/// Both halves of five reach W nodes: both take every write.
+/// Splits five nodes into two and three. Both sides reach W nodes and accept every write.
 fn halves(cluster: &mut Cluster) {
     let halve = |c: &mut Cluster| c.separate(&[0, 1], &[2, 3, 4]);
     suffer(cluster, &cut("halves", &[]), halve, Cluster::heal);
@@ -99,7 +98,7 @@ fn three_nodes_without_a_disk() {
     isolated(cluster, 2);
     deaf(cluster, 0, 1);
     flapping(cluster);
-    // Without a disk a killed coordinator comes back with nothing.
+    // With the memory engine, a killed coordinator restarts empty.
     killed(cluster, 0);
 }
 
@@ -159,7 +158,7 @@ fn five_nodes_with_a_disk() {
     let cluster = &mut Cluster::start(directory.path(), 5, Engine::Fjall);
     killed(cluster, 2);
     paused(cluster, 4);
-    // Who keeps hints for a node that is away is killed itself, with writes on their way.
+    // Kill a node that holds hints for a dead node, while writes are in flight.
     let kill_holder = |c: &mut Cluster| {
         c.kill(1);
         sleep(Duration::from_millis(1_500));
@@ -173,7 +172,7 @@ fn five_nodes_with_a_disk() {
     suffer(cluster, &fault, kill_holder, |c| c.restart(1));
 }
 
-/// Links that lose packets without a word, as between machines.
+/// Uses links that drop packets silently, as between real machines.
 #[test]
 fn hosts_of_their_own() {
     on_hosts(3, |cluster| {

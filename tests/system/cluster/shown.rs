@@ -1,11 +1,11 @@
-//! What a cluster shows of itself while a node is away: to `dynamo admin`, in INFO and at `/metrics`.
+//! Tests what `dynamo admin`, INFO and `/metrics` report while a node is down.
 
 use super::nodes::{Cluster, Engine, figure, name, number};
 use super::operations::says;
 use crate::common::server::page;
 use crate::common::wire::Reply;
 
-/// Of a metric without labels.
+/// The value of a metric without labels.
 fn metric(cluster: &Cluster, n: usize, name: &str) -> usize {
     let (_, text) = page(cluster.address(n).1 + 2_000, "/metrics");
     let mut lines = text.lines();

@@ -1,4 +1,4 @@
-//! Commands that wait, on one node, for what comes into their keys through others.
+//! Tests blocking commands whose data arrives through other nodes.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -29,7 +29,7 @@ fn push(wire: &mut Wire, key: &str, element: &str) {
     assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
 }
 
-/// Waits until a node counts so many that wait.
+/// Waits until a node reports this many blocked clients.
 fn until_waiting(cluster: &Cluster, n: usize, wanted: i64) {
     let mut wire = cluster.wire(n);
     let deadline = Instant::now() + SOON;
@@ -47,8 +47,7 @@ fn until_waiting(cluster: &Cluster, n: usize, wanted: i64) {
     }
 }
 
-/// Each write has W copies. Whoever wants all N waits until the owners have them, which takes no time unless one
-/// of them is away.
+/// A write waits for W copies. WAIT can require all N, which is immediate unless an owner is down.
 #[test]
 fn more_copies_than_w_are_waited_for() {
     let directory = tempfile::tempdir().unwrap();
@@ -70,7 +69,7 @@ fn more_copies_than_w_are_waited_for() {
     cluster.pause(2);
     let wire = &mut cluster.wire(0);
     for n in 0..30 {
-        // Those whose seat is away are refused, until another node has taken it.
+        // Writes whose seat is down fail until another node takes it.
         wire.ask(&format!("SET key{n} other")).unwrap();
     }
     assert_eq!(wire.ask("WAIT 2 300").unwrap(), Reply::Integer(1));
@@ -124,7 +123,7 @@ fn each_to_one(cluster: &Cluster) {
         let producers: Vec<_> = (0..3).map(|n| scope.spawn(move || produce(n))).collect();
         producers.into_iter().for_each(|one| one.join().unwrap());
         let mut wire = cluster.wire(0);
-        // The second queue is looked into when the first is empty: nothing is behind this.
+        // BLPOP reads the second queue only when the first is empty, so the end markers come last.
         consumers.iter().for_each(|_| push(&mut wire, "q2", END));
         for one in consumers {
             for element in one.join().unwrap() {
@@ -136,7 +135,8 @@ fn each_to_one(cluster: &Cluster) {
     assert!(seen.values().all(|times| *times == 1), "{seen:?}");
 }
 
-/// It was told that the type is wrong, and had lost its place, where the list had come and gone before it looked.
+/// If a list is created and replaced by a string before the client wakes, the client must keep its place, not get
+/// WRONGTYPE.
 fn another_type(cluster: &Cluster) {
     let mut waiting = cluster.wire(0);
     let mut wire = cluster.wire(1);
@@ -157,7 +157,7 @@ fn another_type(cluster: &Cluster) {
         popped(waiting.read().unwrap()),
         ("typed".to_owned(), "b".to_owned())
     );
-    // Where something has come, the keys before it count.
+    // Once one key has data, the types of the keys before it are checked.
     send(&mut waiting, "BLPOP typed beside 0");
     until_waiting(cluster, 0, 1);
     wire.ask("SET typed x").unwrap();
@@ -170,7 +170,7 @@ fn another_type(cluster: &Cluster) {
     wire.ask("DEL typed beside").unwrap();
 }
 
-/// An invitation wakes whoever waits, not the look every five seconds.
+/// Blocked clients are woken by a notification, not by the five-second poll.
 fn woken_from_afar(cluster: &Cluster) {
     const ROUNDS: u32 = 16;
     const WAITS: [(&str, &str); 8] = [
@@ -202,7 +202,7 @@ fn woken_from_afar(cluster: &Cluster) {
     assert!(took < ROUNDS * Duration::from_secs(1), "{took:?}");
 }
 
-/// Whoever came first is served first, whatever node it came to.
+/// Clients are served in arrival order, across all nodes.
 fn in_order(cluster: &Cluster) {
     for round in 0..6 {
         let key = format!("order:{round}");
@@ -218,7 +218,7 @@ fn in_order(cluster: &Cluster) {
     }
 }
 
-/// Who hangs up while it waits leaves its place to the next, on another node.
+/// If a blocked client disconnects, the next one is served, even on another node.
 fn gone_in_between(cluster: &Cluster) {
     for round in 0..6 {
         let key = format!("gone:{round}");
@@ -234,7 +234,7 @@ fn gone_in_between(cluster: &Cluster) {
     }
 }
 
-/// From one list to another, most of them with another seat.
+/// Moves elements between lists, most of which have different seats.
 fn moved_across(cluster: &Cluster) {
     for round in 0..6 {
         let (from, to) = (format!("from:{round}"), format!("to:{round}"));
@@ -252,7 +252,7 @@ fn moved_across(cluster: &Cluster) {
     }
 }
 
-/// The lines of keys are at their seats: when one dies, whoever waits stands in line at the next.
+/// A key's wait queue is at its seat. If the seat dies, blocked clients queue at the new one.
 fn the_seat_dies(cluster: &mut Cluster) {
     let keys: Vec<String> = (0..12).map(|key| format!("moved:{key}")).collect();
     let mut waiting: Vec<Wire> = keys.iter().map(|_| cluster.wire(0)).collect();

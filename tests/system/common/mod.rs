@@ -1,4 +1,4 @@
-//! What tests with a real process share: starting one, and talking to it.
+//! Helpers to start and query real server processes.
 
 pub(crate) mod admission;
 pub(crate) mod mount;

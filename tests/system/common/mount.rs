@@ -9,7 +9,7 @@ use std::process::Command;
 pub(crate) const NO_MOUNT: &str =
     "no full disk: mounting a small tmpfs needs root and CAP_SYS_ADMIN";
 
-/// A file system of its own size; unmounted when dropped.
+/// A file system of a fixed size, unmounted on drop.
 pub(crate) struct Mount {
     pub(crate) path: PathBuf,
     mebibytes: u64,
@@ -69,7 +69,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // Lazily: a server that is being killed may still hold a file.
+        // Unmount lazily, because a dying server may still have a file open.
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
     }
 }

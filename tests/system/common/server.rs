@@ -20,11 +20,11 @@ const START: Duration = Duration::from_mins(1);
 pub(crate) struct Launch {
     pub(crate) data: PathBuf,
     pub(crate) port: u16,
-    /// Where it is reached.
+    /// The host that clients connect to.
     pub(crate) host: String,
     /// The server binary.
     pub(crate) program: PathBuf,
-    /// What starts the program, if not we: its words before the program's name.
+    /// An optional wrapper command, placed before the program's name.
     pub(crate) wrapper: Vec<OsString>,
     settings: Vec<String>,
     environment: Vec<(String, OsString)>,
@@ -86,7 +86,7 @@ impl Launch {
             if Wire::connect_to(&self.host, self.port)
                 .and_then(|mut wire| wire.ask("PING"))
                 .is_ok_and(|reply| {
-                    // NOAUTH is an answer too: it is up, and wants a password.
+                    // NOAUTH also shows that the server is up.
                     reply == Reply::Simple("PONG".to_owned())
                         || matches!(&reply, Reply::Error(text) if text.starts_with("NOAUTH"))
                 })
@@ -98,7 +98,7 @@ impl Launch {
         panic!("the server is not up after {START:?}:\n{}", server.output());
     }
 
-    /// Starts the process and waits until it ends by itself.
+    /// Starts a process that must refuse to start, and waits for its exit.
     pub(crate) fn start_refused(&self) -> (ExitStatus, String) {
         let mut server = self.spawn();
         let deadline = Instant::now() + START;
@@ -165,7 +165,7 @@ impl Server {
         self.child.id()
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         let deadline = Instant::now() + START;
         while Instant::now() < deadline {
@@ -177,7 +177,7 @@ impl Server {
         panic!("the server does not end:\n{}", self.output());
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
@@ -188,7 +188,7 @@ impl Server {
         rustix::process::kill_process(pid, signal).unwrap();
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     pub(crate) fn terminate(mut self) -> (ExitStatus, String) {
         self.signal(rustix::process::Signal::TERM);
         let deadline = Instant::now() + START;
@@ -208,7 +208,7 @@ impl Server {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// What it wrote to its standard output and error, the end of it.
+    /// The end of the process's standard output and error.
     pub(crate) fn output(&self) -> String {
         let text = fs::read(self.log.path()).unwrap_or_default();
         let from = text.len().saturating_sub(8000);
@@ -248,7 +248,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Already ended is fine: the test was about that.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

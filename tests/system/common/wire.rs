@@ -1,5 +1,4 @@
-//! A blocking client that shows what a library would hide: that a reply never came, that the
-//! connection was closed, what was on the wire.
+//! A minimal blocking client. Unlike a library, it exposes missing replies, closed connections and raw bytes.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -44,7 +43,7 @@ pub(crate) struct Wire {
     at: usize,
 }
 
-/// A command as bytes.
+/// Encodes a command as RESP.
 pub(crate) fn encode(args: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
@@ -61,7 +60,7 @@ impl Wire {
         Self::connect_to("127.0.0.1", port)
     }
 
-    /// The same to another host.
+    /// Like `connect`, for another host.
     pub(crate) fn connect_to(host: &str, port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect((host, port))?;
         stream.set_nodelay(true)?;
@@ -97,7 +96,7 @@ impl Wire {
         self.stream.set_write_timeout(Some(limit))
     }
 
-    /// Has the other side ended the connection? Pools of client libraries look before they ask.
+    /// Whether the server has closed the connection. Connection pools make this check before a request.
     pub(crate) fn has_ended(&self) -> bool {
         let look = || {
             self.stream.set_nonblocking(true)?;
@@ -119,13 +118,13 @@ impl Wire {
         stream.write_all(bytes).and_then(|()| stream.flush())
     }
 
-    /// One command, one reply.
+    /// Sends a command and reads its reply.
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
         self.send(&encode(args))?;
         self.read()
     }
 
-    /// One command in text, split at blanks.
+    /// Like `call`, for a space-separated command.
     pub(crate) fn ask(&mut self, command: &str) -> io::Result<Reply> {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         self.call(&args)
@@ -147,7 +146,7 @@ impl Wire {
                 bytes.truncate(length);
                 Ok(Reply::Bulk(Some(bytes)))
             }
-            // Of RESP3: pushed frames, maps as what they hold, and the null.
+            // RESP3 types: null, and pushes and maps as flat arrays.
             b"_" => Ok(Reply::Bulk(None)),
             b"*" | b">" | b"%" => {
                 let count = text.parse::<usize>().map_err(bad)?;
@@ -161,8 +160,7 @@ impl Wire {
         }
     }
 
-    /// Everything until the server closes the connection. Err(`WouldBlock` or `TimedOut`) when it
-    /// does not within the time that was set.
+    /// Reads until the server closes the connection. Fails with `WouldBlock` or `TimedOut` after the read timeout.
     pub(crate) fn until_closed(&mut self) -> io::Result<Vec<u8>> {
         let mut found = self.buffer.split_off(self.at);
         let mut chunk = [0; 8192];

@@ -52,7 +52,7 @@ impl Writers {
         }
     }
 
-    /// Waits until every client has had so many more writes acknowledged.
+    /// Waits until every client has had this many more writes acknowledged.
     pub(crate) fn progress(&self, more: usize) {
         for count in self.acknowledged.iter() {
             let wanted = count.load(Relaxed) + more;

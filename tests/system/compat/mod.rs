@@ -15,13 +15,13 @@ use crate::common::ports::free_ports;
 use crate::common::report::skip;
 use crate::common::server::Launch;
 
-/// Enough for every command of the generator many times over, and over in a minute.
+/// Enough to run every generated command many times, within a minute.
 const COMMANDS: &str = "30000";
 
-/// The same sequences every time, so that a change is judged by what it changes.
+/// A fixed seed, so that results differ only because of code changes.
 const SEED: &str = "148921384";
 
-/// So many more from the seed that `DIFFERENTIAL_SEED` names, another one each day in CI.
+/// Additional commands from the seed in `DIFFERENTIAL_SEED`, which CI changes daily.
 const FRESH_COMMANDS: &str = "10000";
 
 /// The number of commands in each of the two draws for three nodes.
@@ -124,7 +124,7 @@ fn examples_print_what_their_page_says() {
     }
 }
 
-/// Several connections that wait for one another's elements, and read what Redis would let them read.
+/// Compares blocking commands on several connections with Redis.
 #[test]
 fn those_who_wait_are_served_as_redis_serves_them() {
     require!(Part("debian"));
@@ -274,7 +274,7 @@ fn try_to_install(parts: &[&str]) {
     }
 }
 
-/// Runs a command to its end; what it printed is the reason when it fails.
+/// Runs a command to completion, and panics with its output if it fails.
 fn run(command: &mut Command) -> String {
     let done = command
         .output()

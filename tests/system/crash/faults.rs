@@ -1,5 +1,5 @@
-//! A disk that is full, and a disk that fails to sync. Both need something of the machine: a mount,
-//! a C compiler. Without it the test says so and passes.
+//! Tests a full disk and a failing fsync. They need a mount and a C compiler respectively. Without these the tests are
+//! skipped, or fail in CI.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,11 +46,11 @@ fn a_full_disk_refuses_writes_serves_reads_and_loses_nothing() {
         "only {acknowledged} writes were taken on an empty disk"
     );
     expect_large(&mut wire, acknowledged);
-    // Refused, not executed.
+    // The rejected write was not applied.
     let (key, _) = large(acknowledged);
     assert_eq!(wire.call(&[b"GET", &key]).unwrap(), Reply::Bulk(None));
     assert_eq!(wire.ask("PING").unwrap(), Reply::Simple("PONG".to_owned()));
-    // Not a byte is left, and the node has something to remember of its cluster.
+    // The node must persist cluster state while the disk is completely full.
     mount.fill();
     wire.ask("RING DRAIN").unwrap();
     sleep(Duration::from_secs(3));
@@ -86,7 +86,7 @@ fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() 
     }
     fs::write(&flag, b"").unwrap();
     expect_refusal(&server, "SET during 1");
-    // The fault goes away, the server's trust does not: nobody knows what the disk kept.
+    // Writes stay rejected after the fault ends, because the disk's content is unknown.
     fs::remove_file(&flag).unwrap();
     sleep(Duration::from_millis(100));
     expect_refusal(&server, "SET afterwards 1");
@@ -107,8 +107,8 @@ fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() 
     assert_eq!(wire.ask("SET during 2").unwrap(), Reply::ok());
 }
 
-/// A write on a new connection is not acknowledged: MISCONF when nothing was written, NOQUORUM when
-/// its group met the fault, so that its outcome is unknown.
+/// Checks that a write on a new connection fails: with MISCONF if nothing was written, or with NOQUORUM if its commit
+/// group hit the fault and the outcome is unknown.
 fn expect_refusal(server: &Server, command: &str) {
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut wire = server.connect();
@@ -126,7 +126,7 @@ fn expect_refusal(server: &Server, command: &str) {
 }
 
 fn large(number: usize) -> (Vec<u8>, Vec<u8>) {
-    // Does not compress: a small generator seeded by the number.
+    // Incompressible bytes, from a small generator seeded with the number.
     let mut state = number as u64 + 1;
     let value = (0..VALUE_BYTES)
         .map(|_| {

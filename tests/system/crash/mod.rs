@@ -1,5 +1,5 @@
-//! What was acknowledged survives: kill -9 and loss of power under load again and again, damage in the
-//! log, a torn tail, a full disk, a disk that fails to sync; and what cannot be kept is said.
+//! Tests that acknowledged writes survive, and that any loss is reported. The faults are repeated kill -9 and power
+//! loss under load, log corruption, a torn tail, a full disk and fsync failures.
 //!
 //! These tests run the real program on a real directory.
 
@@ -45,7 +45,8 @@ fn kill_again_and_again(durability: &str) {
     live_again_and_again(&launch, LIVES, Server::kill);
 }
 
-/// Lives under load on one directory, each ended by `end`; what was acknowledged in one is there in the next.
+/// Repeatedly starts a server on one directory, applies load and stops it with `end`. Each start must find all
+/// acknowledged writes.
 fn live_again_and_again(launch: &Launch, lives: usize, end: impl Fn(Server)) {
     let mut clients: Vec<Client> = (0..CLIENTS).map(Client::new).collect();
     let mut bounds = (0, 0);
@@ -61,14 +62,14 @@ fn live_again_and_again(launch: &Launch, lives: usize, end: impl Fn(Server)) {
                 scope.spawn(move || client.load(port, stop, answered));
             }
             scope.spawn(|| ingest(port, &stop));
-            // One fsync of a disk that others keep busy may take longer than a short life.
+            // Wait for the first acknowledgement: on a busy disk, one fsync may outlast a short run.
             for _ in 0..30_000 {
                 if answered.load(Ordering::Relaxed) {
                     break;
                 }
                 sleep(Duration::from_millis(1));
             }
-            // Another moment in each life: during the first writes, within a second, after a sync.
+            // Vary the moment of the crash: during the first writes, between syncs, and after one.
             sleep(Duration::from_millis(150 + 230 * life as u64 % 1500));
             end(server);
             stop.store(true, Ordering::Relaxed);
@@ -91,7 +92,7 @@ fn live_again_and_again(launch: &Launch, lives: usize, end: impl Fn(Server)) {
     assert!(server.terminate().0.success());
 }
 
-/// Has the log brought into the tree again and again, so that a start finds each write in either or both.
+/// Runs SAVE in a loop, so that recovery finds writes in the log, in the LSM tree or in both.
 fn ingest(port: u16, stop: &AtomicBool) {
     let Ok(mut wire) = Wire::connect(port) else {
         return;
@@ -151,7 +152,7 @@ fn a_second_start_on_the_same_directory_is_refused() {
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("in use"), "{output}");
     assert!(output.contains(&*data.to_string_lossy()), "{output}");
-    // The first did not notice.
+    // The first server is unaffected.
     check(&first, 10);
 }
 
@@ -177,7 +178,7 @@ fn a_damaged_byte_in_the_middle_of_the_log_refuses_the_start_and_names_the_place
         "damaged at {}, reported at {offset}: {output}",
         written / 2,
     );
-    // Refusing has changed nothing: with the byte put back the log is whole.
+    // The failed start changed nothing: restoring the byte repairs the log.
     bytes[written / 2] ^= 0x10;
     fs::write(&segment, &bytes).unwrap();
     check(&launch.start(), 400);
@@ -197,15 +198,15 @@ fn a_torn_tail_is_cut_and_the_server_starts() {
         drop(file);
         let server = launch.start();
         check(&server, 200);
-        // And it goes on from there, across one more crash.
+        // New writes survive another crash.
         fill(&server, 300);
         server.kill();
         check(&launch.start(), 300);
     }
 }
 
-/// The end of the log is gone, cleanly, as after a restored old copy: nothing in the log itself tells.
-/// The high-water mark does; what is left is served only after somebody has accepted the loss.
+/// A cleanly truncated log, as from an old copy, looks valid. The high-water mark reveals the loss, and the node serves
+/// only after the operator accepts it.
 #[test]
 fn a_shortened_log_is_noticed_told_and_served_only_when_the_loss_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
@@ -250,7 +251,7 @@ fn a_shortened_log_is_noticed_told_and_served_only_when_the_loss_is_accepted() {
     );
 }
 
-/// A block of the tree does not verify: `dynamo check` called the data whole, and no start helped for long.
+/// `dynamo check` must detect a corrupt block in the LSM tree.
 #[test]
 fn a_damaged_tree_is_told_and_keeps_the_rest_when_the_loss_is_accepted() {
     const KEYS: usize = 3_000;
@@ -258,7 +259,7 @@ fn a_damaged_tree_is_told_and_keeps_the_rest_when_the_loss_is_accepted() {
     let launch = Launch::fjall(&directory.path().join("data"), "os");
     let server = launch.start();
     fill(&server, KEYS);
-    // Brings all of it into the tree.
+    // A graceful shutdown flushes everything to the LSM tree.
     let (status, output) = server.terminate();
     assert_eq!(status.code(), Some(0), "{output}");
     assert_eq!(check_data(&launch.data, &[]).0, Some(0));
@@ -280,7 +281,7 @@ fn a_damaged_tree_is_told_and_keeps_the_rest_when_the_loss_is_accepted() {
     assert_eq!(code, Some(0), "{told}");
 
     let server = launch.start();
-    // Until it knows that nobody else has anything, "not found" is no answer.
+    // "Not found" does not count until the node knows that no other node has the data.
     for _ in 0..1_000 {
         if !launch.data.join("repairing").exists() {
             break;
@@ -299,7 +300,7 @@ fn a_damaged_tree_is_told_and_keeps_the_rest_when_the_loss_is_accepted() {
     assert!((1..KEYS / 5).contains(&lost), "{lost} of {KEYS}");
 }
 
-/// What `dynamo check` says of a data directory, and its exit code.
+/// The exit code and output of `dynamo check` for a data directory.
 fn check_data(data: &Path, flags: &[&str]) -> (Option<i32>, String) {
     let mut command = std::process::Command::new(crate::common::server::binary());
     command.arg("check").arg("--data-dir").arg(data);
@@ -308,7 +309,7 @@ fn check_data(data: &Path, flags: &[&str]) -> (Option<i32>, String) {
     (done.status.code(), text)
 }
 
-/// Waits until the mark beside the log speaks of this sequence.
+/// Waits until the high-water mark reaches this sequence number.
 fn wait_for_mark(data: &Path, sequence: u64) {
     for _ in 0..3_000 {
         let bytes = fs::read(data.join("high-water")).unwrap_or_default();

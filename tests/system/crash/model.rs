@@ -1,8 +1,8 @@
-//! Clients that remember what was acknowledged, and what a key may hold after a crash.
+//! Clients that track which values each key may hold after a crash.
 //!
-//! A client owns its keys, so the order of its own writes is the order of the server. A write that
-//! was sent and not answered has an unknown outcome: the key may be as before or as after it. So a
-//! key has a set of possible states; an acknowledged write maps the set, an unknown one adds to it.
+//! Each client has its own keys, so the server applies their writes in the client's order. An unanswered write may or
+//! may not have been applied. A key therefore has a set of possible states. An acknowledged write transforms each
+//! state, and an unanswered one also keeps the old states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,11 +54,11 @@ impl Change {
     }
 }
 
-/// What one client knows, over all lives of the server.
+/// One client's model, kept across server restarts.
 #[derive(Debug)]
 pub(crate) struct Client {
     number: u64,
-    /// A counter that makes every value unique, and chance.
+    /// A counter that makes values unique and seeds random choices.
     tick: u64,
     keys: BTreeMap<Vec<u8>, BTreeSet<State>>,
     /// Increments of the shared counter: acknowledged, and of unknown outcome.
@@ -82,7 +82,7 @@ impl Client {
         }
     }
 
-    /// Writes until the server is gone; `stop` ends it otherwise. Sets `answered` once something was acknowledged.
+    /// Writes until the server dies or `stop` is set. Sets `answered` after the first acknowledged batch.
     pub(crate) fn load(&mut self, port: u16, stop: &AtomicBool, answered: &AtomicBool) {
         let Ok(mut wire) = Wire::connect(port) else {
             return;
@@ -126,7 +126,7 @@ impl Client {
         alive
     }
 
-    /// A write under the context it has read: a plain overwrite, by the sibling-aware door.
+    /// Overwrites a key with GETVERSIONS and PUTCTX.
     fn put_with_context(&mut self, wire: &mut Wire) -> bool {
         self.tick += 1;
         let key = format!("context:{}:{}", self.number, self.tick % HOT_KEYS).into_bytes();
@@ -173,7 +173,7 @@ impl Client {
             .unwrap_or_else(|| BTreeSet::from([None]))
     }
 
-    /// Asks for every key and panics when one is in no possible state. What is there now is known.
+    /// Checks that every key is in a possible state, and narrows the model to that state.
     pub(crate) fn verify(&mut self, wire: &mut Wire, life: usize) {
         let names: Vec<Vec<u8>> = self.keys.keys().cloned().collect();
         for chunk in names.chunks(500) {
@@ -200,10 +200,10 @@ impl Client {
         }
     }
 
-    /// The next write: half of them on keys written once, whose loss nothing later hides.
+    /// Picks the next write. Half go to write-once keys, so that no later write can mask a loss.
     fn draw(&mut self) -> (Vec<u8>, Change) {
         self.tick += 1;
-        // A full-period mix of the tick: chance enough, and the same in every run.
+        // A full-period hash of the counter: random enough, and reproducible.
         let chance = self.tick.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
         let hot = format!("hot:{}:{}", self.number, (chance >> 8) % HOT_KEYS).into_bytes();
         match chance % 16 {

@@ -1,6 +1,5 @@
-//! Loss of power: what nobody has synced is gone. The file system is ext4 in a file, told to write nothing any
-//! more; what is mounted next is what its disk had. Needs root, loop devices and `mkfs.ext4`: without them the
-//! tests are skipped, or fail in CI.
+//! Simulates power loss, which discards unsynced data. An ext4 image is aborted so that it writes nothing more, and
+//! then mounted again. Needs root, loop devices and `mkfs.ext4`. Without them the tests are skipped, or fail in CI.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,10 +16,10 @@ use super::live_again_and_again;
 use crate::common::report::skip;
 use crate::common::server::Launch;
 
-/// How often the power goes on one directory.
+/// The number of power losses on one directory.
 const BLACKOUTS: usize = 5;
 
-/// A size at which the engine can start. The file has holes and takes much less.
+/// Large enough for the engine to start. The image is sparse and uses much less.
 const VOLUME_BYTES: u64 = 512 << 20;
 
 #[test]
@@ -31,14 +30,13 @@ fn loss_of_power_under_load_loses_nothing_acknowledged_at_always() {
     };
     let launch = Launch::fjall(&volume.path.join("data"), "always");
     live_again_and_again(&launch, BLACKOUTS, |server| {
-        // Standing still it tells nobody what the disk refuses from now on.
+        // Pause the server first, so that clients see no errors from the aborted disk.
         server.signal(Signal::STOP);
         volume.blackout(server);
     });
 }
 
-/// What the node rests on, one step at a time: the next sync of anything takes along much of what this one has
-/// left out.
+/// Tests each durable operation on its own, because any later sync could mask a missing one.
 #[test]
 fn what_is_durable_on_return_outlives_a_loss_of_power() {
     let directory = tempfile::tempdir().unwrap();
@@ -75,14 +73,14 @@ fn what_is_durable_on_return_outlives_a_loss_of_power() {
     assert_eq!(open().get_meta(b"applied").unwrap(), Some(b"1".to_vec()));
 }
 
-/// A file system whose power goes; unmounted when dropped.
+/// A file system that can lose power, unmounted on drop.
 struct Volume {
     image: PathBuf,
     path: PathBuf,
 }
 
 impl Volume {
-    /// None, and said so, where there cannot be one.
+    /// Reports a skip and returns `None` if the volume cannot be created.
     fn new(parent: &Path) -> Option<Self> {
         let tell = |reason: &String| skip(&format!("no loss of power: {reason}"));
         Self::make(parent).inspect_err(tell).ok()
@@ -108,18 +106,18 @@ impl Volume {
     }
 
     fn mount(&self) -> Result<(), String> {
-        // By itself ext4 syncs what is renamed over another file, and hides who has forgotten to.
+        // By default ext4 syncs a file that is renamed over another, which would mask a missing fsync.
         let options = ["-o", "loop,noauto_da_alloc"];
         let mut mount = Command::new("mount");
         run(mount.args(options).arg(&self.image).arg(&self.path))
     }
 
-    /// The power goes and comes back. Whoever has files open here does not live to see it.
+    /// Cuts the power, drops `holder` with its open files, and mounts the volume again.
     fn blackout<T>(&self, holder: T) {
         let mut cut = Command::new("mount");
         run(cut.args(["-o", "remount,abort"]).arg(&self.path)).unwrap();
         drop(holder);
-        // The tree's threads let go of their files a moment after it.
+        // The LSM tree's threads close their files shortly after the drop.
         let mut tries = 0..500;
         while let Err(reason) = run(Command::new("umount").arg(&self.path)) {
             assert!(tries.next().is_some(), "{reason}");
@@ -131,12 +129,12 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // Lazily: after a failure somebody may still hold a file. It may not be mounted, either.
+        // Unmount lazily, since a failed test may have left a file open. The volume may also not be mounted.
         let _ = run(Command::new("umount").arg("-l").arg(&self.path));
     }
 }
 
-/// Runs a program of the machine; why it failed is the error.
+/// Runs a system command. On failure, the error includes its standard error.
 fn run(command: &mut Command) -> Result<(), String> {
     let done = command.output();
     let done = done.map_err(|error| format!("{command:?}: {error}"))?;

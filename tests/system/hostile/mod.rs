@@ -1,5 +1,4 @@
-//! What strangers may send: nothing of it crashes the server, makes it grow, or keeps others from
-//! being served.
+//! Tests that untrusted input cannot crash the server, grow its memory or starve other clients.
 
 mod large_replies;
 mod text;
@@ -13,9 +12,9 @@ use std::time::{Duration, Instant};
 use crate::common::server::{Launch, Server};
 use crate::common::wire::{Reply, Wire, encode};
 
-/// How long a stranger may keep a connection without a password.
+/// How long an unauthenticated connection may stay open.
 const UNAUTHENTICATED: Duration = Duration::from_secs(10);
-/// How much unauthenticated bytes may make the process grow.
+/// The memory growth allowed for unauthenticated input.
 const GROWTH: u64 = 64 << 20;
 const PASSWORD: &str = "a long password";
 
@@ -41,11 +40,11 @@ fn authenticated(server: &Server) -> Wire {
     wire
 }
 
-/// Sends bytes and waits for the server to close; what it said before.
+/// Sends bytes, waits for the server to close the connection, and returns its output.
 fn expect_closed(server: &Server, bytes: &[u8], limit: Duration) -> String {
     let mut wire = server.connect();
     wire.timeout(limit).unwrap();
-    // A server that has seen enough may close before all is sent.
+    // The server may close the connection before everything is sent.
     let _ = wire.send(bytes);
     let begin = String::from_utf8_lossy(&bytes[..bytes.len().min(40)]).into_owned();
     match wire.until_closed() {
@@ -67,7 +66,7 @@ fn http_verbs_end_the_connection_and_nothing_is_executed() {
     assert_eq!(wire.ask("EXISTS smuggled").unwrap(), Reply::Integer(0));
 }
 
-/// A connection that is closed while its client still sends is reset, and the reason was lost half of the time.
+/// Closing while the client still sends causes a TCP reset, which can discard the error reply.
 #[test]
 fn whoever_sends_too_much_is_told_so() {
     let directory = tempfile::tempdir().unwrap();
@@ -103,7 +102,7 @@ fn lengths_are_checked_before_they_are_believed() {
         let found = expect_closed(&server, bytes.as_bytes(), Duration::from_secs(5));
         assert_eq!(found, said, "{bytes:?}");
     }
-    // An array of a negative length is no command, and no reason to close.
+    // An array with a negative length is ignored, and the connection stays open.
     let mut wire = server.connect();
     wire.send(b"*-5\r\nPING\r\n").unwrap();
     assert_eq!(wire.read().unwrap(), Reply::Simple("PONG".to_owned()));
@@ -153,11 +152,11 @@ fn without_a_password_a_connection_lasts_ten_seconds_whatever_it_trickles() {
             });
         }
     });
-    // One that has said who it is may idle.
+    // An authenticated client may stay idle.
     assert_eq!(known.ask("PING").unwrap(), Reply::Simple("PONG".to_owned()));
 }
 
-/// Sends a byte a second, then nothing, and says when the server had enough.
+/// Sends the bytes slowly, then nothing. Returns the time until the server closes the connection.
 fn trickle(server: &Server, bytes: &[u8]) -> Duration {
     let begun = Instant::now();
     let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
@@ -210,7 +209,7 @@ fn hundreds_of_half_sent_commands_keep_nobody_waiting() {
     drop(halves);
 }
 
-/// Ten seconds without reading used to cost a client its connection, and all that waited for it.
+/// A client that does not read for ten seconds must keep its connection and its pending output.
 #[test]
 fn replies_and_messages_wait_for_a_busy_client_and_take_little_room() {
     const MIB: usize = 1 << 20;
@@ -254,7 +253,7 @@ fn replies_and_messages_wait_for_a_busy_client_and_take_little_room() {
         assert!(listener.read().unwrap() == wanted, "message {number}");
     }
 
-    // Messages that nobody ever reads end as they do in Redis; then nobody is told that they were heard.
+    // As in Redis, a subscriber that never reads is disconnected, and PUBLISH stops counting it.
     let heard = (0..60)
         .filter(|_| other.call(&[b"PUBLISH", b"news", &large]).unwrap() == Reply::Integer(1));
     let heard = heard.count();
@@ -267,7 +266,7 @@ fn replies_and_messages_wait_for_a_busy_client_and_take_little_room() {
     assert!(server.is_running());
 }
 
-/// Many clients send all of a pipeline before they read: server and client used to wait for each other.
+/// Many clients send an entire pipeline before they read. That must not deadlock.
 #[test]
 fn a_pipeline_is_sent_whole_before_its_replies_are_read() {
     const REQUESTS: usize = 300;
@@ -279,11 +278,11 @@ fn a_pipeline_is_sent_whole_before_its_replies_are_read() {
         .unwrap();
     let wanted = Reply::Bulk(Some(value));
     assert!((0..REQUESTS).all(|_| wire.read().unwrap() == wanted));
-    // What came ahead is run when its turn comes, also if nothing follows it.
+    // Buffered requests run even if no more input arrives.
     assert_eq!(wire.ask("DBSIZE").unwrap(), Reply::Integer(1));
 }
 
-/// One key was gone again before the last was there, and the command was begun again for ever.
+/// If loading the last key evicted the first, the command would restart indefinitely.
 #[test]
 fn a_command_whose_keys_do_not_fit_the_cache_is_answered() {
     const KEYS: usize = 3_000;
@@ -336,7 +335,7 @@ fn an_address_has_ten_tries_a_second_at_the_password() {
     authenticated(&server);
 }
 
-/// Guesses as fast as it can; how often the server said that a password is wrong.
+/// Guesses passwords as fast as possible, and counts the WRONGPASS replies.
 fn guess(port: u16, time: Duration) -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let begun = Instant::now();
@@ -350,7 +349,7 @@ fn guess(port: u16, time: Duration) -> usize {
             if begun.elapsed() >= time {
                 break;
             }
-            // One that was judged before would be no guess.
+            // A repeated password would not count as a guess.
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
             match wire.call(&[b"AUTH", number.to_string().as_bytes()]) {
                 Ok(Reply::Error(text)) if text.starts_with("WRONGPASS") => judged += 1,
@@ -385,7 +384,7 @@ fn unauthenticated_garbage_does_not_make_the_process_grow() {
     ];
     let mut most = 0;
     for _ in 0..3 {
-        // All of them stay open while the memory is measured: what one holds, all hold.
+        // Keep all connections open while measuring, so that their memory adds up.
         let streams: Vec<TcpStream> = (0..240)
             .map(|number| throw(server.port, &kinds[number % kinds.len()]))
             .collect();
@@ -402,13 +401,13 @@ fn unauthenticated_garbage_does_not_make_the_process_grow() {
     assert!(server.is_running());
 }
 
-/// Sends as much as the server takes without waiting for it, and reads nothing.
+/// Sends as much as the server accepts promptly, and reads nothing.
 fn throw(port: u16, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream
         .set_write_timeout(Some(Duration::from_millis(20)))
         .unwrap();
-    // Closed, or full because the server has stopped reading: both are its right.
+    // The server may close the connection or stop reading.
     let _ = stream.write_all(bytes);
     stream
 }

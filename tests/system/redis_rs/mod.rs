@@ -1,5 +1,5 @@
-//! The Rust client that users use, unmodified, against a real node: blocking and asynchronous
-//! connections, RESP2 and RESP3, transactions and pub/sub.
+//! Tests unmodified redis-rs against a real node: blocking and asynchronous connections, RESP2 and RESP3, transactions
+//! and Pub/Sub.
 
 mod long_scripts;
 mod types;
@@ -14,7 +14,7 @@ use redis::{AsyncTypedCommands, ErrorKind, PushKind, ServerErrorKind, TypedComma
 const PROTOCOLS: [&str; 2] = ["", "?protocol=resp3"];
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A node without a disk, and the directory it was given all the same.
+/// A memory-only node and its temporary directory.
 struct Node {
     server: Server,
     _directory: tempfile::TempDir,
@@ -29,7 +29,7 @@ impl Node {
         }
     }
 
-    /// A client of this node; the rest of its address is a database, or `?protocol=resp3`.
+    /// A client for this node. `rest` ends the URL: a database, or `?protocol=resp3`.
     fn client(&self, rest: &str) -> redis::RedisResult<redis::Client> {
         redis::Client::open(format!("redis://127.0.0.1:{}/{rest}", self.server.port))
     }

@@ -1,4 +1,4 @@
-//! redis-rs's own methods for each data type, its results typed as they are.
+//! Tests the typed methods of redis-rs for each data type.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use redis::{AsyncTypedCommands, Connection, Direction, TypedCommands};
 
 use super::{Node, PROTOCOLS};
 
-/// The same with a blocking connection of each protocol.
+/// Runs `body` with a blocking connection for each protocol.
 fn with_both(body: impl Fn(&mut Connection)) {
     let node = Node::start();
     for protocol in PROTOCOLS {

@@ -1,4 +1,4 @@
-//! Starting, refusing to start, and stopping, with real processes: what an operator meets first.
+//! Tests startup, startup errors and shutdown with real processes.
 
 mod admin;
 mod configuration;
@@ -26,7 +26,7 @@ fn dynamo(args: &[&str]) -> Output {
     Command::new(binary()).args(args).output().unwrap()
 }
 
-/// Lines that tell why it did not start: not the log's.
+/// The fatal error lines, without log output.
 fn reasons(output: &str) -> Vec<&str> {
     let told = |line: &&str| line.starts_with("dynamo: ");
     output.lines().filter(told).collect()
@@ -65,7 +65,7 @@ fn a_start_prints_five_lines_and_serves() {
     }
 }
 
-/// It waited for seeds that it did not have.
+/// A single node without `cluster.bin` must not wait for seeds.
 #[test]
 fn a_node_that_is_its_whole_cluster_needs_no_memory_of_it() {
     let data = directory();
@@ -99,7 +99,7 @@ fn a_port_that_is_taken_is_one_line_and_touches_no_data() {
     assert!(!other.exists(), "the refused node made a data directory");
 }
 
-/// It served, and all others took it for dead for as long as it ran.
+/// Otherwise it would serve clients while all its peers consider it down.
 #[test]
 fn a_node_that_others_cannot_reach_starts_only_without_others() {
     let data = directory();
@@ -302,13 +302,13 @@ fn sigterm_and_shutdown_end_well_and_keep_what_was_acknowledged() {
     let launch = Launch::fjall(data.path(), "os");
     let server = launch.start();
     let mut idle = server.connect();
-    // The terminal that it was started from is closed.
+    // Imitate closing the terminal.
     server.signal(rustix::process::Signal::HUP);
     assert_eq!(server.connect().ask("SET a 1").unwrap(), Reply::ok());
     let (status, output) = server.terminate();
     assert_eq!(status.code(), Some(0), "{output}");
     assert!(output.contains("SIGTERM: stopping"), "{output}");
-    // Whoever is idle is let go at once.
+    // Idle connections are closed at once.
     assert!(!output.contains("did not finish"), "{output}");
     assert!(idle.until_closed().unwrap().is_empty());
     let mut server = launch.start();
@@ -327,21 +327,21 @@ fn sigterm_and_shutdown_end_well_and_keep_what_was_acknowledged() {
     );
 }
 
-/// It was heard by nobody, and the node served until it was killed.
+/// A signal during recovery must not be lost.
 #[test]
 fn a_node_that_is_told_to_stop_while_it_reads_its_data_stops() {
     use std::os::unix::fs::OpenOptionsExt as _;
     let data = directory();
     let launch = Launch::fjall(data.path(), "everysec").set("http.enabled=true");
     launch.start().terminate();
-    // Whoever reads this file waits for who writes it.
+    // A FIFO blocks recovery until the test releases it.
     let file = data.path().join("repairing");
     let made = Command::new("mkfifo").arg(&file).status().unwrap();
     assert!(made.success());
     let mut server = launch.spawn();
     let mut options = fs::OpenOptions::new();
     options.write(true);
-    // Fails as long as nobody reads.
+    // The open fails until the server is reading.
     options.custom_flags(rustix::fs::OFlags::NONBLOCK.bits() as i32);
     let begun = Instant::now();
     let held = loop {
@@ -371,14 +371,13 @@ fn check_makes_nothing() {
     let checked = dynamo(&["check", "--data-dir", nowhere.to_str().unwrap()]);
     assert_eq!(checked.status.code(), Some(1));
     assert!(!nowhere.exists());
-    // What is wrong with the one does not hide the other.
+    // Both errors are reported.
     let nowhere = nowhere.to_str().unwrap();
     let both = dynamo(&["check", "--backup", nowhere, "--data-dir", nowhere]);
     let told = String::from_utf8_lossy(&both.stderr).into_owned();
     assert_eq!(reasons(&told).len(), 2, "{told}");
 }
 
-/// It never said where what had been the tree was.
 #[test]
 fn check_names_what_it_has_set_aside() {
     let data = directory();
@@ -431,7 +430,7 @@ fn the_http_port_tells_health_and_every_metric_of_the_catalog() {
     }
 }
 
-/// It said that it was ready and that all was well, while every write was refused.
+/// A node that rejects every write must not report itself as ready and healthy.
 #[test]
 fn a_node_with_a_full_disk_and_nobody_beside_it_says_so() {
     let data = directory();
@@ -491,7 +490,7 @@ fn admin_asks_a_running_node() {
         text.starts_with("{\"Server\":{\"redis_version\":"),
         "{text}"
     );
-    // 2 is the code of an answer that tells of trouble.
+    // Usage errors exit with 1, because 2 means that the report found a problem.
     assert_eq!(dynamo(&["admin"]).status.code(), Some(1));
     assert_eq!(dynamo(&["--help"]).status.code(), Some(0));
     let (code, text) = ask(&["--password", "secret", "nosuch"]);
@@ -499,7 +498,7 @@ fn admin_asks_a_running_node() {
     assert!(text.starts_with("dynamo: ERR unknown command"), "{text}");
 }
 
-/// The variable is set for all nodes of a shell, as for redis-cli.
+/// As with redis-cli, the variable applies to every node that is queried from the shell.
 #[test]
 fn a_password_for_a_node_without_one_is_no_error() {
     let data = directory();
@@ -551,7 +550,7 @@ fn policies_of_the_file_are_those_of_new_data() {
     }
 }
 
-/// Whoever lowers the bound wants the memory now, not when somebody writes next.
+/// Lowering the memory limit must evict without waiting for the next write.
 #[test]
 fn a_lower_bound_frees_memory_at_once() {
     let directory = directory();
