@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_taken_whole_or_not_at_all() {
+    fn only_complete_replies_are_parsed() {
         let wire = b"%2\r\n$1\r\na\r\n*2\r\n:1\r\n_\r\n+b\r\n=6\r\ntxt:hi\r\n:7\r\n";
         let (answer, taken) = parse(wire).expect("RESP").expect("whole");
         assert_eq!(taken, wire.len() - 4);
@@ -255,7 +255,7 @@ mod tests {
 
     /// The system's message, "Resource temporarily unavailable (os error 11)", would not help the user.
     #[test]
-    fn a_node_that_says_nothing_is_told_of_in_words() {
+    fn a_timeout_has_a_readable_message() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = silent.local_addr().expect("an address").to_string();
         let mut client =

@@ -390,7 +390,7 @@ mod tests {
     use crate::types::NodeId;
 
     #[test]
-    fn the_banner_tells_the_quorums_that_hold() {
+    fn the_banner_shows_the_effective_quorums() {
         let config = Config::default();
         let mut view = View::alone(NodeId(7), 256);
         let one = banner(&config, None, &view);

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_on_several_keys_is_one_for_each() {
+    fn a_multi_key_pop_splits_into_one_command_per_key() {
         assert_eq!(taken_apart("BLPOP a b 0"), ["BLPOP a 0", "BLPOP b 0"]);
         assert_eq!(
             taken_apart("BZMPOP 1 2 a b MIN COUNT 3"),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_waited_for_stands_in_the_arguments() {
+    fn the_wait_condition_is_parsed_from_the_arguments() {
         let awaited = |line: &str| {
             let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
             let command = Registry::get().find(words.argv().get(0).unwrap()).unwrap();

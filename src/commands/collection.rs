@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_bounded_by_what_there_is() {
+    fn sample_sizes_are_bounded() {
         let mut sampler = Sampler::seeded(1);
         let mut draw = |draw: Draw, len| draw.ranks(len, &mut sampler).map(|ranks| ranks.len());
         assert_eq!(draw(Draw::Distinct(u64::MAX), 3), Ok(3));

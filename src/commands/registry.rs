@@ -241,7 +241,7 @@ mod tests {
 
     /// A write with `own_copy` would reply before any other owner had it.
     #[test]
-    fn whoever_writes_waits_for_the_other_owners() {
+    fn no_write_command_bypasses_the_quorum() {
         let all = Registry::get().all();
         assert!(all.iter().any(|command| command.own_copy));
         assert!(

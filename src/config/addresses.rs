@@ -197,7 +197,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_node_is_told_of_where_it_can_be_reached() {
+    fn advertised_addresses_follow_the_settings() {
         for [peer, advertised, client, told, peers, clients] in KNOWN {
             let mut config = Config::default();
             config.peer.bind = (*peer).to_owned();

@@ -129,7 +129,7 @@ mod tests {
     use crate::config::settings;
 
     #[test]
-    fn what_rules_nothing_is_remembered_under_all_its_names() {
+    fn a_no_op_setting_is_stored_under_all_its_names() {
         let mut config = Config::default();
         let [new, old] = ["hash-max-listpack-entries", "Hash-Max-Ziplist-Entries"]
             .map(|name| Idle::find(name).expect(name));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_rules_something_is_among_them() {
+    fn no_real_setting_is_listed_as_a_no_op() {
         for name in IDLE.iter().flat_map(|idle| idle.names) {
             assert!(settings::find(name).is_none(), "{name}");
         }

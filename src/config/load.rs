@@ -311,7 +311,7 @@ mod tests {
 
     /// CONFIG REWRITE may have saved the cluster's N and W, while a flag in the service unit overrides only N.
     #[test]
-    fn quorums_beyond_n_are_no_reason_not_to_start() {
+    fn quorums_above_n_only_cause_a_warning() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("d.toml");
         std::fs::write(&path, "[cluster]\nn = 5\nw = 4\n").expect("written");
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_is_told_at_once_with_its_line() {
+    fn all_errors_are_reported_with_their_lines() {
         let text = "port = 7\n[client]\nport = 'x'\n\n[storage]\ndurabilty = 'always'\n\
                     [policy.'a:']\nconflict = 'maybe'\n[policy.'b:']\nrr = 1\n[log]\nlevel = {}\n";
         let told = loaded(text).expect_err("six problems");
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_toml_is_one_line() {
+    fn invalid_toml_yields_a_one_line_error() {
         let told = loaded("[client]\nport = = 1\n").expect_err("no TOML");
         assert!(told.starts_with("d.toml:2: "), "{told}");
         assert_eq!(told.lines().count(), 1, "{told}");

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_that_a_section_may_have_is_added_to() {
+    fn settings_are_added_to_every_form_of_section() {
         let wanted = changed(|c| c.client.timeout_seconds = 9);
         for (text, new) in [
             ("", "\n[client]\ntimeout_seconds = 9\n"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_wanted_stays_as_it_is_written() {
+    fn unchanged_settings_keep_their_spelling() {
         let text = "[storage]\nmax_memory = '1kb'\n[client]\nprotected_mode = true\n";
         let wanted = changed(|c| c.storage.max_memory = 1_024);
         assert_eq!(rewritten(text, &wanted).as_deref(), Ok(text));
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_replaced_whole_with_its_rights_and_behind_its_link() {
+    fn replacing_the_file_keeps_its_permissions_and_symlink() {
         use std::os::unix::fs::PermissionsExt as _;
         let directory = tempfile::tempdir().expect("a directory");
         let (file, link) = (

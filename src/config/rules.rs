@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_beyond_reproach() {
+    fn the_defaults_pass_all_checks() {
         assert_eq!(problems(&Config::default()), Vec::<String>::new());
         assert_eq!(warnings(&Config::default()), Vec::<String>::new());
     }

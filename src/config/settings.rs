@@ -130,7 +130,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn what_is_read_can_be_set() {
+    fn every_setting_accepts_its_own_value() {
         for setting in SETTINGS {
             let mut config = Config::default();
             let text = setting.get(&config);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_has_names_of_its_own_and_says_what_it_is() {
+    fn every_setting_has_unique_names_and_a_description() {
         let mut names = BTreeSet::new();
         for setting in SETTINGS {
             for name in std::iter::once(&setting.name).chain(setting.aliases) {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_allowed_changes_nothing() {
+    fn an_invalid_value_changes_nothing() {
         for setting in SETTINGS {
             let mut config = Config::default();
             // Only free-text settings accept this value.
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_of_the_finger_is_understood() {
+    fn a_typo_gets_a_suggestion() {
         assert_eq!(nearest("storage.durabilty"), Some("storage.durability"));
         assert_eq!(nearest("client.cache_bytes"), Some("storage.cache_bytes"));
         assert_eq!(nearest("requirepas"), Some("client.password"));

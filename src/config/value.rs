@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_hosts_are_looked_at() {
+    fn addresses_and_hosts_are_validated() {
         assert!(address("::1").is_some() && address("*").is_some());
         assert_eq!(address("example"), None);
         assert!(is_loopback("127.8.9.1") && is_loopback("::1") && !is_loopback("0.0.0.0"));

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_may_go_over_midnight() {
+    fn a_window_may_span_midnight() {
         let at = |hour: u64, minute: u64| WallMs((hour * 60 + minute) * 60_000 + 5 * 86_400_000);
         let night = Window::parse("22:30-6:00").expect("a window");
         assert_eq!(night.to_string(), "22:30-06:00");

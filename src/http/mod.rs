@@ -121,7 +121,7 @@ mod tests {
 
     /// If idle clients could hold all slots, a load balancer's probes would fail.
     #[test]
-    fn whoever_says_nothing_keeps_nobody_out() {
+    fn idle_connections_do_not_block_new_clients() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         serve(Opening::default(), listener).expect("serves");

@@ -275,7 +275,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
         #[test]
-        fn what_is_compressed_comes_back(
+        fn compression_round_trips(
             input in proptest::collection::vec(0_u8..4, 1..3000),
         ) {
             if let Some(compressed) = Compressor::default().compress(&input, input.len()) {

@@ -8,7 +8,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 /// A node that missed a TTL extension must not delete the data when it returns, whether it was down or partitioned.
 /// With the injected bug, each replica expires its own copy, and all data is lost.
 #[test]
-fn who_missed_that_a_deadline_was_moved_ends_nothing() {
+fn a_node_that_missed_a_ttl_extension_deletes_nothing() {
     for (wrong, is_down) in [
         (None, true),
         (None, false),

@@ -7,7 +7,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 /// A node must relay a FLUSHALL that it learns of after its links are up. Otherwise two owners would differ
 /// permanently.
 #[test]
-fn a_flush_that_was_heard_at_second_hand_is_passed_on() {
+fn flushall_is_relayed_to_other_owners() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
         assert_eq!(cluster.ask(0, &format!("SET {key} old")).await, "OK");

@@ -95,7 +95,7 @@ fn a_chain_of_contexts_leaves_its_last() {
 }
 
 #[test]
-fn concurrent_writes_stay_both() {
+fn concurrent_writes_both_survive() {
     let events = vec![
         put("c:k", 0, "a", Some(&[]), OK),
         put("c:k", 0, "b", Some(&[]), OK),
@@ -128,7 +128,7 @@ fn a_delete_explains_what_it_saw_and_nothing_else() {
 }
 
 #[test]
-fn phantoms_and_what_was_refused_are_seen() {
+fn phantoms_and_visible_rejected_writes_are_detected() {
     let events = vec![
         put("c:k", 0, "a", Some(&[]), OK),
         put("c:k", 10, "b", Some(&[]), Ended::Refused),
@@ -157,7 +157,7 @@ fn siblings_that_have_seen_each_other_are_false() {
 }
 
 #[test]
-fn owners_that_differ_are_told_apart() {
+fn diverged_owners_are_detected() {
     let events = vec![put("c:k", 0, "a", Some(&[]), OK)];
     assert_eq!(
         broken_between(events, &[&["a"], &[]], 0, 1_000),
@@ -166,7 +166,7 @@ fn owners_that_differ_are_told_apart() {
 }
 
 #[test]
-fn reads_are_strict_where_nothing_is_broken() {
+fn reads_are_strict_without_faults() {
     let stale = vec![
         put("p:k", 0, "a", None, OK),
         put("p:k", 10, "b", None, OK),
@@ -198,7 +198,7 @@ fn reads_are_strict_where_nothing_is_broken() {
 }
 
 #[test]
-fn a_plain_write_goes_only_for_one_that_may_have_seen_it() {
+fn a_plain_write_is_superseded_only_by_one_that_may_have_seen_it() {
     let events = vec![put("p:k", 0, "a", None, OK), put("p:k", 100, "b", None, OK)];
     assert!(broken(events.clone(), &["b"]).is_empty());
     assert!(broken(events.clone(), &["a", "b"]).is_empty());
@@ -207,7 +207,7 @@ fn a_plain_write_goes_only_for_one_that_may_have_seen_it() {
 
 /// A write with an unknown outcome must not excuse the loss of all later writes.
 #[test]
-fn a_plain_write_does_not_go_for_one_that_is_not_there_either() {
+fn an_invisible_write_does_not_excuse_a_loss() {
     let events = |first| vec![first, put("p:k", 100, "a", None, OK)];
     let written = events(put("p:k", 0, "u", None, Ended::Unknown));
     assert!(broken(written.clone(), &["u"]).is_empty());
@@ -252,7 +252,7 @@ fn one_node_answers_all_who_ask_at_once() {
 }
 
 #[test]
-fn what_was_deleted_in_peace_stays_deleted() {
+fn a_key_deleted_without_faults_stays_deleted() {
     let events = vec![
         put("p:k", 0, "a", None, OK),
         delete("p:k", 10, "d", None, OK),
@@ -266,7 +266,7 @@ fn what_was_deleted_in_peace_stays_deleted() {
 }
 
 #[test]
-fn a_value_with_a_near_deadline_may_go_and_what_it_has_seen_must() {
+fn an_expiring_value_may_vanish_and_still_supersedes_older_ones() {
     let passing = |key, seen: Option<&[&str]>| {
         let what = What::Passing {
             value: "b".to_owned(),
@@ -405,7 +405,7 @@ fn the_last_write_of_an_only_writer_stays() {
 }
 
 #[test]
-fn lists_have_one_order_and_each_client_its_own_in_it() {
+fn lists_have_one_order_that_preserves_each_clients_pushes() {
     let pushed = |list: &str| {
         let push = |client, from_ms, value: &str| Event {
             client,

@@ -32,7 +32,7 @@ fn both_ends_of_a_cut_link_take_every_write_at_once() {
 /// A stalled node may have lost its seat without knowing. If it relied on its own copy, INCR would return a number
 /// twice, and pushes would be ordered before those that it missed.
 #[test]
-fn a_seat_that_has_stood_still_reads_before_it_writes() {
+fn a_stalled_seat_reads_before_it_writes() {
     // The command arrives during or after the stall, and the connections may have been reset.
     for (is_waiting, is_reset) in [(true, false), (false, false), (true, true)] {
         script(3, move |cluster| async move {
@@ -74,7 +74,7 @@ fn the_quorums_of_a_pipeline_overlap() {
 }
 
 #[test]
-fn a_node_alone_is_read_by_who_asks_for_no_more() {
+fn an_isolated_node_serves_reads_with_r_1() {
     script(3, |cluster| async move {
         assert_eq!(
             cluster.ask_all(0, &["QUORUM W 3", "SET k v"]).await[1],

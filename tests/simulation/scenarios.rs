@@ -114,7 +114,7 @@ fn a_clock_that_is_ahead_returns_and_hides_nothing() {
 
 /// The new seat has missed the last write. EXEC must not check the watched key against that copy alone.
 #[test]
-fn a_lock_holds_whose_seat_dies_before_an_exec_over_several_seats() {
+fn watch_holds_if_the_seat_dies_before_a_multi_node_exec() {
     script(3, |cluster| async move {
         let lock = key_of(&cluster, |owners| owners[0] == 0);
         let owners = cluster.owners(&lock);
@@ -211,7 +211,7 @@ fn a_node_whose_log_has_failed_gives_its_seats_away_until_it_writes_again() {
 
 /// The node must keep replying. Otherwise its peers' queues fill up until they reject all writes.
 #[test]
-fn a_node_whose_log_has_failed_holds_nobody_up() {
+fn a_failed_log_does_not_block_other_nodes() {
     script(3, |cluster| async move {
         cluster.break_log(2);
         let value = "x".repeat(1 << 20);
@@ -226,7 +226,7 @@ fn a_node_whose_log_has_failed_holds_nobody_up() {
 
 /// A layout change that relieves the node must not require it to accept missing records first.
 #[test]
-fn a_member_that_takes_no_writes_gives_away_what_it_has() {
+fn a_read_only_member_hands_off_its_partitions() {
     script(4, |cluster| async move {
         let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
         for key in &keys {
@@ -260,7 +260,7 @@ fn a_member_that_takes_no_writes_gives_away_what_it_has() {
 
 /// A paused write must not run after its client got an error, since it could overwrite acknowledged writes.
 #[test]
-fn what_is_held_back_is_refused_in_time_and_never_runs() {
+fn a_paused_write_times_out_and_never_runs() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
         assert_eq!(cluster.ask(1, &format!("SET {key} v1")).await, "OK");
@@ -311,7 +311,7 @@ fn a_read_at_an_owner_that_lags_sees_what_was_acknowledged() {
 
 /// G7: three nodes have no fallback. A returning node catches up from the missed lists, without read repair.
 #[test]
-fn g7_a_node_that_was_away_catches_up_unread() {
+fn g7_a_returning_node_catches_up_without_reads() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
         cluster.kill(2);
@@ -328,7 +328,7 @@ fn g7_a_node_that_was_away_catches_up_unread() {
 
 /// Section 4.7 of the paper: Merkle trees find a missed write that has no hint and is never read.
 #[test]
-fn what_was_missed_and_forgotten_is_found_by_comparing_trees() {
+fn merkle_trees_find_a_missed_write_without_a_hint() {
     plant(Some(Wrong::MissedAreForgotten));
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
@@ -345,7 +345,7 @@ fn what_was_missed_and_forgotten_is_found_by_comparing_trees() {
 
 /// A node with a wiped disk rebuilds without read repair, and reports the missing data until then.
 #[test]
-fn a_lost_disk_is_made_good_unread() {
+fn a_wiped_node_rebuilds_without_reads() {
     script(3, |cluster| async move {
         let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
         for key in &keys {
@@ -419,7 +419,7 @@ fn an_old_copy_of_the_coordinators_disk() {
 
 /// With `always`, acknowledged writes survive a power loss.
 #[test]
-fn power_goes_everywhere_after_an_acknowledgement() {
+fn an_acknowledged_write_survives_power_loss_on_all_nodes() {
     script(3, |cluster| async move {
         assert_eq!(cluster.ask(1, "SET k v").await, "OK");
         for node in 0..3 {
@@ -436,7 +436,7 @@ fn power_goes_everywhere_after_an_acknowledgement() {
 
 /// A node that crashes at any point of its join completes the join after a restart.
 #[test]
-fn who_dies_while_joining_is_a_member_after_all() {
+fn a_join_completes_after_a_crash() {
     for moment in [0, 2, 4, 6, 8, 12, 20, 300, 1_100, 1_300] {
         script(3, move |cluster| async move {
             cluster.join(3);
@@ -517,7 +517,7 @@ fn a_hint_whose_holder_becomes_an_owner_is_kept_no_longer() {
 
 /// The lost node's connections stay open with an unacknowledged write. Layout changes must not wait for it.
 #[test]
-fn a_member_that_went_silent_in_the_middle_of_a_write_can_be_given_up() {
+fn a_member_that_fails_during_a_write_can_be_declared_lost() {
     script(4, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0 && owners.contains(&3));
         cluster.part(&[3]);
@@ -567,7 +567,7 @@ fn writes_through_a_member_that_leaves_are_answered() {
 /// Two owners with a one-way link keep swapping the seat. A non-owner sees no claims, but must not keep asking the
 /// former seat for a second each time.
 #[test]
-fn a_seat_that_has_moved_unheard_is_found() {
+fn a_non_owner_finds_a_seat_that_has_moved() {
     script(5, |cluster| async move {
         let both = |owners: &[u8]| [0, 4].iter().all(|node| owners.contains(node));
         let keys = (0..10_000).map(|number| format!("k{number}"));

@@ -11,7 +11,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 /// WATCH may see a write at the seat that other owners lack. If the next read missed it, EXEC would overwrite a value
 /// that the client never saw.
 #[test]
-fn a_read_behind_watch_shows_what_watch_has_seen() {
+fn a_read_after_watch_sees_the_watched_version() {
     script(5, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0 && owners.contains(&1));
         assert_eq!(cluster.ask(0, &format!("SET {key} old")).await, "OK");
@@ -55,7 +55,7 @@ fn a_blocked_command_enters_the_slow_log_when_it_is_served() {
 
 /// Only calls that may write need W nodes.
 #[test]
-fn a_node_that_is_alone_reads_by_commands_that_could_write() {
+fn read_only_calls_of_write_commands_need_no_write_quorum() {
     script(3, |cluster| async move {
         let key = key_of(&cluster, |owners| owners[0] == 0);
         assert_eq!(cluster.ask(0, &format!("RPUSH {key} 2 1")).await, "2");

@@ -113,7 +113,7 @@ fn a_node_is_added_while_another_dies_and_a_third_loses_its_disk() {
 }
 
 #[test]
-fn three_nodes_have_nobody_to_stand_in_and_keep_lists_of_what_was_missed() {
+fn three_nodes_have_no_fallback_and_keep_missed_lists() {
     let said = demo(3, &story("dynamo demo"));
     let status = after(&said, "\\status");
     assert_eq!(kept(status, "hints"), 0, "{said}");

@@ -72,7 +72,7 @@ fn is_current(file: &str, wanted: &str) {
 }
 
 #[test]
-fn every_command_says_what_it_does_under_a_name_of_its_own() {
+fn every_command_has_a_unique_name_and_a_summary() {
     let mut names = BTreeSet::new();
     for command in Registry::get().all() {
         let spec = command.spec;

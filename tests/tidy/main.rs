@@ -338,7 +338,7 @@ fn words_after<'a>(line: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a s
 }
 
 #[test]
-fn the_table_of_layers_has_no_circle() {
+fn the_layer_table_has_no_cycle() {
     for (row, (module, imports)) in LAYERS.iter().enumerate() {
         for import in *imports {
             let above = LAYERS[..row].iter().any(|(name, _)| name == import);
@@ -390,7 +390,7 @@ fn imports_point_down() {
 }
 
 #[test]
-fn pure_code_names_no_outside_world() {
+fn pure_modules_use_no_io() {
     let mut wrong = Vec::new();
     for (path, text) in sources() {
         let module = module_of(&path);
@@ -418,7 +418,7 @@ fn pure_code_names_no_outside_world() {
 
 /// Only `node` and `store` access the memtable, so the simulator cannot bypass the real write path.
 #[test]
-fn the_table_is_the_nodes_alone() {
+fn only_node_and_store_access_the_memtable() {
     let mut wrong = Vec::new();
     for (path, text) in sources() {
         if is_test_file(&path) || matches!(module_of(&path).as_str(), "node" | "store") {

@@ -429,7 +429,7 @@ mod tests {
 
     /// Hints must be read first, so that the owners can show which hinted records are deleted.
     #[test]
-    fn beside_a_hint_stands_what_its_owners_know_to_be_dead() {
+    fn a_backup_records_that_a_hinted_key_was_deleted() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         let accept = move || {
@@ -464,7 +464,7 @@ mod tests {
 
     /// If an owner and a fallback are both down, a write that only they hold is missing from the backup.
     #[test]
-    fn as_many_silent_nodes_as_acknowledge_a_write_may_have_hints_that_are_missing() {
+    fn w_unreachable_nodes_make_a_backup_incomplete() {
         let missed = |unread: &[(&str, bool)], w| {
             let unread = unread.iter();
             let unread = unread.map(|(name, is_silent)| ((*name).to_owned(), *is_silent));

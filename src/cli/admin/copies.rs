@@ -123,7 +123,7 @@ mod tests {
     use crate::types::Database;
 
     #[test]
-    fn copies_of_a_key_come_together_with_the_last() {
+    fn a_group_is_returned_with_its_last_record() {
         let saved = |key, record| SavedRef {
             database: Database(0),
             key,
@@ -147,7 +147,7 @@ mod tests {
 
     /// A partition without an authoritative owner must not be held in memory all at once.
     #[test]
-    fn what_finds_no_room_comes_with_another_reading() {
+    fn keys_over_the_memory_limit_wait_for_another_pass() {
         let keys: [&[u8]; 7] = [b"a", b"b", b"c", b"d", b"b", b"a", b"c"];
         let all = keys.map(|key| SavedRef {
             database: Database(0),

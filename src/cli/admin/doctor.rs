@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_nodes_find_is_told_once() {
+    fn a_finding_of_several_nodes_is_reported_once() {
         let mut diagnosis = Diagnosis::default();
         diagnosis.take("a".to_owned(), &Value::Array(vec![]));
         assert!(!diagnosis.is_degraded());

@@ -401,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_of_version_1_is_whole_and_half_of_it_is_not() {
+    fn a_version_1_backup_verifies_unless_truncated() {
         let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-v1");
         let found = verify(Path::new(fixture)).expect("whole");
         assert_eq!((found.records, found.of[1].as_str()), (11, "cluster"));
@@ -422,7 +422,7 @@ mod tests {
 
     /// One string of the maximum length must not prevent the restore of other keys.
     #[test]
-    fn what_no_node_takes_is_passed_over_and_asks_for_no_other_setting() {
+    fn records_above_the_hard_limit_are_skipped() {
         let mut longest = Longest::default();
         for (bytes, key) in [(7, "a"), (MAX_BULK_BYTES + 24, "bitmap"), (5, "b")] {
             longest.see(bytes, key.as_bytes());

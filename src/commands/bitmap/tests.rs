@@ -122,7 +122,7 @@ fn fields() {
 }
 
 #[test]
-fn strings_grow_as_long_as_one_may_be_that_comes_whole() {
+fn bitmaps_grow_up_to_the_bulk_length_limit() {
     let (too_long, offset) = (
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len)",
         "-ERR bit offset is not an integer or out of range",
@@ -143,7 +143,7 @@ fn strings_grow_as_long_as_one_may_be_that_comes_whole() {
 
 /// A write would abort a WATCH and be sent to all owners.
 #[test]
-fn a_field_that_stays_as_it_was_is_no_change() {
+fn an_unchanged_bitfield_is_not_written() {
     Bench::new().check(&[
         ("BITFIELD k OVERFLOW FAIL INCRBY u2 0 4", "[nil]"),
         ("STRLEN k", ":1"),

@@ -157,7 +157,7 @@ fn f2_collections_of_one_key_are_shown_in_the_order_of_their_types() {
 }
 
 #[test]
-fn of_two_fractions_that_are_added_apart_the_later_stays() {
+fn the_later_of_two_concurrent_float_increments_wins() {
     let mut pair = Bench::apart();
     pair[0].check(&[("HINCRBYFLOAT k f 1.5", "1.5")]);
     pair[1].pass(1);
@@ -276,7 +276,7 @@ fn contexts_of_other_keys_databases_and_clusters_write_nothing() {
 }
 
 #[test]
-fn expiries_of_versions_are_their_own() {
+fn each_version_has_its_own_ttl() {
     let mut bench = Bench::new();
     let brief = token(&bench.run("PUTCTX k '' brief PX 500"));
     bench.run("PUTCTX k '' lasting");

@@ -12,7 +12,7 @@ fn words(line: &str) -> Vec<&[u8]> {
 }
 
 #[test]
-fn a_skipped_reply_is_that_of_the_command_that_runs_and_not_of_its_first_try() {
+fn client_reply_skip_survives_a_retry() {
     let mut bench = Bench::new();
     bench.check(&[("CLIENT PAUSE 1000000 WRITE", "+OK")]);
     let silent = (Ended::Replied, Vec::new());
@@ -56,7 +56,7 @@ fn a_subscription_is_confirmed_whatever_client_reply_says() {
 
 /// A client would mistake a later message for a reply, and match all further replies to the wrong commands.
 #[test]
-fn what_was_published_comes_before_the_end_of_a_subscription() {
+fn pending_messages_precede_the_unsubscribe_reply() {
     let mut bench = Bench::new();
     let message = "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n";
     let left = "*3\r\n$11\r\nunsubscribe\r\n$1\r\nc\r\n:0\r\n";
@@ -81,7 +81,7 @@ fn what_was_published_comes_before_the_end_of_a_subscription() {
 }
 
 #[test]
-fn a_pause_for_writes_ends_none_for_all() {
+fn a_write_pause_does_not_weaken_a_full_pause() {
     let mut bench = Bench::new();
     bench.check(&[
         ("MULTI", "+OK"),
@@ -126,7 +126,7 @@ fn reset_puts_everything_back() {
 
 /// With AUTH and WAIT in one packet, the authentication timeout must not close the waiting client.
 #[test]
-fn whoever_authenticates_is_no_stranger_from_then_on() {
+fn auth_cancels_the_authentication_timeout() {
     let mut bench = Bench::new();
     bench.session.authenticated = false;
     let handle = Arc::clone(&bench.session.handle);
@@ -136,7 +136,7 @@ fn whoever_authenticates_is_no_stranger_from_then_on() {
 }
 
 #[test]
-fn databases_are_those_of_the_setting() {
+fn the_number_of_databases_follows_the_setting() {
     let mut bench = Bench::new();
     bench.check(&[
         ("SELECT 15", "+OK"),
@@ -153,7 +153,7 @@ fn databases_are_those_of_the_setting() {
 /// A multi-node command runs its subrequests in RESP2, even for a RESP3 client. RESP2's restrictions on subscribers
 /// must not apply to them.
 #[test]
-fn a_subscriber_of_resp3_may_do_everything_whatever_its_connection_asks_in() {
+fn a_resp3_subscriber_is_not_restricted_in_resp2_subrequests() {
     let mut bench = Bench::new();
     for line in ["HELLO 3", "SUBSCRIBE c"] {
         bench.run_bytes(&words(line));
@@ -163,7 +163,7 @@ fn a_subscriber_of_resp3_may_do_everything_whatever_its_connection_asks_in() {
 }
 
 #[test]
-fn subscribers_of_resp2_are_told_what_they_may_do() {
+fn the_error_for_resp2_subscribers_lists_the_allowed_commands() {
     let mut bench = Bench::new();
     bench.check(&[("SUBSCRIBE c", "[subscribe, c, :1]")]);
     let told = bench.run("CLIENT GETNAME");
@@ -175,7 +175,7 @@ fn subscribers_of_resp2_are_told_what_they_may_do() {
 }
 
 #[test]
-fn names_and_facts_of_a_client_are_plain_texts() {
+fn client_names_and_attributes_must_be_plain_text() {
     let mut bench = Bench::new();
     bench.check(&[
         ("CLIENT SETINFO LIB-NAME lib", "+OK"),

@@ -48,7 +48,7 @@ fn refusals_are_counted() {
 
 /// The expected replies are those of redis-server 7.0.15.
 #[test]
-fn a_stranger_hears_of_a_wrong_call_first() {
+fn name_and_arity_errors_precede_noauth() {
     let mut bench = counted();
     bench.session.authenticated = false;
     let no_auth = "NOAUTH Authentication required.";

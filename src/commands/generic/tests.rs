@@ -134,7 +134,7 @@ fn move_leaves_nothing_behind() {
 }
 
 #[test]
-fn copy_and_move_check_where_to() {
+fn copy_and_move_validate_the_destination() {
     Bench::new().check(&[
         ("SET k v", "+OK"),
         ("COPY k k", SAME),
@@ -158,7 +158,7 @@ fn copy_and_move_check_where_to() {
 }
 
 #[test]
-fn what_this_server_does_not_have_is_unknown() {
+fn unsupported_commands_are_unknown() {
     let reply = Bench::new().run("REPLICAOF h 1");
     assert!(reply.starts_with("-ERR unknown command"), "{reply}");
 }

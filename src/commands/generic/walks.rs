@@ -314,7 +314,7 @@ mod tests {
 
     /// Without steps, two KEYS or large SCAN calls could occupy the loader threads and block all other disk reads.
     #[test]
-    fn a_long_walk_goes_in_steps_and_finds_everything() {
+    fn a_long_scan_runs_in_steps_and_finds_every_key() {
         let node = filled();
         let now = node.clock.wall();
         let found = Found::upto(usize::MAX);
@@ -344,7 +344,7 @@ mod tests {
 
     /// KEYS must not collect all keys in memory for a reply that will be rejected as too large.
     #[test]
-    fn a_walk_ends_with_as_much_as_a_reply_may_hold() {
+    fn a_scan_stops_at_the_reply_size_limit() {
         let node = filled();
         let now = node.clock.wall();
         let ends = |mut walk: Walk| {

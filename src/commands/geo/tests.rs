@@ -6,7 +6,7 @@ const SYNTAX: &str = "-ERR syntax error";
 const SICILY: &str = "GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania";
 
 #[test]
-fn places_are_members_of_a_sorted_set() {
+fn locations_are_members_of_a_sorted_set() {
     Bench::new().check(&[
         (SICILY, ":2"),
         ("TYPE g", "+zset"),
@@ -90,7 +90,7 @@ fn searches_by_circle_and_box() {
 }
 
 #[test]
-fn searches_say_all_they_must_once() {
+fn searches_reject_missing_and_conflicting_options() {
     let one_centre = "-ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH";
     let one_shape = "-ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH";
     Bench::new().check(&[
@@ -134,7 +134,7 @@ fn searches_say_all_they_must_once() {
 }
 
 #[test]
-fn a_radius_may_be_asked_for_as_before_geosearch() {
+fn georadius_searches_by_radius() {
     Bench::new().check(&[
         (SICILY, ":2"),
         ("GEORADIUS g 15 37 200 km ASC", "[Catania, Palermo]"),
@@ -155,7 +155,7 @@ fn a_radius_may_be_asked_for_as_before_geosearch() {
 }
 
 #[test]
-fn what_is_within_a_radius_may_be_stored() {
+fn georadius_stores_its_results() {
     let shows = "-ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and \
                  WITHCOORD options";
     Bench::new().check(&[

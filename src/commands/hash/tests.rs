@@ -74,7 +74,7 @@ fn other_types_and_arities_are_refused() {
 }
 
 #[test]
-fn the_key_is_a_key_like_any_other() {
+fn generic_commands_work_on_hashes() {
     Bench::new().check(&[
         ("HSET h f 1", ":1"),
         ("DEL h", ":1"),
@@ -114,7 +114,7 @@ fn a_large_hash_keeps_every_field() {
 }
 
 #[test]
-fn a_deadline_is_of_the_whole_key() {
+fn a_key_ttl_covers_the_entire_hash() {
     let mut bench = Bench::new();
     bench.check(&[
         ("HSET h f 1", ":1"),
@@ -174,7 +174,7 @@ fn a_hash_is_renamed_and_copied_whole() {
 }
 
 #[test]
-fn a_field_is_set_once_and_looked_at_by_itself() {
+fn hsetnx_and_single_field_reads() {
     let mut bench = Bench::new();
     bench.run("SET s 1");
     bench.check(&[
@@ -217,7 +217,7 @@ fn fields_and_values_come_in_the_same_order() {
 }
 
 #[test]
-fn numbers_in_fields_are_added_to() {
+fn numeric_fields_are_incremented() {
     let mut bench = Bench::new();
     bench.run("SET s 1");
     bench.check(&[
@@ -261,7 +261,7 @@ fn numbers_in_fields_are_added_to() {
 }
 
 #[test]
-fn fields_by_chance() {
+fn hrandfield_samples_fields() {
     let mut bench = Bench::new();
     bench.run("SET s 1");
     bench.run("HSET h a 1");
@@ -352,7 +352,7 @@ fn a_scan_shows_every_field_once() {
 
 /// Each case has the writes on each side of a network partition, and the merged result from `docs/types.md`.
 #[test]
-fn changes_on_both_sides_of_a_cut_merge() {
+fn concurrent_changes_merge() {
     let cases: &[(&[&str], &[&str], &str, &str)] = &[
         (
             &["HSET h g 1"],

@@ -57,7 +57,7 @@ fn other_values_are_refused() {
 
 /// The merge keeps each register's maximum. Both nodes return it, to string commands too.
 #[test]
-fn two_that_were_added_to_apart_are_one() {
+fn concurrent_sketches_merge_to_their_union() {
     let mut pair = Bench::apart();
     pair[0].run("PFADD k a b c");
     Bench::meet(&mut pair);
@@ -82,7 +82,7 @@ fn two_that_were_added_to_apart_are_one() {
 
 /// The other rows of `docs/types.md`.
 #[test]
-fn what_else_happens_beside_an_add() {
+fn pfadd_merges_with_other_concurrent_writes() {
     let before = ["PFADD k a", "PFADD other x y"];
     for (one, other, shown) in [
         ("PFADD k b", "PFMERGE k other", ("PFCOUNT k", ":4")),

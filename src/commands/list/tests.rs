@@ -9,7 +9,7 @@ use crate::commands::dispatch::Ended;
 use crate::commands::testing::Bench;
 
 #[test]
-fn elements_stand_in_order() {
+fn elements_keep_their_order() {
     Bench::new().check(&[
         ("RPUSH l a b", ":2"),
         ("LPUSH l c d", ":4"),
@@ -46,7 +46,7 @@ const WRONG: &str = "-WRONGTYPE Operation against a key holding the wrong kind o
 const POSITIVE: &str = "-ERR value is out of range, must be positive";
 
 #[test]
-fn pushes_to_what_is_there() {
+fn conditional_pushes_need_an_existing_list() {
     Bench::new().check(&[
         ("LPUSHX l a", ":0"),
         ("EXISTS l", ":0"),
@@ -203,7 +203,7 @@ fn elements_are_found() {
 }
 
 #[test]
-fn commands_that_wait_take_what_is_there() {
+fn blocking_commands_pop_available_elements_at_once() {
     Bench::new().check(&[
         ("RPUSH l a b c d e", ":5"),
         ("BLPOP none l 0", "[l, a]"),
@@ -230,7 +230,7 @@ fn commands_that_wait_take_what_is_there() {
 }
 
 #[test]
-fn with_nothing_there_they_wait_and_inside_multi_they_do_not() {
+fn empty_lists_block_except_inside_multi() {
     let mut bench = Bench::new();
     let lines = [
         ("BLPOP a b 0", Nothing::NullArray),
@@ -260,7 +260,7 @@ fn with_nothing_there_they_wait_and_inside_multi_they_do_not() {
 /// Each case has the writes to the list `a b c` on each side of a network partition, and the merged result from
 /// `docs/types.md`.
 #[test]
-fn changes_on_both_sides_of_a_cut_merge() {
+fn concurrent_changes_merge() {
     let cases: &[(&[&str], &[&str], &str, &str)] = &[
         (&["RPUSH l x"], &["RPUSH l y"], "l", "[a, b, c, x, y]"),
         (&["LPUSH l x"], &["LPUSH l y"], "l", "[x, y, a, b, c]"),
@@ -413,7 +413,7 @@ proptest! {
     /// After concurrent changes, each element's state follows from what the two sides did to it. The merge preserves
     /// the order of both sides.
     #[test]
-    fn whatever_two_sides_do_to_a_list_merges(
+    fn random_concurrent_list_changes_merge(
         rounds in prop::collection::vec(prop::collection::vec((0..2usize, 0..11u8, any::<Index>()), 0..12), 1..6)
     ) {
         let mut pair = Bench::apart();

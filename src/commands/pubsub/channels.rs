@@ -186,7 +186,7 @@ mod tests {
     use crate::commands::testing::Bench;
 
     #[test]
-    fn what_is_listened_to_is_counted_and_has_a_bound() {
+    fn subscriptions_are_counted_and_limited() {
         let mut bench = Bench::new();
         for line in ["SUBSCRIBE a b a", "PSUBSCRIBE a", "UNSUBSCRIBE a c"] {
             bench.run_bytes(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());

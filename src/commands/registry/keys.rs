@@ -164,7 +164,7 @@ mod tests {
 
     /// Otherwise a cluster would split `LMPOP 2 b LEFT` into bogus calls if LEFT and b had different seats.
     #[test]
-    fn a_word_that_stands_behind_the_keys_is_none_of_them() {
+    fn a_required_trailing_argument_is_not_a_key() {
         let keys = |line: &str| {
             let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
             let command = Registry::get().find(words.argv().get(0).unwrap());

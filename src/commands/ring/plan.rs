@@ -195,14 +195,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_told_as_ranges() {
+    fn partitions_are_formatted_as_ranges() {
         assert_eq!(ranges(&[0, 1, 2, 7, 9, 10]), "0-2,7,9-10");
         assert_eq!(ranges(&[]), "");
     }
 
     /// When a second node is declared lost, the first is still in the layout.
     #[test]
-    fn who_was_given_up_has_no_copy_to_count_on() {
+    fn a_lost_owner_counts_as_unreachable() {
         let mut view = View::alone(NodeId(1), 2);
         for id in 2..=3 {
             let mut other = view.nodes[0].clone();

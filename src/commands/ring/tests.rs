@@ -13,7 +13,7 @@ use crate::types::{Database, NodeId, PartitionId};
 use crate::version::Floor;
 
 #[test]
-fn a_cluster_of_one_is_told_with_its_clipped_quorums() {
+fn a_single_node_reports_capped_quorums() {
     let mut bench = Bench::new();
     let status = bench.run("RING STATUS");
     assert!(status.contains("members, :1, reachable, :1"), "{status}");
@@ -30,7 +30,7 @@ fn a_cluster_of_one_is_told_with_its_clipped_quorums() {
 
 /// After a machine is replaced under its old name, "n3" is ambiguous. The doctor must not advise starting the lost one.
 #[test]
-fn who_was_given_up_is_told_from_who_has_its_name() {
+fn a_lost_node_is_distinguished_from_its_namesake() {
     let mut bench = Bench::new();
     let mut view = View::clone(&bench.node.view.load());
     let n3 = |id, gone| Known {
@@ -95,7 +95,7 @@ fn a_key_is_explained_from_slot_to_siblings() {
 }
 
 #[test]
-fn who_is_alone_has_nothing_to_repair() {
+fn a_single_node_has_nothing_to_repair() {
     let mut bench = Bench::new();
     let aae = bench.run("RING AAE");
     assert!(aae.contains("state, alone:"), "{aae}");
@@ -216,7 +216,7 @@ const SHOWN: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn another_cluster_takes_in_all_that_a_backup_has() {
+fn a_backup_restores_fully_into_another_cluster() {
     let mut from = Bench::new();
     fill(&mut from);
     let records = saved(&from);
@@ -274,7 +274,7 @@ fn a_backup_of_version_1_opens_for_ever() {
 }
 
 #[test]
-fn what_was_written_or_deleted_since_stays_so_unless_it_is_wanted_back() {
+fn restore_keeps_later_changes_and_anew_recreates_deleted_keys() {
     let mut bench = Bench::new();
     bench.run("SET kept old");
     bench.run("SET gone old");
@@ -289,7 +289,7 @@ fn what_was_written_or_deleted_since_stays_so_unless_it_is_wanted_back() {
 
 /// Restoring only the first copy would lose the other owner's writes and undo its deletes.
 #[test]
-fn several_copies_are_written_anew_as_what_they_are_together() {
+fn restore_anew_merges_all_copies_of_a_key() {
     let mut owners = Bench::apart();
     owners[0].run("SET gone v");
     Bench::meet(&mut owners);
@@ -336,7 +336,7 @@ fn forget(bench: &Bench, other: &Bench) {
 
 /// An owner missed a delete whose tombstone has since been dropped. Its copy in the backup must not resurrect the key.
 #[test]
-fn what_one_copy_knows_to_be_dead_of_another_stays_dead() {
+fn a_stale_copy_in_a_backup_resurrects_nothing() {
     let mut owners = Bench::apart();
     owners[0].check(&[
         ("SET {t}gone v", "+OK"),
@@ -387,7 +387,7 @@ fn what_one_copy_knows_to_be_dead_of_another_stays_dead() {
 }
 
 #[test]
-fn what_is_no_record_is_refused_and_changes_nothing() {
+fn an_invalid_record_is_rejected_and_changes_nothing() {
     let mut bench = Bench::new();
     bench.run("SET k v");
     let records = saved(&bench);
@@ -404,7 +404,7 @@ fn what_is_no_record_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn links_are_cut_only_where_that_was_allowed_at_the_start() {
+fn ring_cut_requires_allow_faults() {
     let mut bench = Bench::new();
     assert!(
         bench

@@ -62,7 +62,7 @@ fn a_key_that_is_named_twice_is_read_once() {
 
 /// Otherwise `SUNIONSTORE a a b` would drop members that were added to `a` after it was read.
 #[test]
-fn who_reads_its_destination_amends_it() {
+fn a_command_that_reads_its_destination_amends_it() {
     for (line, wanted) in [
         ("EVAL return(1) 2 a b", true),
         ("EVAL_RO return(1) 2 a b", false),
@@ -97,7 +97,7 @@ fn a_rename_sets_one_and_removes_one() {
 }
 
 #[test]
-fn what_fails_or_only_reads_touches_nothing() {
+fn failed_and_read_only_commands_change_nothing() {
     let none = [held("a", None, 0), held("b", Some("x"), 0)];
     let made = ran("RENAME a b", &none);
     assert_eq!(made.reply, b"-ERR no such key\r\n");
@@ -117,7 +117,7 @@ fn what_fails_or_only_reads_touches_nothing() {
 }
 
 #[test]
-fn what_a_script_wrote_before_its_error_stays() {
+fn a_failed_script_keeps_its_earlier_writes() {
     let none = [held("a", None, 0), held("b", None, 0)];
     for (end, told) in [
         ("return(redis.error_reply('LIMIT'))", "-ERR LIMIT"),
@@ -132,7 +132,7 @@ fn what_a_script_wrote_before_its_error_stays() {
 
 /// A subscriber may read the keys as soon as it gets the message.
 #[test]
-fn nobody_hears_what_a_script_publishes_before_it_is_written() {
+fn script_messages_are_deferred_until_the_writes_are_stored() {
     let mut bench = Bench::new();
     let handle = std::sync::Arc::clone(&bench.session.handle);
     bench.node.pubsub.subscribe("done".into(), &handle);

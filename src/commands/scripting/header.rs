@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_says_what_it_needs_or_is_refused() {
+    fn script_headers_are_parsed_or_rejected() {
         let flags = |text: &str| flags(text.as_bytes()).map_err(|error| error.to_string());
         let said = |only_reads, allows_oom| {
             Ok(Some(Flags {

@@ -28,7 +28,7 @@ fn failed(text: &str, script: &str) -> String {
 }
 
 #[test]
-fn lots_are_redis_s_after_a_seed_and_others_each_time_without() {
+fn math_random_matches_redis_when_seeded_and_varies_otherwise() {
     let mut bench = Bench::new();
     let draws = "return {math.random(1000), math.random(-5, 5), tostring(math.random())}";
     let seeded = format!("math.randomseed(ARGV[1]) {draws}");
@@ -85,7 +85,7 @@ fn values_become_replies() {
 }
 
 #[test]
-fn commands_run_in_the_script_and_their_errors_are_told_as_redis_tells_them() {
+fn scripts_run_commands_and_report_errors_as_redis_does() {
     let mut bench = Bench::new();
     let script = "local got = redis.call('incrby', KEYS[1], ARGV[1]) return {got, redis.call('get', KEYS[1])}";
     assert_eq!(eval(&mut bench, script, "1 a 5"), "[:5, 5]");
@@ -224,7 +224,7 @@ fn nothing_waits_in_a_script() {
 
 /// A frozen clock keeps a script's calculations consistent with each other and with the TTLs that it sets.
 #[test]
-fn time_stands_still_in_a_script_and_monitors_see_who_calls() {
+fn time_is_frozen_in_a_script_and_monitor_shows_the_caller() {
     let mut bench = Bench::new();
     bench.session.script_since_us = Some(5_000_007);
     bench.check(&[("TIME", "[5, 7]"), ("MONITOR", "+OK")]);
@@ -328,7 +328,7 @@ fn scripts_are_known_by_their_digest() {
 }
 
 #[test]
-fn what_scripts_pack_and_write_they_read_again() {
+fn script_serialization_round_trips() {
     let mut bench = Bench::new();
     for (script, reply) in [
         (
@@ -430,7 +430,7 @@ fn a_script_runs_inside_a_transaction() {
 
 /// This must also work for a forwarded script.
 #[test]
-fn a_script_that_has_done_nothing_begins_again_with_a_key_from_the_disk() {
+fn a_script_without_writes_restarts_to_load_a_cold_key() {
     let mut bench = Bench::new();
     bench.check(&[("SET {u} 1", "+OK")]);
     let keyspace = &bench.node.keyspace;
@@ -462,7 +462,7 @@ fn a_script_that_does_not_end_is_stopped() {
 /// Lua's hook does not run in native code. Encoding 60 tables, each nested twice in the next, must still time out and
 /// release the locks.
 #[test]
-fn what_is_made_of_a_scripts_values_takes_no_longer_than_the_script_may() {
+fn encoding_lua_values_obeys_the_time_limit() {
     let mut bench = Bench::new();
     let twice = "local t = {} for i = 1, 60 do t = {t, t} end";
     let often = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t, t} end";
@@ -481,7 +481,7 @@ fn what_is_made_of_a_scripts_values_takes_no_longer_than_the_script_may() {
 
 /// Lua stores a string once, even if a table refers to it 1,000 times. The encoded table has 1,000 copies.
 #[test]
-fn what_is_made_of_a_scripts_values_is_no_longer_than_its_memory() {
+fn encoding_lua_values_obeys_the_memory_limit() {
     let mut bench = Bench::new();
     for made in [
         "cjson.encode(t)",

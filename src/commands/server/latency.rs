@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_as_long_as_the_threshold_is_an_event() {
+    fn reaching_the_threshold_records_a_latency_event() {
         let mut bench = Bench::new();
         took(&bench, 500);
         bench.check(&[

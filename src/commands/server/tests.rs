@@ -138,7 +138,7 @@ fn info_counts_calls_durations_and_errors_by_name() {
 }
 
 #[test]
-fn config_set_takes_all_or_none_and_nothing_that_is_fixed() {
+fn config_set_is_atomic_and_rejects_immutable_settings() {
     let mut bench = Bench::new();
     bench.check(&[
         ("CONFIG SET timeout 7 maxmemory 1mb", "+OK"),
@@ -193,7 +193,7 @@ fn config_set_takes_all_or_none_and_nothing_that_is_fixed() {
 
 /// The expected replies are those of redis-server 7.0.15, except for our own limits.
 #[test]
-fn refusals_are_in_the_words_of_redis() {
+fn config_set_errors_match_redis() {
     let mut bench = Bench::new();
     let integer = "argument couldn't be parsed into an integer";
     let policies = "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
@@ -270,7 +270,7 @@ fn more_clients_get_more_descriptors_or_are_refused() {
 
 /// Replacing the invalid byte would set a password that the operator does not know.
 #[test]
-fn a_password_that_is_no_text_is_refused() {
+fn a_non_utf8_password_is_rejected() {
     let mut bench = Bench::new();
     let reply = bench.run_bytes(&[b"CONFIG", b"SET", b"requirepass", b"s\xffcret"]);
     let wanted = "-ERR CONFIG SET failed (possibly related to argument 'requirepass') - argument must be UTF-8\r\n";
@@ -279,7 +279,7 @@ fn a_password_that_is_no_text_is_refused() {
 }
 
 #[test]
-fn each_key_of_a_call_has_its_own_use() {
+fn each_key_of_a_call_has_its_own_usage_flags() {
     let (read, written) = ("[+RO, +access]", "[+OW, +update]");
     Bench::new().check(&[
         (
@@ -312,7 +312,7 @@ fn each_key_of_a_call_has_its_own_use() {
 
 /// Setup scripts written for Redis stop at the first rejected setting.
 #[test]
-fn what_rules_nothing_is_taken_and_remembered() {
+fn no_op_settings_are_accepted_and_stored() {
     Bench::new().check(&[
         ("CONFIG SET latency-monitor-threshold 100 hz 50", "+OK"),
         ("CONFIG GET latency-monitor-threshold", "[latency-monitor-threshold, 100]"),
@@ -325,7 +325,7 @@ fn what_rules_nothing_is_taken_and_remembered() {
 }
 
 #[test]
-fn what_the_log_tells_is_set_by_its_name_in_redis_too() {
+fn loglevel_is_an_alias_of_log_level() {
     Bench::new().check(&[
         ("CONFIG SET loglevel debug", "+OK"),
         ("CONFIG GET log.level", "[log.level, debug]"),
@@ -336,7 +336,7 @@ fn what_the_log_tells_is_set_by_its_name_in_redis_too() {
 
 /// Tools set what they expect, and go on only if that works.
 #[test]
-fn what_is_fixed_may_be_set_to_what_it_is() {
+fn an_immutable_setting_accepts_its_current_value() {
     Bench::new().check(&[
         ("CONFIG SET tcp-keepalive 300 appendonly no", "+OK"),
         (
@@ -402,7 +402,7 @@ fn debug_sleeps_only_where_that_is_allowed() {
 }
 
 #[test]
-fn what_a_node_is_in_a_few_words() {
+fn simple_server_commands_describe_the_node() {
     let mut bench = Bench::new();
     bench.check(&[
         ("ROLE", "[master, :0, []]"),
@@ -436,7 +436,7 @@ fn what_a_node_is_in_a_few_words() {
 }
 
 #[test]
-fn a_number_of_keys_that_does_not_fit_has_none() {
+fn an_invalid_key_count_yields_no_keys() {
     let invalid = "-ERR Invalid arguments specified for command";
     Bench::new().check(&[
         ("COMMAND GETKEYS ZDIFFSTORE to 2 a b", "[to, a, b]"),

@@ -122,7 +122,7 @@ fn sets_are_intersected_united_and_subtracted() {
 }
 
 #[test]
-fn a_difference_is_the_same_either_way() {
+fn both_difference_algorithms_agree() {
     let mut bench = Bench::new();
     for number in 0..200 {
         bench.run(&format!("SADD big {number}"));
@@ -140,7 +140,7 @@ fn a_difference_is_the_same_either_way() {
 }
 
 #[test]
-fn what_is_stored_takes_the_place_of_what_was_there() {
+fn a_stored_result_replaces_the_destination() {
     let mut bench = three_sets();
     bench.check(&[
         ("EXPIRE str 100", ":1"),
@@ -189,7 +189,7 @@ fn an_intersection_is_counted_up_to_a_limit() {
 }
 
 #[test]
-fn members_by_chance_stay_or_go() {
+fn srandmember_keeps_members_and_spop_removes_them() {
     let mut bench = three_sets();
     bench.run("SADD one x");
     let positive = "-ERR value is out of range, must be positive";
@@ -293,7 +293,7 @@ fn other_types_are_refused() {
 
 /// Each case has the writes on each side of a network partition, and the merged result from `docs/types.md`.
 #[test]
-fn changes_on_both_sides_of_a_cut_merge() {
+fn concurrent_changes_merge() {
     let cases: &[(&[&str], &[&str], &str, &str)] = &[
         (&["SADD s z"], &["SADD s z"], "SCARD s", ":3"),
         (&["SADD s x"], &["SREM s x"], "SISMEMBER s x", ":1"),
@@ -344,7 +344,7 @@ fn changes_on_both_sides_of_a_cut_merge() {
 }
 
 #[test]
-fn of_two_deadlines_the_later_command_holds() {
+fn the_later_of_two_concurrent_ttl_changes_wins() {
     for (one, other, deadline) in [
         (
             "EXPIREAT s 1800000900",

@@ -57,7 +57,7 @@ fn an_add_that_watch_does_not_see_still_wins_over_a_concurrent_removal() {
 }
 
 #[test]
-fn whoever_monitors_sees_where_a_transaction_ends() {
+fn monitor_shows_where_a_transaction_ends() {
     let mut bench = Bench::new();
     bench.run("MONITOR");
     // A monitor may not access keys, so clear the flag. The mailbox still receives the lines.
@@ -82,7 +82,7 @@ fn whoever_monitors_sees_where_a_transaction_ends() {
 }
 
 #[test]
-fn who_monitors_touches_no_key() {
+fn a_monitor_cannot_access_keys() {
     let refused = "-ERR Replica can't interact with the keyspace";
     let mut bench = Bench::new();
     bench.check(&[
@@ -101,7 +101,7 @@ fn who_monitors_touches_no_key() {
 
 /// Queued commands use memory too, and the client learns early that the transaction will fail.
 #[test]
-fn a_full_table_refuses_what_is_queued() {
+fn full_memory_rejects_queued_writes() {
     let mut bench = Bench::new();
     bench.check(&[("SET k v", "+OK")]);
     let bound = &bench.node.keyspace.eviction.bound;
@@ -138,7 +138,7 @@ fn an_exec_that_cannot_be_executed_ends_the_transaction() {
 }
 
 #[test]
-fn whoever_watches_sees_every_write_also_one_that_leaves_no_trace() {
+fn watch_detects_writes_that_restore_the_old_state() {
     let mut bench = Bench::new();
     for (before, between, reply) in [
         ("PING", "GET a", "[1]"),
@@ -229,7 +229,7 @@ fn memory_stats_inside_a_transaction_counts_each_key_once() {
 
 /// A command that declares no keys but accesses an unlocked partition would panic.
 #[test]
-fn what_names_no_keys_runs_beside_any_keys() {
+fn keyless_commands_run_in_a_transaction_with_any_keys() {
     let all = Registry::get().all().iter();
     for command in all.filter(|command| command.spec.keys == KeySpec::None) {
         let mut words: Vec<&[u8]> = command.full_name.split('|').map(str::as_bytes).collect();
@@ -245,7 +245,7 @@ fn what_names_no_keys_runs_beside_any_keys() {
 
 /// Otherwise MONITOR lines would follow EXEC's reply.
 #[test]
-fn nobody_monitors_out_of_a_transaction() {
+fn monitor_is_rejected_in_a_transaction() {
     let mut bench = Bench::new();
     bench.check(&[
         ("MULTI", "+OK"),

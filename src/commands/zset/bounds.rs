@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_of_members_carry_a_mark() {
+    fn lexicographic_bounds_need_a_prefix() {
         assert_eq!(member(b"-"), Some(LexBound::Least));
         assert_eq!(member(b"+"), Some(LexBound::Greatest));
         assert_eq!(member(b"["), Some(LexBound::Included(b"")));

@@ -102,7 +102,7 @@ fn collections_are_read_in_every_form_that_redis_reads() {
 
 /// Invalid bodies with valid checksums.
 #[test]
-fn what_no_server_writes_is_refused() {
+fn malformed_collections_are_rejected() {
     let refused = |body: &[u8], why: &str| {
         assert_eq!(restore(&seal(body, 10)), Err(RestoreError::Format), "{why}");
     };
@@ -226,7 +226,7 @@ proptest! {
 
 /// OBJECT ENCODING uses the computed size to decide what fits a listpack.
 #[test]
-fn a_listpack_takes_what_it_is_said_to_take() {
+fn the_computed_listpack_size_matches_the_encoding() {
     let ends = [0, 7, 12, 15, 23, 31, 62].map(|bits| (1i64 << bits) - 1);
     let integers = ends
         .iter()

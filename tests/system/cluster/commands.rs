@@ -671,7 +671,7 @@ fn flushes(wires: &mut [Wire]) {
 }
 
 #[test]
-fn what_was_flushed_and_agreed_while_a_node_was_away_holds_there_too() {
+fn a_returning_node_applies_missed_flushes_and_settings() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Fjall);
     let mut first = cluster.wire(0);

@@ -8,7 +8,7 @@ use crate::common::wire::Reply;
 
 /// With W = 1 no client waits for the copies. They must still be sent, even without a commit log.
 #[test]
-fn what_one_node_acknowledges_reaches_the_others_at_once() {
+fn writes_with_w_1_are_replicated_at_once() {
     const KEYS: usize = 20;
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, Engine::Memory);

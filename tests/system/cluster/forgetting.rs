@@ -27,7 +27,7 @@ fn until_forgotten(cluster: &Cluster, keys: usize) {
 
 /// If an owner reported its cold keys as missing, its floor would make a peer delete its own copies.
 #[test]
-fn what_is_on_the_disk_alone_is_not_taken_for_dead() {
+fn cold_keys_are_not_mistaken_for_deleted_ones() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(
         directory.path(),
@@ -60,7 +60,7 @@ fn what_is_on_the_disk_alone_is_not_taken_for_dead() {
 }
 
 #[test]
-fn what_is_deleted_is_forgotten_without_an_owner_and_does_not_come_back_with_it() {
+fn gc_proceeds_while_an_owner_is_down_and_resurrects_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys: Vec<String> = (0..KEYS + EARLY).map(|n| format!("key:{n}")).collect();

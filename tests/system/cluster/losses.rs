@@ -36,7 +36,7 @@ fn replace(wire: &mut Wire, gone: &str, new: &str) -> String {
 }
 
 #[test]
-fn a_dead_machine_is_replaced_by_a_new_one_that_has_come_by_itself() {
+fn a_dead_machine_is_replaced_by_a_waiting_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
     let mut wire = cluster.wire(0);
@@ -76,7 +76,7 @@ fn a_dead_machine_is_replaced_by_a_new_one_that_has_come_by_itself() {
 
 /// Gossip about a dead member, here triggered by other nodes' restarts, must not mark it as up.
 #[test]
-fn a_dead_member_stays_dead_for_those_that_were_started_since() {
+fn a_dead_member_stays_down_after_its_peers_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
     cluster.kill(2);

@@ -185,7 +185,7 @@ fn a_backup_goes_into_any_number_of_nodes_and_damage_is_refused() {
 
 /// All nodes advertise the first node's address. The backup must not mistake that node for the others.
 #[test]
-fn a_backup_that_did_not_reach_the_owners_is_not_called_whole() {
+fn a_backup_that_missed_the_owners_is_incomplete() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let cluster = &mut Cluster::start(&directory.path().join("cluster"), 3, Engine::Fjall);
@@ -239,7 +239,7 @@ fn a_backup_that_did_not_reach_the_owners_is_not_called_whole() {
 
 /// An oversized record would make the node close the connection mid-restore.
 #[test]
-fn a_record_that_the_node_does_not_take_is_named_before_anything_is_restored() {
+fn an_oversized_record_is_reported_before_the_restore_starts() {
     let directory = tempfile::tempdir().unwrap();
     let backup = directory.path().join("backup").display().to_string();
     let start = |name: &str| {

@@ -115,7 +115,7 @@ fn each_broken_promise_is_caught_by_its_name() {
 }
 
 #[test]
-fn reads_are_held_to_what_they_show_and_in_calm_times_to_what_they_miss() {
+fn reads_are_checked_for_bad_values_and_without_faults_for_staleness() {
     let a = || (put("a", &[]), Acknowledged);
     assert_eq!(
         caught(&[a(), (read(&[]), Acknowledged)], &[&["a"]]),

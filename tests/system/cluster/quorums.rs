@@ -8,7 +8,7 @@ use crate::common::wire::Reply;
 /// With two of five nodes down, some partitions have one owner left. A write then goes to that owner and a fallback,
 /// and both must count towards a read quorum.
 #[test]
-fn what_stand_ins_hold_can_be_read() {
+fn writes_held_by_fallbacks_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 5, Engine::Memory);
     cluster.until_settled();
@@ -37,7 +37,7 @@ fn what_stand_ins_hold_can_be_read() {
 
 /// DW forces fsyncs regardless of `storage.durability`. The memory engine cannot satisfy it.
 #[test]
-fn disks_are_counted_where_there_are_some() {
+fn dw_counts_only_nodes_with_a_disk() {
     for (engine, set) in [
         (Engine::Fjall, "+OK"),
         (Engine::Memory, "-NOQUORUM DW=2 not met (fsynced 0)"),

@@ -127,7 +127,7 @@ fn until_at_peace(cluster: &Cluster) {
 }
 
 #[test]
-fn a_node_that_lost_its_disk_is_whole_again_by_itself() {
+fn a_node_that_lost_its_disk_rebuilds_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys = keys();
@@ -157,7 +157,7 @@ fn a_node_that_lost_its_disk_is_whole_again_by_itself() {
 
 /// The node starts, and gets the lost writes from the other owners. They must not treat those keys as deleted.
 #[test]
-fn a_node_with_a_damaged_log_is_whole_again_by_itself() {
+fn a_node_with_a_damaged_log_rebuilds_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys = keys();
@@ -197,7 +197,7 @@ fn a_node_with_a_damaged_log_is_whole_again_by_itself() {
 /// A restart must repair damaged LSM blocks. Otherwise their keys stay unreadable, their partitions cannot be compared,
 /// and each compaction stops all writes.
 #[test]
-fn a_node_with_a_damaged_tree_is_whole_again_after_a_restart() {
+fn a_node_with_a_damaged_tree_rebuilds_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys = keys();
@@ -240,7 +240,7 @@ fn a_node_with_a_damaged_tree_is_whole_again_after_a_restart() {
 
 /// An old disk image is self-consistent, so only peers can detect that it lacks an incarnation.
 #[test]
-fn a_node_with_an_old_disk_is_told_so() {
+fn peers_detect_a_node_with_an_old_disk() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     let keys = keys();
@@ -276,7 +276,7 @@ fn a_node_with_an_old_disk_is_told_so() {
 
 /// A returning node receives only the changes that it missed, not the entire set.
 #[test]
-fn a_large_set_is_mended_member_by_member() {
+fn a_large_set_is_repaired_member_by_member() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Fjall);
     write(cluster, 0, &[]);
@@ -305,7 +305,7 @@ fn a_large_set_is_mended_member_by_member() {
 }
 
 #[test]
-fn without_a_disk_a_restart_is_a_loss_that_is_made_good() {
+fn a_memory_only_node_rebuilds_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start(directory.path(), 3, Engine::Memory);
     let keys = keys();

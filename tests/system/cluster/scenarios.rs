@@ -174,7 +174,7 @@ fn five_nodes_with_a_disk() {
 
 /// Uses links that drop packets silently, as between real machines.
 #[test]
-fn hosts_of_their_own() {
+fn faults_between_network_namespaces() {
     on_hosts(3, |cluster| {
         isolated(cluster, 2);
         deaf(cluster, 0, 1);

@@ -79,7 +79,7 @@ fn more_copies_than_w_are_waited_for() {
 }
 
 #[test]
-fn an_element_goes_to_exactly_one_who_waits_whatever_its_node() {
+fn each_element_goes_to_exactly_one_blocked_client() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, Engine::Memory);
     each_to_one(&cluster);

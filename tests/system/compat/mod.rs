@@ -126,7 +126,7 @@ fn examples_print_what_their_page_says() {
 
 /// Compares blocking commands on several connections with Redis.
 #[test]
-fn those_who_wait_are_served_as_redis_serves_them() {
+fn blocked_clients_are_served_as_in_redis() {
     require!(Part("debian"));
     for engine in ["memory", "fjall"] {
         run(Command::new("python3")

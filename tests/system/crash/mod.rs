@@ -208,7 +208,7 @@ fn a_torn_tail_is_cut_and_the_server_starts() {
 /// A cleanly truncated log, as from an old copy, looks valid. The high-water mark reveals the loss, and the node serves
 /// only after the operator accepts it.
 #[test]
-fn a_shortened_log_is_noticed_told_and_served_only_when_the_loss_is_accepted() {
+fn a_truncated_log_is_served_only_after_the_loss_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(&directory.path().join("data"), "always");
     let server = launch.start();
@@ -253,7 +253,7 @@ fn a_shortened_log_is_noticed_told_and_served_only_when_the_loss_is_accepted() {
 
 /// `dynamo check` must detect a corrupt block in the LSM tree.
 #[test]
-fn a_damaged_tree_is_told_and_keeps_the_rest_when_the_loss_is_accepted() {
+fn a_damaged_tree_is_reported_and_salvaged_when_the_loss_is_accepted() {
     const KEYS: usize = 3_000;
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(&directory.path().join("data"), "os");

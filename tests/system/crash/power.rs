@@ -38,7 +38,7 @@ fn loss_of_power_under_load_loses_nothing_acknowledged_at_always() {
 
 /// Tests each durable operation on its own, because any later sync could mask a missing one.
 #[test]
-fn what_is_durable_on_return_outlives_a_loss_of_power() {
+fn durable_operations_survive_a_power_loss() {
     let directory = tempfile::tempdir().unwrap();
     let Some(volume) = Volume::new(directory.path()) else {
         return;

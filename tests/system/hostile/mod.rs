@@ -68,7 +68,7 @@ fn http_verbs_end_the_connection_and_nothing_is_executed() {
 
 /// Closing while the client still sends causes a TCP reset, which can discard the error reply.
 #[test]
-fn whoever_sends_too_much_is_told_so() {
+fn an_oversized_request_gets_its_error_before_the_close() {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::memory(&directory.path().join("data"));
     let server = launch.set("client.max_bulk_bytes=1mb").start();

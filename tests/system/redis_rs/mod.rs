@@ -152,7 +152,7 @@ fn scan_finds_each_key_once() {
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_are_isolated() {
     let node = Node::start();
     let mut zero = node.client("").unwrap().get_connection().unwrap();
     let mut three = node.client("3").unwrap().get_connection().unwrap();

@@ -116,7 +116,7 @@ fn lists() {
 }
 
 #[tokio::test]
-async fn who_waits_for_an_element_gets_it() {
+async fn a_blocked_client_receives_a_pushed_element() {
     let node = Node::start();
     for protocol in PROTOCOLS {
         let client = node.client(protocol).unwrap();

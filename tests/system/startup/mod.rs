@@ -67,7 +67,7 @@ fn a_start_prints_five_lines_and_serves() {
 
 /// A single node without `cluster.bin` must not wait for seeds.
 #[test]
-fn a_node_that_is_its_whole_cluster_needs_no_memory_of_it() {
+fn a_single_node_starts_without_its_cluster_file() {
     let data = directory();
     let launch = Launch::fjall(data.path(), "always");
     let server = launch.start();
@@ -81,7 +81,7 @@ fn a_node_that_is_its_whole_cluster_needs_no_memory_of_it() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_one_line_and_touches_no_data() {
+fn a_port_in_use_yields_a_one_line_error_and_touches_no_data() {
     let data = directory();
     let server = Launch::memory(data.path()).start();
     let other = data.path().join("other");
@@ -127,7 +127,7 @@ fn a_node_that_others_cannot_reach_starts_only_without_others() {
 }
 
 #[test]
-fn every_problem_of_a_configuration_is_told_at_once() {
+fn all_configuration_errors_are_reported_together() {
     let data = directory();
     let file = data.path().join("dynamo.toml");
     fs::write(
@@ -256,7 +256,7 @@ fn a_directory_serves_one_process() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_made_is_one_line() {
+fn an_uncreatable_directory_yields_a_one_line_error() {
     let data = directory();
     let file = data.path().join("file");
     fs::write(&file, "").unwrap();
@@ -329,7 +329,7 @@ fn sigterm_and_shutdown_end_well_and_keep_what_was_acknowledged() {
 
 /// A signal during recovery must not be lost.
 #[test]
-fn a_node_that_is_told_to_stop_while_it_reads_its_data_stops() {
+fn a_signal_during_recovery_stops_the_node() {
     use std::os::unix::fs::OpenOptionsExt as _;
     let data = directory();
     let launch = Launch::fjall(data.path(), "everysec").set("http.enabled=true");
@@ -365,7 +365,7 @@ fn a_node_that_is_told_to_stop_while_it_reads_its_data_stops() {
 }
 
 #[test]
-fn check_makes_nothing() {
+fn check_creates_no_files() {
     let data = directory();
     let nowhere = data.path().join("slip");
     let checked = dynamo(&["check", "--data-dir", nowhere.to_str().unwrap()]);
@@ -393,7 +393,7 @@ fn check_names_what_it_has_set_aside() {
 }
 
 #[test]
-fn the_http_port_tells_health_and_every_metric_of_the_catalog() {
+fn the_http_port_serves_health_and_every_metric() {
     let data = directory();
     let launch = Launch::fjall(data.path(), "everysec")
         .set("http.enabled=true")
@@ -432,7 +432,7 @@ fn the_http_port_tells_health_and_every_metric_of_the_catalog() {
 
 /// A node that rejects every write must not report itself as ready and healthy.
 #[test]
-fn a_node_with_a_full_disk_and_nobody_beside_it_says_so() {
+fn a_single_node_reports_a_full_disk() {
     let data = directory();
     let launch = Launch::fjall(data.path(), "everysec")
         .set("http.enabled=true")
@@ -514,7 +514,7 @@ fn a_password_for_a_node_without_one_is_no_error() {
 }
 
 #[test]
-fn policies_of_the_file_are_those_of_new_data() {
+fn configured_policies_initialize_a_new_data_directory() {
     let data = directory();
     let file = data.path().join("dynamo.toml");
     let write = |w: u8, conflict: &str| {
@@ -552,7 +552,7 @@ fn policies_of_the_file_are_those_of_new_data() {
 
 /// Lowering the memory limit must evict without waiting for the next write.
 #[test]
-fn a_lower_bound_frees_memory_at_once() {
+fn lowering_maxmemory_evicts_at_once() {
     let directory = directory();
     let server = Launch::memory(directory.path())
         .set("storage.eviction=allkeys-lru")

@@ -210,7 +210,7 @@ fn script(commands: &[String], key: &str) -> String {
 }
 
 #[test]
-fn whatever_is_done_to_a_part_is_done_to_the_whole() {
+fn partly_loaded_collections_behave_like_full_ones() {
     for (seed, key) in [(1, "l"), (2, "z"), (3, "x")] {
         let (mut pair, whole) = Pair::filled(key);
         let (mut chance, mut in_part) = (Sampler::seeded(seed), 0);
@@ -267,7 +267,7 @@ fn each_member_is_popped_once() {
 
 /// Sampling must not favour elements that are in memory because they were loaded first or read by name.
 #[test]
-fn any_element_is_drawn_as_often_as_any_other() {
+fn sampling_from_disk_is_uniform() {
     let (Pair(mut cold, _), whole) = Pair::filled("s h z");
     for (draw, name) in [
         ("SRANDMEMBER s", "SISMEMBER s m"),

@@ -36,7 +36,7 @@ impl Bench {
 }
 
 #[test]
-fn every_key_of_a_command_is_asked_for() {
+fn every_cold_key_of_a_command_is_loaded() {
     let mut bench = Bench::new();
     bench.check(&[("SET a 1", "+OK")]);
     bench.grow_cold();
@@ -49,7 +49,7 @@ fn every_key_of_a_command_is_asked_for() {
 }
 
 #[test]
-fn copy_and_move_ask_in_the_other_database_too() {
+fn copy_and_move_load_from_the_destination_database() {
     let mut bench = Bench::new();
     bench.check(&[("SET k v", "+OK")]);
     bench.grow_cold();
@@ -69,7 +69,7 @@ fn copy_and_move_ask_in_the_other_database_too() {
 
 /// If EXEC loaded these keys in the selected database, it would retry indefinitely.
 #[test]
-fn exec_asks_in_the_database_of_each_key() {
+fn exec_loads_each_key_from_its_own_database() {
     let mut bench = Bench::new();
     bench.grow_cold();
     bench.load_nothing(3, "watched");
@@ -92,7 +92,7 @@ fn exec_asks_in_the_database_of_each_key() {
 }
 
 #[test]
-fn a_watched_key_that_went_cold_is_asked_for_where_it_was_watched() {
+fn a_cold_watched_key_is_loaded_from_its_own_database() {
     let mut bench = Bench::new();
     bench.check(&[
         ("SELECT 3", "+OK"),

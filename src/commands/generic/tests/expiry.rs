@@ -3,7 +3,7 @@
 use super::{Bench, NOT_INTEGER};
 
 #[test]
-fn deadlines_are_set_and_told_in_either_unit() {
+fn ttls_are_set_and_read_in_seconds_and_milliseconds() {
     Bench::new().check(&[
         ("EXPIRE nosuch 10", ":0"),
         ("TTL nosuch", ":-2"),

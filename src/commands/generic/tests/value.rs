@@ -85,7 +85,7 @@ fn encodings_of_collections_go_by_their_content() {
 }
 
 #[test]
-fn to_look_inside_a_collection_is_no_use_of_it() {
+fn inspecting_a_collection_does_not_count_as_an_access() {
     let mut bench = Bench::new();
     bench.check(&[("SADD s a b", ":2")]);
     let clock = &bench.node.keyspace.use_clock;
@@ -222,7 +222,7 @@ fn a_dump_restores_to_the_same_value() {
 }
 
 #[test]
-fn restore_takes_deadlines_and_uses() {
+fn restore_accepts_a_ttl_and_access_statistics() {
     let mut bench = Bench::new();
     bench.check(&[("SET k v", "+OK")]);
     let payload = dumped(&mut bench, "k");

@@ -100,7 +100,7 @@ fn randomkey_names_a_key_that_is_there() {
 }
 
 #[test]
-fn walks_run_inside_a_transaction_too() {
+fn scans_run_inside_a_transaction() {
     Bench::new().check(&[
         ("MULTI", "+OK"),
         ("SET k v", "+QUEUED"),
@@ -138,7 +138,7 @@ fn flushes_take_one_database_or_all() {
 }
 
 #[test]
-fn a_full_table_refuses_writes_or_evicts() {
+fn full_memory_rejects_writes_or_evicts() {
     use std::sync::atomic::Ordering::Relaxed;
     let oom = "-OOM command not allowed when used memory > 'maxmemory'.";
     let mut bench = Bench::new();
@@ -184,7 +184,7 @@ fn a_cursor_is_read_as_strtoul_reads_it() {
 }
 
 #[test]
-fn a_walk_by_type_finds_each_key_under_its_own() {
+fn scan_type_finds_each_key_under_its_type() {
     Bench::new().check(&[
         ("SET string 1", "+OK"),
         ("SADD set 1", ":1"),

@@ -80,7 +80,7 @@ mod tests {
 
     /// Argument offsets would overflow beyond 4 GB.
     #[test]
-    fn a_command_of_a_script_is_no_longer_than_a_clients() {
+    fn script_commands_obey_the_request_size_limit() {
         let take = |most| {
             let words = MultiValue::from_vec(vec![Value::Integer(123), Value::Integer(45)]);
             let mut texts = ArgvBuilder::default();

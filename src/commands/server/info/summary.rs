@@ -73,7 +73,7 @@ mod tests {
     use crate::commands::testing::Bench;
 
     #[test]
-    fn it_follows_what_clients_do() {
+    fn the_summary_reflects_client_activity() {
         let mut bench = Bench::new();
         bench.node.stats.add_worker(bench.stats.clone());
         for value in ["a", "b", "c"] {

@@ -34,7 +34,7 @@ fn increments_on_both_sides_add_up() {
 }
 
 #[test]
-fn what_sets_a_number_replaces_the_increments_that_it_has_seen() {
+fn set_replaces_the_increments_that_it_has_seen() {
     let three = ["INCRBY n 3"];
     apart(&three, &["SET n 7"], &["INCR n"], &[("GET n", "8")]);
     apart(&three, &["INCR n"], &["SET n 7"], &[("GET n", "8")]);
@@ -88,7 +88,7 @@ fn what_sets_a_number_replaces_the_increments_that_it_has_seen() {
 }
 
 #[test]
-fn a_deadline_is_that_of_all_increments() {
+fn a_ttl_covers_all_increments() {
     let expires = [("GET n", "5"), ("TTL n", ":10")];
     apart(
         &["INCRBY n 3"],
@@ -269,7 +269,7 @@ fn a_counter_of_one_node_costs_what_a_string_does() {
 
 /// The common fixed-window rate limiter.
 #[test]
-fn a_rate_limiter_begins_anew_in_each_window() {
+fn a_rate_limiter_resets_in_each_window() {
     let mut bench = Bench::new();
     for _ in 0..3 {
         bench.check(&[
@@ -286,7 +286,7 @@ fn a_rate_limiter_begins_anew_in_each_window() {
 
 /// A write with a context keeps unseen versions as siblings, including increments.
 #[test]
-fn contexts_see_numbers() {
+fn putctx_keeps_an_unseen_increment_as_a_sibling() {
     let mut bench = Bench::new();
     bench.run("INCRBY n 5");
     let read = bench.run("GETVERSIONS n");

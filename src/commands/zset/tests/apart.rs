@@ -3,7 +3,7 @@
 use crate::commands::testing::{Bench, apart};
 
 #[test]
-fn changes_on_both_sides_of_a_cut_merge() {
+fn concurrent_changes_merge() {
     // The earlier write, the later write, and the merged members.
     for (one, other, left) in [
         ("ZADD z 3 c", "ZADD z 4 d", "[a, 1, b, 2, c, 3, d, 4]"),
@@ -29,7 +29,7 @@ fn changes_on_both_sides_of_a_cut_merge() {
 
 /// In one order these three add up to 0.1, in another to 0.
 #[test]
-fn f12_a_sum_is_the_same_in_whatever_order_it_was_heard_of() {
+fn f12_a_sum_does_not_depend_on_the_merge_order() {
     let writers = ["0.1", "1e16", "-1e16"].map(|amount| {
         let [mut writer, _] = Bench::apart();
         writer.run(&format!("ZINCRBY z {amount} a"));

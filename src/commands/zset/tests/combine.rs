@@ -40,7 +40,7 @@ fn unions_add_up() {
 }
 
 #[test]
-fn intersections_ask_for_all() {
+fn intersections_keep_members_of_all_sources() {
     filled().check(&[
         ("ZINTER 2 x y WITHSCORES", "[b, 12, c, 23]"),
         ("ZINTER 3 x y s WITHSCORES", "[b, 13]"),
@@ -85,7 +85,7 @@ fn results_are_stored() {
 }
 
 #[test]
-fn what_is_no_number_counts_as_0() {
+fn nan_counts_as_0() {
     Bench::new().check(&[
         ("ZADD x inf a", ":1"),
         ("ZADD y -inf a", ":1"),
@@ -126,7 +126,7 @@ fn wrong_calls() {
 }
 
 #[test]
-fn more_members_than_a_step_of_the_count() {
+fn zintercard_counts_across_several_steps() {
     let mut bench = Bench::new();
     for member in 0..3_000 {
         bench.run(&format!("ZADD x {member} m{member}"));

@@ -7,7 +7,7 @@ const NOT_FLOAT: &str = "-ERR value is not a valid float";
 const POSITIVE: &str = "-ERR value is out of range, must be positive";
 
 #[test]
-fn members_stand_by_score() {
+fn members_are_ordered_by_score() {
     Bench::new().check(&[
         ("ZADD z 3 c 1 a 2 b", ":3"),
         ("ZADD z 0.5 c", ":0"),
@@ -26,7 +26,7 @@ fn members_stand_by_score() {
 }
 
 #[test]
-fn nobody_is_shown_the_zero_below_zero() {
+fn negative_zero_is_never_returned() {
     Bench::new().check(&[
         ("ZADD z -0.0 a 0 b", ":2"),
         ("ZRANGE z 0 -1 WITHSCORES", "[a, 0, b, 0]"),
@@ -56,7 +56,7 @@ fn zadd_reads_everything_before_it_writes() {
 }
 
 #[test]
-fn zadd_options_hold_back() {
+fn zadd_options_restrict_writes() {
     let together = "-ERR GT, LT, and/or NX options at the same time are not compatible";
     Bench::new().check(&[
         ("ZADD z XX 1 a", ":0"),
@@ -184,7 +184,7 @@ fn zmpop_takes_from_the_first_that_has_any() {
 }
 
 #[test]
-fn chance_shows_members_only_once_or_again() {
+fn zrandmember_samples_with_and_without_repetition() {
     let mut bench = Bench::new();
     bench.check(&[
         ("ZRANDMEMBER z", "nil"),

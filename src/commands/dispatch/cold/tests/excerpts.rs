@@ -53,7 +53,7 @@ fn on_copy(seat: &mut OnDisk, line: &str, key: &[u8]) -> (String, bool) {
 }
 
 #[test]
-fn whatever_is_done_to_an_excerpt_is_done_to_the_whole() {
+fn scripts_on_partial_copies_behave_as_on_full_ones() {
     for (seed, key) in [(4, "l"), (5, "z"), (6, "x")] {
         let (mut pair, _) = Pair::filled(key);
         let (mut chance, mut wholes) = (Sampler::seeded(seed), 0);
@@ -76,7 +76,7 @@ fn whatever_is_done_to_an_excerpt_is_done_to_the_whole() {
 
 /// Otherwise each rerun would need a different element, until the entire collection was loaded.
 #[test]
-fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
+fn a_restarted_script_gets_the_same_time_and_random_numbers() {
     let (Pair(mut seat, _), whole) = Pair::filled("s");
     for line in [
         "EVAL return(redis.call('SADD',KEYS[1],table.concat(redis.call('TIME')))) 1 s",
@@ -94,7 +94,7 @@ fn a_script_that_asks_the_time_or_draws_comes_as_far_as_before() {
 
 /// A restart for each argument would cost as much as loading the entire collection.
 #[test]
-fn a_script_that_goes_through_its_arguments_gets_these_at_once() {
+fn elements_named_in_script_arguments_are_fetched_together() {
     let (Pair(mut seat, _), whole) = Pair::filled("s");
     let each = "for\t_,m\tin\tipairs(ARGV)do\tredis.call('SADD',KEYS[1],m)end";
     let names: Vec<String> = (0..200).map(|number| format!("new{number}")).collect();
@@ -105,7 +105,7 @@ fn a_script_that_goes_through_its_arguments_gets_these_at_once() {
 }
 
 #[test]
-fn parts_that_no_node_has_made_are_refused() {
+fn invalid_partial_payloads_are_rejected() {
     let (Pair(mut seat, _), _) = Pair::filled("l z");
     let (list, sorted) = (Kind::List as u8, Kind::SortedSet as u8);
     for (key, changes) in [
@@ -143,7 +143,7 @@ fn parts_that_no_node_has_made_are_refused() {
 
 /// A context that covers every dot of the partial copy must not delete the entire set.
 #[test]
-fn no_context_has_seen_what_an_excerpt_lacks() {
+fn delctx_on_a_partial_copy_keeps_unseen_elements() {
     let (Pair(mut seat, _), _) = Pair::filled("s");
     let versions = seat.run("GETVERSIONS s");
     let context = elements(&versions).next().expect("a context");

@@ -35,7 +35,7 @@ const NEED_LITTLE: &str = "\
     ZRANGESTORE l few 0 -1";
 
 #[test]
-fn who_needs_little_reads_little() {
+fn commands_load_only_the_elements_that_they_need() {
     let (mut pair, whole) = Pair::filled("l s h z x g");
     let context = pair.0.run("GETVERSIONS z");
     assert!(pair.0.bytes() * 5 < whole);
@@ -53,7 +53,7 @@ fn who_needs_little_reads_little() {
 
 /// The collections grow at their ends while only the ends are in memory.
 #[test]
-fn what_has_grown_in_part_has_landmarks_too() {
+fn the_rank_index_grows_with_a_partly_loaded_collection() {
     let (mut pair, whole) = Pair::filled("l z");
     for round in 0..24 {
         let numbers = round * 500..(round + 1) * 500;
@@ -80,7 +80,7 @@ fn what_has_grown_in_part_has_landmarks_too() {
 /// A script that has written cannot restart to load a key. Nor can a SORT that depends on an earlier command of its
 /// transaction.
 #[test]
-fn who_cannot_begin_again_reads_where_it_stands() {
+fn a_command_that_cannot_restart_loads_in_place() {
     let mut pair = Pair(OnDisk::new(), Bench::new());
     for lines in [
         "EVAL return{redis.call('INCR','n'),redis.call('GET','weight:a')} 0",
@@ -95,7 +95,7 @@ fn who_cannot_begin_again_reads_where_it_stands() {
 
 /// The first load consumes both requests. The second must not fall back to loading everything.
 #[test]
-fn of_two_who_want_parts_at_once_neither_reads_all() {
+fn concurrent_partial_loads_do_not_load_everything() {
     let (Pair(mut cold, _), whole) = Pair::filled("s");
     cold.run("SCARD s");
     let asked = [b"m1", b"m2"].map(|member| cold.bench.end(&[b"SISMEMBER", b"s", member]).0);
@@ -110,7 +110,7 @@ fn of_two_who_want_parts_at_once_neither_reads_all() {
 }
 
 #[test]
-fn who_has_seen_all_writes_over_it_unread() {
+fn a_covering_context_overwrites_without_loading() {
     let (Pair(mut cold, _), whole) = Pair::filled("s h z");
     let context = |cold: &mut OnDisk, key| {
         let versions = cold.run(&format!("GETVERSIONS {key}"));
@@ -137,7 +137,7 @@ fn who_has_seen_all_writes_over_it_unread() {
 }
 
 #[test]
-fn what_has_expired_is_not_read() {
+fn an_expired_collection_is_not_loaded() {
     let (mut pair, whole) = Pair::filled("l s h z");
     for key in ["l", "s", "h", "z"] {
         pair.run(&format!("PEXPIRE {key} 1000"));
@@ -153,7 +153,7 @@ fn what_has_expired_is_not_read() {
 
 /// `SORT_RO` does not lock the STORE key, so it must not access it.
 #[test]
-fn who_may_not_store_needs_no_destination() {
+fn sort_ro_does_not_load_a_destination() {
     let mut cold = OnDisk::new();
     cold.run("RPUSH l 1");
     cold.cool();
@@ -165,7 +165,7 @@ fn who_may_not_store_needs_no_destination() {
 
 /// Loading all elements is the default in the command table. This test forces a decision for each new command.
 #[test]
-fn no_others_read_all_than_those_that_show_or_move_all() {
+fn only_the_listed_commands_load_all_elements() {
     let reads_all = |command: &&Command| {
         matches!(command.spec.cells, Cells::All)
             && !matches!(command.spec.keys, KeySpec::None | KeySpec::All)
