@@ -27,7 +27,7 @@ const HANDOVER: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_millis(100);
 
 /// Timeout for notifying peers of the shutdown.
-const FAREWELL: Duration = Duration::from_secs(1);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for connections to finish their current requests.
 const FINISH: Duration = Duration::from_secs(10);
@@ -275,7 +275,7 @@ fn ring(config: &Config, view: &View) -> String {
 }
 
 /// Whether this node holds a seat that another owner could take.
-fn has_heirs(view: &View) -> bool {
+fn can_hand_over_seats(view: &View) -> bool {
     let takes = |owner: &NodeIndex| {
         let known = view.node(*owner).filter(|_| *owner != NodeIndex::ME);
         known.is_some_and(|known| known.reachable && !known.drained)
@@ -285,8 +285,8 @@ fn has_heirs(view: &View) -> bool {
 }
 
 /// Hands this node's seats to other owners, so that it coordinates no write when it exits.
-async fn give_up_seats(node: &Node) {
-    if !has_heirs(&node.view.load()) {
+async fn hand_over_seats(node: &Node) {
+    if !can_hand_over_seats(&node.view.load()) {
         return;
     }
     if let Err(error) = node.desk.ask(Request::Stop).await {
@@ -294,7 +294,7 @@ async fn give_up_seats(node: &Node) {
         return;
     }
     let begun = node.clock.now();
-    while has_heirs(&node.view.load()) {
+    while can_hand_over_seats(&node.view.load()) {
         if begun.elapsed() > HANDOVER {
             tracing::warn!("no other node took over this node's seats before shutdown");
             return;
@@ -304,7 +304,11 @@ async fn give_up_seats(node: &Node) {
 }
 
 /// Flushes the writes that are only in the commit log to the LSM tree.
-async fn bring_in(node: &Node, durable: &Durable, signals: &mut Signals) -> anyhow::Result<()> {
+async fn flush_to_tree(
+    node: &Node,
+    durable: &Durable,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
     let begun = node.clock.now();
     // Record for the next start that the log holds all writes of this incarnation.
     let moment = node.keyspace.moment();
@@ -332,7 +336,7 @@ async fn bring_in(node: &Node, durable: &Durable, signals: &mut Signals) -> anyh
 }
 
 /// Saves the Merkle trees, so that the next start need not rebuild them.
-fn keep_hashes(node: &Node, durable: &Durable) {
+fn save_merkle_trees(node: &Node, durable: &Durable) {
     if durable.failure().is_some() {
         return;
     }
@@ -349,7 +353,7 @@ fn keep_hashes(node: &Node, durable: &Durable) {
 async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
     node.draining.store(true, Ordering::Relaxed);
     crate::env::service::stopping();
-    give_up_seats(node).await;
+    hand_over_seats(node).await;
     node.closing.store(true, Ordering::Relaxed);
     sleep(GRACE).await;
     for client in node.clients.all() {
@@ -368,17 +372,17 @@ async fn stop(node: &Arc<Node>, signals: &mut Signals) -> anyhow::Result<()> {
     if let Some(durable) = &node.durable
         && durable.failure().is_none()
     {
-        bring_in(node, durable, signals).await?;
+        flush_to_tree(node, durable, signals).await?;
     }
     // Until peers learn of the new seats, reject their requests explicitly so that none is lost.
     node.parting.send_replace(true);
     tokio::select! {
         () = node.parting.closed() => {}
-        () = sleep(FAREWELL) => tracing::warn!("not all nodes were notified of the shutdown"),
+        () = sleep(NOTIFY_TIMEOUT) => tracing::warn!("not all nodes were notified of the shutdown"),
     }
     if let Some(durable) = &node.durable {
         durable.stop();
-        keep_hashes(node, durable);
+        save_merkle_trees(node, durable);
     }
     tracing::info!("stopped");
     Ok(())

@@ -127,7 +127,7 @@ pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
 }
 
 /// Removes a served client from its keys' wait queues, so that the next waiter can take any remaining elements at once.
-pub(super) fn leave_lines(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
+pub(super) fn leave_wait_queues(command: &Command, context: &mut Context<'_>, argv: Argv<'_>) {
     let waiter = Waiter {
         node: context.node.id,
         client: context.session.handle.id,

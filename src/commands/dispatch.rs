@@ -305,7 +305,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     fn held(&self, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
         let held = |(command, argv): (&Command, Argv<'_>)| {
             self.node.holds(command.write, command.tells)
-                && !scripting::says_it_only_reads(self.node, command, argv)
+                && !scripting::is_declared_read_only(self.node, command, argv)
         };
         self.node.holds(true, true)
             && !command.no_auth
@@ -375,7 +375,7 @@ fn run_timed(
     let ended = match outcome {
         Ok(Flow::Done) => {
             if context.session.again {
-                blocking::leave_lines(command, context, argv);
+                blocking::leave_wait_queues(command, context, argv);
             }
             Ended::Replied
         }

@@ -3,7 +3,7 @@
 
 use super::error::CommandError;
 use super::registry::Command;
-use super::scripting::says_it_only_reads;
+use super::scripting::is_declared_read_only;
 use super::spec::KeySpec;
 use crate::node::{Locked, Node};
 use crate::resp::Argv;
@@ -14,7 +14,7 @@ use crate::types::Database;
 pub fn is_to_write(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     let writes = match command.spec.keys {
         KeySpec::Sorted { .. } | KeySpec::Storing { .. } => command.keys(argv).count() > 1,
-        _ => !says_it_only_reads(node, command, argv),
+        _ => !is_declared_read_only(node, command, argv),
     };
     command.write && writes
 }

@@ -39,7 +39,7 @@ pub fn read(packed: &[u8], texts: &mut Texts) -> Option<()> {
     while !input.is_empty() {
         let size = input.len();
         read_element(&mut input, texts)?;
-        let behind = SizeBehind::of(size - input.len());
+        let behind = BackLength::of(size - input.len());
         if take(&mut input, behind.len)? != behind.as_bytes() {
             return None;
         }
@@ -98,12 +98,12 @@ pub(super) fn read_24(input: &mut &[u8]) -> Option<i32> {
 
 /// The size that follows each element, for backward traversal. It has seven bits per byte and is read from the last
 /// byte. Every byte except the first has the continuation bit set.
-struct SizeBehind {
+struct BackLength {
     bytes: [u8; 5],
     len: usize,
 }
 
-impl SizeBehind {
+impl BackLength {
     fn of(size: usize) -> Self {
         // Like Redis, switch to three or more bytes one value earlier than necessary.
         let len = match size {
@@ -159,7 +159,7 @@ impl Listpack {
             Ok(integer) => self.write_integer(integer),
             Err(_) => self.write_text(text),
         }
-        let behind = SizeBehind::of(self.bytes.len() - start);
+        let behind = BackLength::of(self.bytes.len() - start);
         self.bytes.extend_from_slice(behind.as_bytes());
         self.count += 1;
     }

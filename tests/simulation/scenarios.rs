@@ -610,7 +610,7 @@ async fn sets_far_apart(cluster: &Cluster) -> String {
 }
 
 /// Checks the first node's reply, and that it takes less than one round trip per key.
-async fn is_soon_told(cluster: &Cluster, command: &str, wanted: &str) {
+async fn assert_prompt_reply(cluster: &Cluster, command: &str, wanted: &str) {
     let began = simulated_ms();
     assert_eq!(cluster.ask(0, command).await, wanted);
     let took = simulated_ms() - began;
@@ -621,7 +621,7 @@ async fn is_soon_told(cluster: &Cluster, command: &str, wanted: &str) {
 fn a_watch_asks_for_all_its_keys_at_once() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
-        is_soon_told(&cluster, &format!("WATCH {keys}"), "OK").await;
+        assert_prompt_reply(&cluster, &format!("WATCH {keys}"), "OK").await;
     });
 }
 
@@ -630,8 +630,8 @@ fn commands_on_copies_read_their_keys_together() {
     script(3, |cluster| async move {
         let keys = sets_far_apart(&cluster).await;
         // With as many owners as nodes a SUNION would run on the first one's own copies.
-        is_soon_told(&cluster, &format!("SUNIONSTORE union {keys}"), "1").await;
+        assert_prompt_reply(&cluster, &format!("SUNIONSTORE union {keys}"), "1").await;
         let script = format!("EVAL return(#KEYS) 100 {keys}");
-        is_soon_told(&cluster, &script, "100").await;
+        assert_prompt_reply(&cluster, &script, "100").await;
     });
 }

@@ -199,7 +199,7 @@ impl Backup<'_> {
             let Some(page) = self.copy(&owner, &id.0.to_string(), see)? else {
                 continue;
             };
-            let stands = stands_for(&page, enough);
+            let stands = quorum_weight(&page, enough);
             // Ignore the floor of a node that has lost data: the lost records would look deleted.
             if stands > 0
                 && let Some(Value::Bulk(floor)) = page.field("floor")
@@ -331,7 +331,7 @@ impl Backup<'_> {
 }
 
 /// How much the sender of `page` counts towards the `enough` replicas that must be read.
-fn stands_for(page: &Value, enough: usize) -> usize {
+fn quorum_weight(page: &Value, enough: usize) -> usize {
     match (page.count("vouches"), page.count("lacks")) {
         (1, _) => enough,
         (_, lacks) => usize::from(lacks == 0),
@@ -454,7 +454,7 @@ mod tests {
             let fields = fields.iter();
             let fields =
                 fields.map(|(name, it)| (Value::Simple((*name).to_owned()), Value::Integer(*it)));
-            stands_for(&Value::Map(fields.collect()), 2)
+            quorum_weight(&Value::Map(fields.collect()), 2)
         };
         assert_eq!(page(&[("vouches", 1), ("lacks", 0)]), 2);
         assert_eq!(page(&[("vouches", 0), ("lacks", 0)]), 1);

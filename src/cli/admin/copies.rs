@@ -75,7 +75,7 @@ impl Copies {
     /// Adds a record, and returns the groups that it completes.
     pub(super) fn take(&mut self, saved: &SavedRef<'_>) -> Vec<Gathered> {
         let hash = hash(saved);
-        if self.is_for_another_reading(hash) {
+        if self.skips_in_this_pass(hash) {
             return Vec::new();
         }
         let mut together = self.waiting.remove(&hash).unwrap_or_default();
@@ -103,7 +103,7 @@ impl Copies {
     }
 
     /// Whether this pass skips the key, because it is done or postponed. Postpones it if memory is full.
-    fn is_for_another_reading(&mut self, hash: u64) -> bool {
+    fn skips_in_this_pass(&mut self, hash: u64) -> bool {
         if !self.left.contains_key(&hash) {
             return self.only_postponed || self.postponed.contains_key(&hash);
         }

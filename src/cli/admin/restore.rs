@@ -142,7 +142,7 @@ impl Longest {
 
 /// Whether any configuration accepts a request with arguments of these lengths. A value near the maximum length yields
 /// a record above it, and several records of a key may be too large together.
-fn is_ever_taken(mut lengths: impl Iterator<Item = usize>) -> bool {
+fn fits_hard_limits(mut lengths: impl Iterator<Item = usize>) -> bool {
     // Allowance for the line with the argument count, and for each argument's length line.
     const LINES_BYTES: usize = 16;
     let all = lengths.try_fold(LINES_BYTES, |all, length| {
@@ -152,7 +152,7 @@ fn is_ever_taken(mut lengths: impl Iterator<Item = usize>) -> bool {
 }
 
 /// Checks the node's size limit up front, since an oversized request would close the connection mid-restore.
-fn ensure_taken(client: &mut Client, Longest { bytes, key }: &Longest) -> anyhow::Result<()> {
+fn check_bulk_limit(client: &mut Client, Longest { bytes, key }: &Longest) -> anyhow::Result<()> {
     const BOUND: &str = "client.max_bulk_bytes";
     let settings = client.ask(&["CONFIG", "GET", BOUND])?;
     let bound = settings.field(BOUND).map(Value::plain);
@@ -191,7 +191,7 @@ pub(super) fn restore(
 ) -> anyhow::Result<Outcome> {
     let progress = Progress::start();
     let found = verify(directory)?;
-    ensure_taken(client, &found.longest)?;
+    check_bulk_limit(client, &found.longest)?;
     let disk = RealDisk::open_directory(directory)?;
     let mut hashes = Vec::new();
     if anew {
@@ -271,7 +271,7 @@ impl Sender<'_> {
     fn say(&mut self, database: u8, key: &[u8], rest: &[&[u8]]) -> anyhow::Result<()> {
         let command: [&[u8]; 3] = [b"RING", b"RESTORE", key];
         let words = [&command[..], rest].concat();
-        if !is_ever_taken(words.iter().map(|word| word.len())) {
+        if !fits_hard_limits(words.iter().map(|word| word.len())) {
             self.outcome.too_long.push(key.to_vec());
             return Ok(());
         }
@@ -430,7 +430,7 @@ mod tests {
         assert_eq!((longest.bytes, longest.key.as_str()), (7, "a"));
         longest.see(MAX_BULK_BYTES, b"c");
         assert_eq!(longest.key, "c");
-        let is_taken = |copies: &[usize]| is_ever_taken(copies.iter().copied());
+        let is_taken = |copies: &[usize]| fits_hard_limits(copies.iter().copied());
         assert!(is_taken(&[7, MAX_BULK_BYTES]));
         assert!(!is_taken(&[7, MAX_BULK_BYTES + 1]));
         // Records of one key, each small enough on its own.

@@ -2,7 +2,7 @@
 
 use crate::commands::acl::log_out;
 use crate::commands::args::integer;
-use crate::commands::pubsub::show_pushed;
+use crate::commands::pubsub::write_pending_pushes;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::resp::{Argv, Protocol};
 use crate::session::{Quorum, ReplyMode};
@@ -87,7 +87,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     handle.no_touch.store(false, Relaxed);
     handle.resp.store(2, Relaxed);
     handle.names.lock().name.clear();
-    show_pushed(context);
+    write_pending_pushes(context);
     context.reply.set_protocol(Protocol::Resp2);
     context.reply.simple("RESET");
     Ok(Flow::Done)

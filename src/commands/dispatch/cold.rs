@@ -42,7 +42,7 @@ impl<'a> Earlier<'a> {
                 return Some((database, key));
             }
             keys.take_wanted(&key);
-            let (database, key) = first_headless(keys, named(node, command, argv, here))?;
+            let (database, key) = first_without_header(keys, named(node, command, argv, here))?;
             Some((database, key.into()))
         });
         keys.database = here;
@@ -108,7 +108,7 @@ pub(in crate::commands) fn first_cold<'a>(
             })
         }),
         Cells::All | Cells::Walked { .. } => {
-            let headless = first_headless(keys, named(node, command, argv, here));
+            let headless = first_without_header(keys, named(node, command, argv, here));
             return headless.or_else(|| Some((here, first_source(node, keys, command, argv)?)));
         }
     };
@@ -133,7 +133,7 @@ fn takes(command: &Command, kind: Kind) -> bool {
 }
 
 /// The first of these keys whose header is not in memory.
-fn first_headless<'a>(
+fn first_without_header<'a>(
     keys: &mut Locked<'_>,
     mut all: impl Iterator<Item = (Database, &'a [u8])>,
 ) -> Option<(Database, &'a [u8])> {

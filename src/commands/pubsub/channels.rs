@@ -41,7 +41,7 @@ fn confirm(context: &mut Context<'_>, (what, word): (What, &[u8]), name: Option<
 /// Writes pending pushes ahead of an unsubscribe confirmation, since a RESP2 client would mistake later ones for
 /// replies. Does nothing inside EXEC's array, or if CLIENT REPLY has muted the client, whose confirmation is queued
 /// after the pushes anyway.
-pub(in crate::commands) fn show_pushed(context: &mut Context<'_>) {
+pub(in crate::commands) fn write_pending_pushes(context: &mut Context<'_>) {
     if context.session.in_exec || context.session.is_muted() {
         return;
     }
@@ -126,7 +126,7 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
             What::Pattern => context.node.pubsub.punsubscribe(&name, id),
             What::ShardChannel => context.node.pubsub.sunsubscribe(&name, id),
         }
-        show_pushed(context);
+        write_pending_pushes(context);
         confirm(context, (what, word), Some(&name));
     }
     publish_counts(context);

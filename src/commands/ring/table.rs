@@ -16,7 +16,7 @@ const RING: CommandSpec = CommandSpec {
 const CHANGES: &[Flag] = &[Flag::Admin, Flag::Noscript];
 
 /// RING BACKUP waits for its page, so it cannot run in a transaction.
-const CHANGES_NOTHING: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
+const BACKUP_FLAGS: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
 
 const ONE_WRITE: KeySpec = KeySpec::one(2, &["RW", "update"]);
 
@@ -256,7 +256,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         CommandSpec {
             name: "backup",
             arity: 3,
-            flags: CHANGES_NOTHING,
+            flags: BACKUP_FLAGS,
             summary: "Internal: returns one page of a partition or of the hints, for `dynamo admin backup`.",
             complexity: "O(N), N records of the page; the first page of a partition also O(K), K keys in memory",
             args: &[Arg::one_of(

@@ -44,7 +44,7 @@ pub(super) struct Calls<'c, 'a> {
     /// A key to load before the script restarts.
     pub(super) cold: Option<(Database, Box<[u8]>)>,
     /// The script has published a message, which like a write cannot be undone.
-    pub(super) has_told: bool,
+    pub(super) has_published: bool,
     /// It runs in place and has asked for something outside its partition. From now on it runs as a transaction.
     pub(super) has_strayed: bool,
     /// The protocol in which its commands reply.
@@ -64,7 +64,7 @@ const NOT_COPIED: CommandError = CommandError::text(
 const STOPPED: CommandError = CommandError::text("ERR the script was stopped");
 
 /// Aborts a script for a restart. Clients never see it, and scripts cannot catch it.
-pub(super) const BEGINS_AGAIN: &str = "ERR the script is restarting";
+pub(super) const RESTARTING: &str = "ERR the script is restarting";
 
 /// The functions of `redis` that take a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub(super) fn refuse<T>(merge: impl FnOnce() -> T) -> T {
 impl Calls<'_, '_> {
     /// Whether the script has written or published anything.
     pub(super) fn has_written(&self) -> bool {
-        self.has_told || self.context.keys.stage.writes != self.writes
+        self.has_published || self.context.keys.stage.writes != self.writes
     }
 
     /// `redis.call` raises the error that `redis.pcall` returns.
@@ -226,7 +226,7 @@ impl Calls<'_, '_> {
         self.context.keys.database = self.context.session.database;
         let is_buffered = self.context.keys.stage.draft.is_some();
         if self.cold.is_some() {
-            return Err(CommandError::text(BEGINS_AGAIN));
+            return Err(CommandError::text(RESTARTING));
         }
         if !is_buffered {
             self.admit(command, argv)?;
@@ -258,7 +258,7 @@ impl Calls<'_, '_> {
             .map(|Interrupt { database, key }| (database, key));
         self.cold
             .as_ref()
-            .map_or(Ok(from), |_| Err(CommandError::text(BEGINS_AGAIN)))
+            .map_or(Ok(from), |_| Err(CommandError::text(RESTARTING)))
     }
 
     /// May a command run in place? Gets what it needs from the disk.
@@ -277,7 +277,7 @@ impl Calls<'_, '_> {
         self.supply(command, argv)?;
         // A script that has written something is not stopped in the middle.
         let denyoom = command.denyoom && !self.flags.allows_oom && !self.has_written();
-        self.has_told |= command.publishes;
+        self.has_published |= command.publishes;
         let Context { keys, node, .. } = &mut *self.context;
         if command.write {
             node.may_write_in_script(denyoom, keys.stage)
@@ -381,7 +381,7 @@ impl Calls<'_, '_> {
         }
         self.cold
             .as_ref()
-            .map_or(Ok(()), |_| Err(CommandError::text(BEGINS_AGAIN)))
+            .map_or(Ok(()), |_| Err(CommandError::text(RESTARTING)))
     }
 }
 

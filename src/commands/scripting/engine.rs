@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
-use super::call::BEGINS_AGAIN;
+use super::call::RESTARTING;
 use super::watchdog::{in_time, in_time_at, spend, stopped};
 use super::{guards, json_settings, library};
 use crate::node::clients::functions::{Callable, FLAGS};
@@ -29,7 +29,7 @@ pub(super) const FUNCTION_CHUNK: &str = "user_function";
 pub(super) const NESTING_MAX: usize = 1_000;
 
 /// Above this memory use, garbage is collected right after a script.
-const LITTER: usize = 32 << 20;
+const GC_THRESHOLD: usize = 32 << 20;
 
 /// The cache of compiled scripts is cleared when it reaches this size.
 const COMPILED_MAX: usize = 1_024;
@@ -89,7 +89,7 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua
         let used = engine.lua.used_memory();
         if used > MEMORY / 2 {
             *slot = None;
-        } else if used > LITTER {
+        } else if used > GC_THRESHOLD {
             engine.lua.gc_collect()?;
         }
         done
@@ -122,7 +122,7 @@ impl Engine {
         let register = lua.load(include_str!("register.lua")).set_name("=register");
         let new_registry: Function = register.call(FLAGS)?;
         let (globals, run, load) =
-            prelude.call((library::natives(&lua)?, sealed, BEGINS_AGAIN, new_registry))?;
+            prelude.call((library::natives(&lua)?, sealed, RESTARTING, new_registry))?;
         let keep = |chunk| lua.create_string(format!("={chunk}"));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
         lua.set_hook(triggers, |lua, _| {

@@ -110,7 +110,7 @@ fn name_of_text(text: &[u8]) -> Name {
 }
 
 /// Whether this call runs a script that is declared read-only.
-pub(super) fn says_it_only_reads(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+pub(super) fn is_declared_read_only(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     let script = argv.get(1).unwrap_or_default();
     let flags = if !command.write || !is_script(command) {
         None
@@ -283,7 +283,7 @@ fn run(
         database,
         flags,
         cold: None,
-        has_told: false,
+        has_published: false,
         has_strayed: false,
         protocol: Protocol::Resp2,
         last_error: None,

@@ -11,7 +11,7 @@ use mlua::Lua;
 use scoped_tls_hkt::scoped_thread_local;
 use smallvec::SmallVec;
 
-use super::call::BEGINS_AGAIN;
+use super::call::RESTARTING;
 use super::engine::Failure;
 use super::library::line_of;
 use crate::node::Node;
@@ -66,7 +66,7 @@ impl Stop {
                 LONGEST.as_secs()
             ),
             Self::Killed => "ERR Script killed by user with SCRIPT KILL...".to_owned(),
-            Self::Move | Self::Relock => BEGINS_AGAIN.to_owned(),
+            Self::Move | Self::Relock => RESTARTING.to_owned(),
         }
     }
 }

@@ -96,7 +96,7 @@ fn until_whole(cluster: &Cluster) {
 }
 
 /// Waits until several Merkle tree comparisons pass without any record being sent.
-fn until_at_peace(cluster: &Cluster) {
+fn until_in_sync(cluster: &Cluster) {
     let sums = || {
         let of = |n: &usize| {
             let aae = cluster.wire(*n).ask("RING AAE").unwrap();
@@ -140,7 +140,7 @@ fn a_node_that_lost_its_disk_rebuilds_by_itself() {
         );
     }
     // Equal copies: comparing them sends no record.
-    until_at_peace(cluster);
+    until_in_sync(cluster);
     cluster.kill(1);
     cluster.empty_disk(1);
     cluster.restart(1);

@@ -42,12 +42,12 @@ fn kill_nine_under_load_loses_nothing_acknowledged_at_os() {
 fn kill_again_and_again(durability: &str) {
     let directory = tempfile::tempdir().unwrap();
     let launch = Launch::fjall(&directory.path().join("data"), durability);
-    live_again_and_again(&launch, LIVES, Server::kill);
+    crash_repeatedly(&launch, LIVES, Server::kill);
 }
 
 /// Repeatedly starts a server on one directory, applies load and stops it with `end`. Each start must find all
 /// acknowledged writes.
-fn live_again_and_again(launch: &Launch, lives: usize, end: impl Fn(Server)) {
+fn crash_repeatedly(launch: &Launch, lives: usize, end: impl Fn(Server)) {
     let mut clients: Vec<Client> = (0..CLIENTS).map(Client::new).collect();
     let mut bounds = (0, 0);
     for life in 0..lives {

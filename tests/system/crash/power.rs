@@ -12,7 +12,7 @@ use dynamo::store::disk::{Disk as _, DiskFile as _, RealDisk};
 use dynamo::store::tree::{FjallConfig, FjallTree, Tree as _};
 use rustix::process::Signal;
 
-use super::live_again_and_again;
+use super::crash_repeatedly;
 use crate::common::report::skip;
 use crate::common::server::Launch;
 
@@ -29,7 +29,7 @@ fn loss_of_power_under_load_loses_nothing_acknowledged_at_always() {
         return;
     };
     let launch = Launch::fjall(&volume.path.join("data"), "always");
-    live_again_and_again(&launch, BLACKOUTS, |server| {
+    crash_repeatedly(&launch, BLACKOUTS, |server| {
         // Pause the server first, so that clients see no errors from the aborted disk.
         server.signal(Signal::STOP);
         volume.blackout(server);
