@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::Report;
 use super::batch::{Batch, describe};
-use super::translate::Abilities;
+use super::translate::{Abilities, SCRATCH_KEYS};
 use crate::cli::admin::progress::note;
 use crate::cli::admin::{Access, present};
 use crate::cli::client::Client;
@@ -59,6 +59,9 @@ impl<'a> Cluster<'a> {
         let settings = client.call(&["CONFIG", "GET", "databases"])?;
         let databases = settings.field("databases");
         let databases = databases.and_then(|count| count.plain().parse().ok());
+        // With XX, the probe creates no key.
+        let probe: [&[u8]; 6] = [b"SET", SCRATCH_KEYS[0], b"", b"XX", b"PX", b"1"];
+        let has_scratch_keys = client.call(&probe)?.code() != Some(ErrorCode::NoPerm);
         let status = client.call(&["RING", "STATUS"])?;
         let nodes = present(&status).unwrap_or_default();
         let seat = |row: &Value| {
@@ -79,6 +82,7 @@ impl<'a> Cluster<'a> {
             abilities: Abilities {
                 commands,
                 databases: databases.unwrap_or(16),
+                has_scratch_keys,
             },
         })
     }

@@ -20,7 +20,7 @@ use crate::resp::number::format_double;
 use crate::types::{WallMs, slot_of};
 
 /// Their slots are in different halves, so one of them is outside any key's partition.
-const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
+pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
 
 /// What the cluster can take.
 #[derive(Clone, Debug)]
@@ -28,6 +28,8 @@ pub(super) struct Abilities {
     /// In lower case.
     pub(super) commands: BTreeSet<Vec<u8>>,
     pub(super) databases: u64,
+    /// The user may write [`SCRATCH_KEYS`]. A tenant may not.
+    pub(super) has_scratch_keys: bool,
 }
 
 /// Whose deadline something is.
@@ -143,7 +145,7 @@ impl Translator {
             _ if value.is_empty() => {}
             Value::Plain(Restored::List(elements)) => {
                 let last = (self.list_length + elements.len() - 1).to_string();
-                in_two_phases(key, batch, |batch| {
+                self.in_two_phases(key, batch, |batch| {
                     push_all(&[b"RPUSH", key], elements, batch);
                     // If an earlier attempt has taken effect, its elements stay and these go.
                     batch.push(&[b"LTRIM", key, b"0", last.as_bytes()]);
@@ -162,7 +164,7 @@ impl Translator {
             Value::Plain(Restored::String(text)) => batch.push(&[b"SET", key, text]),
             Value::Stream(stream) => {
                 // IDs must ascend, so a second attempt adds nothing.
-                in_two_phases(key, batch, |batch| {
+                self.in_two_phases(key, batch, |batch| {
                     for (id, words) in &stream.entries {
                         push_all(&[b"XADD", key, &id.text()], words, batch);
                     }
@@ -173,21 +175,23 @@ impl Translator {
             }
         }
     }
-}
 
-/// Wraps appends to a key in a transaction that also writes in another partition, which makes it a two-phase commit. A
-/// seat that crashes then cannot keep appended elements that its successor has not seen.
-fn in_two_phases(key: &[u8], batch: &mut Batch, append: impl FnOnce(&mut Batch)) {
-    let ([first, second], half) = (SCRATCH_KEYS, |key: &[u8]| slot_of(key).partition(2));
-    let scratch = if half(first) == half(key) {
-        second
-    } else {
-        first
-    };
-    batch.push(&[b"MULTI"]);
-    append(batch);
-    batch.push(&[b"SET", scratch, b"", b"PX", b"1"]);
-    batch.push(&[b"EXEC"]);
+    /// Wraps appends to a key in a transaction that also writes in another partition, which makes it a two-phase
+    /// commit. A seat that crashes then cannot keep appended elements that its successor has not seen.
+    fn in_two_phases(&self, key: &[u8], batch: &mut Batch, append: impl FnOnce(&mut Batch)) {
+        let ([first, second], half) = (SCRATCH_KEYS, |key: &[u8]| slot_of(key).partition(2));
+        let scratch = if half(first) == half(key) {
+            second
+        } else {
+            first
+        };
+        batch.push(&[b"MULTI"]);
+        append(batch);
+        if self.abilities.has_scratch_keys {
+            batch.push(&[b"SET", scratch, b"", b"PX", b"1"]);
+        }
+        batch.push(&[b"EXEC"]);
+    }
 }
 
 fn replace(key: &[u8], value: &Value, deadline: Option<&[u8]>, batch: &mut Batch) {

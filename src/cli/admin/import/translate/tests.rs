@@ -11,6 +11,7 @@ fn translator(is_following: bool) -> Translator {
     let abilities = Abilities {
         commands: COMMANDS.split(' ').map(Vec::from).collect(),
         databases: 16,
+        has_scratch_keys: true,
     };
     Translator::new(abilities, is_following)
 }
@@ -166,4 +167,20 @@ fn a_later_piece_of_a_list_is_a_repeatable_transaction_over_two_partitions() {
         assert_ne!(half(words(&lines[4])[1]), half(key.as_bytes()));
         assert_eq!(lines[5..], ["EXEC"]);
     }
+}
+
+#[test]
+fn a_tenant_writes_only_its_own_keys() {
+    let (mut translator, mut batch) = (translator(false), Batch::default());
+    translator.abilities.has_scratch_keys = false;
+    for (elements, is_first) in [("u v w", true), ("x y", false)] {
+        let list = Value::Plain(Restored::List(words(elements).into_iter().collect()));
+        let mut next = piece(list, None);
+        (next.is_first, next.is_last) = (is_first, !is_first);
+        translator.piece(next, &mut batch);
+    }
+    assert_eq!(
+        lines(&batch)[1..],
+        ["MULTI", "RPUSH k x y", "LTRIM k 0 4", "EXEC"]
+    );
 }
