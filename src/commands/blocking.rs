@@ -57,7 +57,7 @@ impl Awaited {
     /// Checks the arguments of a blocking command. A stream read without BLOCK is an error too: it waits for nothing.
     pub fn of(command: &Command, argv: Argv<'_>, now: WallMs) -> Result<Self, CommandError> {
         if command.spec.group == Group::Stream {
-            let block_ms = Request::parse(argv, now)?
+            let block_ms = Request::parse(argv, command.write, now)?
                 .block_ms
                 .ok_or(CommandError::Syntax)?;
             return Ok(Self {
@@ -89,14 +89,16 @@ impl Awaited {
 /// May this call block? XREAD and XREADGROUP do only with BLOCK.
 #[inline]
 pub(crate) fn may_block(command: &Command, argv: Argv<'_>) -> bool {
-    let has_timeout =
-        || Request::parse(argv, WallMs(0)).is_ok_and(|request| request.block_ms.is_some());
+    let has_timeout = || {
+        Request::parse(argv, command.write, WallMs(0))
+            .is_ok_and(|request| request.block_ms.is_some())
+    };
     command.waits && (command.spec.group != Group::Stream || has_timeout())
 }
 
 /// The consumer group of a stream read, if it has one.
 pub(crate) fn consumer_group(argv: Argv<'_>) -> Option<&[u8]> {
-    Some(Request::parse(argv, WallMs(0)).ok()?.reader?.0)
+    Some(Request::parse(argv, true, WallMs(0)).ok()?.reader?.0)
 }
 
 /// Whether the command moves an element from its first key to its second.

@@ -113,7 +113,7 @@ pub fn keys_of(
     database: Database,
 ) -> BTreeSet<(Database, Box<[u8]>)> {
     let elsewhere = if command.crosses_databases {
-        generic::destination(argv)
+        generic::destination(command, argv)
     } else {
         None
     };

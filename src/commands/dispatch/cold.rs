@@ -203,7 +203,7 @@ fn crossing<'a>(node: &Node, command: &Command, argv: Argv<'a>) -> Option<(Datab
         return None;
     }
     let databases = node.config.load().client.databases;
-    generic::destination(argv).filter(|(database, _)| database.0 < databases)
+    generic::destination(command, argv).filter(|(database, _)| database.0 < databases)
 }
 
 /// The command's keys with their databases, if it runs in `database`.

@@ -2,7 +2,7 @@
 
 use crate::commands::args::{Args, integer};
 use crate::commands::collection::looked_up;
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait};
 use crate::node::Deadline;
 use crate::resp::Argv;
 use crate::types::Database;
@@ -131,9 +131,13 @@ pub(super) fn move_key(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 /// The destination of a COPY or MOVE that names a database. `None` if it names none, or has invalid arguments, which
 /// the command itself reports.
-pub(in crate::commands) fn destination(argv: Argv<'_>) -> Option<(Database, &[u8])> {
+pub(in crate::commands) fn destination<'a>(
+    command: &Command,
+    argv: Argv<'a>,
+) -> Option<(Database, &'a [u8])> {
     let database = |text| u8::try_from(integer(text).ok()?).ok().map(Database);
-    if argv.get(0)?.eq_ignore_ascii_case(b"move") {
+    // MOVE has no second key.
+    if !command.is(Trait::StoresLast) {
         return Some((database(argv.get(2)?)?, argv.get(1)?));
     }
     let mut named = None;

@@ -268,16 +268,28 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The key of a call with FIELDS among its options, if it or one of these fields must be loaded.
+/// The key of HEXPIRE or one of its variants, if it or one of the fields must be loaded.
 pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
-    let (key, name) = (argv.get(1)?, argv.get(0)?);
-    let is_set = name.eq_ignore_ascii_case(b"hsetex");
-    let fields = if is_set || name.eq_ignore_ascii_case(b"hgetex") {
-        Options::read(argv, is_set, keys.now).map(|options| options.fields)
-    } else {
-        of_expire(argv).map(|(fields, _)| fields)
-    };
-    let names = fields.ok().into_iter().flat_map(Fields::names);
+    let fields = of_expire(argv).map(|(fields, _)| fields);
+    key_if_cold(keys, argv.get(1)?, fields.ok())
+}
+
+/// The same for HSETEX or HGETEX.
+pub(super) fn first_cold_ex<'a>(
+    keys: &mut Locked<'_>,
+    argv: Argv<'a>,
+    is_set: bool,
+) -> Option<&'a [u8]> {
+    let fields = Options::read(argv, is_set, keys.now).map(|options| options.fields);
+    key_if_cold(keys, argv.get(1)?, fields.ok())
+}
+
+fn key_if_cold<'a>(
+    keys: &mut Locked<'_>,
+    key: &'a [u8],
+    fields: Option<Fields<'a>>,
+) -> Option<&'a [u8]> {
+    let names = fields.into_iter().flat_map(Fields::names);
     let cells = names.map(|field| (Kind::Hash, field));
     keys.lacks_cells(key, cells).then_some(key)
 }

@@ -1,7 +1,7 @@
 //! The TTLs of hash fields: the table.
 
 use super::expiry;
-use super::expiry_args::{Unit, first_cold};
+use super::expiry_args::{Unit, first_cold, first_cold_ex};
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
 };
@@ -136,6 +136,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
             FIELDS,
         ],
+        cells: Cells::Own(|keys, argv| first_cold_ex(keys, argv, false)),
         run: expiry::hgetex,
         ..WRITE
     },
@@ -168,6 +169,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "With a time in the past, it sends no notification unless it removes a field.",
         ),
         dependence: Dependence::of_hsetex,
+        cells: Cells::Own(|keys, argv| first_cold_ex(keys, argv, true)),
         run: expiry::hsetex,
         ..WRITE
     },

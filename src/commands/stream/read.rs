@@ -65,10 +65,11 @@ enum Position {
 }
 
 impl<'a> Request<'a> {
-    pub(in crate::commands) fn parse(argv: Argv<'a>, now: WallMs) -> Result<Self, CommandError> {
-        let is_group = argv
-            .get(0)
-            .is_some_and(|name| name.eq_ignore_ascii_case(b"xreadgroup"));
+    pub(in crate::commands) fn parse(
+        argv: Argv<'a>,
+        is_group: bool,
+        now: WallMs,
+    ) -> Result<Self, CommandError> {
         let group_only = |option: &str| {
             Err(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
@@ -212,8 +213,12 @@ fn history(
 }
 
 /// A key that must be loaded further.
-pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
-    let request = Request::parse(argv, keys.now).ok()?;
+pub(super) fn first_cold<'a>(
+    keys: &mut Locked<'_>,
+    argv: Argv<'a>,
+    is_group: bool,
+) -> Option<&'a [u8]> {
+    let request = Request::parse(argv, is_group, keys.now).ok()?;
     let cold = request.streams().find(|(key, id)| {
         keys.lacks_reach(key, |collection| {
             // A key that is named again continues behind what the call has delivered so far.
@@ -225,8 +230,9 @@ pub(super) fn first_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'
     cold.map(|(key, _)| key)
 }
 
-pub(super) fn read(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (now_ms, request) = (context.keys.now.0, Request::parse(argv, context.keys.now)?);
+pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let now_ms = context.keys.now.0;
+    let request = Request::parse(argv, IS_GROUP, context.keys.now)?;
     for stream in request.streams() {
         request.check(&mut context.keys, stream)?;
     }

@@ -120,7 +120,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -4,
         flags: &[Flag::Readonly, Flag::Blocking, Flag::Movablekeys],
         keys: KeySpec::Streams { from: 1 },
-        cells: Cells::Own(read::first_cold),
+        cells: Cells::Own(|keys, argv| read::first_cold(keys, argv, false)),
         summary: "Returns the entries after the given IDs, or blocks until there are some.",
         complexity: "O(log(N)+M) for each stream, where M is the number of entries returned.",
         args: &[COUNT, BLOCK, STREAMS],
@@ -128,7 +128,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             "After a network partition it can skip entries that merge in at or before the given ID.",
         ),
         traits: &[Trait::LooksUp],
-        run: read::read,
+        run: read::read::<false>,
         ..READ
     },
     CommandSpec {

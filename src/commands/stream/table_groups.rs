@@ -237,7 +237,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         arity: -7,
         flags: &[Flag::Write, Flag::Blocking, Flag::Movablekeys],
         keys: KeySpec::Streams { from: 4 },
-        cells: Cells::Own(read::first_cold),
+        cells: Cells::Own(|keys, argv| read::first_cold(keys, argv, true)),
         summary: "Delivers new or pending entries to a consumer of a group, or blocks until there are some.",
         complexity: "O(M*log(N)) for each stream, where M is the number of entries returned.",
         args: &[
@@ -251,7 +251,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
             "A new call can take an entry before the blocked consumer that was woken for it. \
              Like every write to a group, it fails a WATCH on the key.",
         ),
-        run: read::read,
+        run: read::read::<true>,
         ..WRITE
     },
 ];
