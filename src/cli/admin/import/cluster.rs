@@ -18,10 +18,10 @@ use crate::types::slot_of;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// An import gives up when the cluster has failed for so long.
+/// An import gives up when the cluster has failed for this long.
 const OUTAGE_MAX: Duration = Duration::from_mins(2);
 
-/// After so many failures in a row, a link tries the next node.
+/// After this many failures in a row, a link tries the next node.
 const FAILURES_PER_NODE: usize = 10;
 
 /// A batch takes longer than the usual request. The client waits longer than the node does.
@@ -31,7 +31,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 /// What is known of the cluster at the start. A stale seat only costs a hop.
 pub(super) struct Cluster<'a> {
     access: &'a Access,
-    /// Of node 0, which the command line names.
+    /// The address of node 0, from the command line.
     address: &'a str,
     /// The entries of RING STATUS for nodes 1 and up.
     others: Vec<Value>,
