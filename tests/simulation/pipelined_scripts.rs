@@ -136,3 +136,47 @@ fn large_replies_divide_a_batch() {
         assert!(replies == ["1", "2", "3", "4", "5"].map(|digit| digit.repeat(600_000)));
     });
 }
+
+#[test]
+fn each_script_reads_its_own_time() {
+    script(3, |cluster| async move {
+        let limiter = "EVAL local\tt=redis.call('TIME')redis.call('ZADD','hits',0,t[1]..t[2])\
+            return\tredis.call('ZCARD','hits') 0";
+        assert_eq!(
+            cluster.ask_all(0, &[limiter; 4]).await,
+            ["1", "2", "3", "4"]
+        );
+    });
+}
+
+#[test]
+fn watch_sees_a_key_that_one_script_creates_and_the_next_deletes() {
+    script(3, |cluster| async move {
+        let toggle = "EVAL if\tredis.call('DEL','q')==0\tthen\tredis.call('RPUSH','q','x')end 0";
+        let watcher = cluster.ask_all(
+            1,
+            &["WATCH q", "BLPOP idle 1", "MULTI", "SET seen 1", "EXEC"],
+        );
+        let writer = async {
+            cluster.wait_ms(200).await;
+            cluster.ask_all(0, &[toggle; 2]).await
+        };
+        assert_eq!(tokio::join!(watcher, writer).0[4], "(nil)");
+    });
+}
+
+#[test]
+fn a_script_without_keys_does_not_inherit_a_weaker_quorum() {
+    script(3, |cluster| async move {
+        let write = |keys| format!("EVAL return\tredis.call('INCR','order') {keys}");
+        for setting in ["POLICY SET cache: LWW W 1", "CONFIG SET cluster.w 3"] {
+            assert_eq!(cluster.ask(0, setting).await, "OK");
+        }
+        cluster.kill(2);
+        cluster.wait_ms(6_000).await;
+        let replies = cluster
+            .ask_all(0, &[&write("2 cache:a cache:b"), &write("0")])
+            .await;
+        assert_eq!(first_words(&replies), ["1", "-CLUSTERDOWN"]);
+    });
+}

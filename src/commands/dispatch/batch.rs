@@ -33,7 +33,9 @@ pub(crate) fn admit_to_batch(
     let Some(command) = resolve(argv).filter(|command| is_script(command)) else {
         return false;
     };
-    if known::check(session, command, argv).is_err() {
+    // A batch takes the strictest quorums of its declared keys. A script without keys needs the cluster's defaults.
+    let has_keys = |argv: Argv<'_>| command.keys(argv).next().is_some();
+    if known::check(session, command, argv).is_err() || has_keys(argv) != has_keys(first) {
         return false;
     }
     let mut partitions = command

@@ -20,7 +20,7 @@ use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Call, Copies, Effect, Key, Parts, Query, Replica, Snapshot, Sources, Text, Want,
+    Call, Copies, Draft, Effect, Key, Parts, Query, Replica, Snapshot, Sources, Text, Want,
 };
 use crate::node::{Keyspace, Locked, Node, Refusal, Stage, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply};
@@ -54,6 +54,15 @@ impl Job {
         commands
             .filter_map(|argv| Some((resolve(argv)?, argv)))
             .collect()
+    }
+
+    fn session(&self) -> Session {
+        let mut session = Session::new(Arc::clone(&self.handle), true);
+        (session.protocol, session.database) = (self.protocol, self.database);
+        session.is_tracking = self.handle.tracker.lock().is_some();
+        // The connection reports the commands, once, after the commit.
+        (session.in_exec, session.in_unit, session.again) = (true, true, true);
+        session
     }
 
     /// The keys that it names or watches.
@@ -121,6 +130,10 @@ pub(crate) struct Workspace {
     guesses: BTreeMap<Key, Snapshot>,
     pub(crate) audiences: BTreeMap<Text, i64>,
     again: Again,
+    /// Commands that the current run has begun.
+    commands_begun: u64,
+    /// A divisible job runs only its first command.
+    must_divide: bool,
 }
 
 impl Workspace {
@@ -148,6 +161,8 @@ impl Workspace {
             guesses: BTreeMap::new(),
             audiences: BTreeMap::new(),
             again: Again::for_transaction(node),
+            commands_begun: 0,
+            must_divide: false,
         }
     }
 
@@ -180,6 +195,8 @@ impl Workspace {
         stage.draft().sources = Sources::new(snapshots, self.replica.clone(), self.again.chance);
         stage.draft().audiences.clone_from(&self.audiences);
         let (mut results, mut lacking, mut is_whole) = (Vec::new(), BTreeSet::new(), true);
+        let mut has_joined_scripts = false;
+        self.commands_begun = 0;
         for (index, job) in jobs.enumerate() {
             if self.has_watch_failed(&mut lock(&keyspace, now, &mut stage), job)
                 && !is_planted(Wrong::WatchIsUnchecked)
@@ -188,11 +205,7 @@ impl Workspace {
                 continue;
             }
             stage.draft().answers = Arc::clone(&job.answers);
-            let mut session = Session::new(Arc::clone(&job.handle), true);
-            (session.protocol, session.database) = (job.protocol, job.database);
-            session.is_tracking = job.handle.tracker.lock().is_some();
-            // The connection reports the commands, once, after the commit.
-            (session.in_exec, session.in_unit, session.again) = (true, true, true);
+            let mut session = job.session();
             let mut executed = Vec::with_capacity(job.commands.len());
             let mut reply_bytes = 0;
             for (command, argv) in job.planned() {
@@ -225,29 +238,43 @@ impl Workspace {
                         is_whole = false;
                     }
                 }
-                if job.is_divisible
-                    && (reply_bytes > REPLY_BUDGET_BYTES || node.clock.now() > budget_end)
-                {
+                let is_full = self.must_divide || reply_bytes > REPLY_BUDGET_BYTES;
+                if job.is_divisible && (is_full || node.clock.now() > budget_end) {
                     break;
                 }
             }
+            has_joined_scripts |= job.is_divisible && executed.len() > 1;
             results.push(Some(executed));
         }
         let (draft, effects) = Copies(&mut lock(&keyspace, now, &mut stage)).finish();
+        // If one script creates a key and another deletes it, WATCH and blocked clients must see it in between.
+        if has_joined_scripts && draft.has_transient_key {
+            (self.must_divide, is_whole) = (true, false);
+        }
+        let result = is_whole.then_some(Complete {
+            results,
+            effects,
+            denyoom: draft.denyoom,
+        });
+        self.conclude(*draft, lacking, result)
+    }
+
+    /// Collects what the seats must still send or confirm after a run.
+    fn conclude(
+        &mut self,
+        draft: Draft,
+        mut lacking: BTreeSet<Key>,
+        result: Option<Complete>,
+    ) -> Result<Trial, Refusal> {
         let sources = draft.sources;
         sources.failure.map_or(Ok(()), Err)?;
-        is_whole &= sources.needed.is_empty();
+        let result = result.filter(|_| sources.needed.is_empty());
         lacking.extend(sources.needed);
         self.guesses = sources.guesses;
-        let denyoom = draft.denyoom;
         Ok(Trial::Ran {
             wanted: self.wanted(lacking),
             guessed: draft.guessed,
-            result: is_whole.then_some(Complete {
-                results,
-                effects,
-                denyoom,
-            }),
+            result,
         })
     }
 
@@ -283,7 +310,10 @@ impl Workspace {
         argv: Argv<'_>,
     ) -> Result<Option<u64>, Option<Key>> {
         let is_script = command.spec.group == Group::Scripting;
-        context.session.script_since_us = is_script.then_some(self.again.since_us);
+        // Scripts make IDs and scores of TIME, so each gets its own microsecond.
+        context.session.script_since_us =
+            is_script.then_some(self.again.since_us + self.commands_begun);
+        self.commands_begun += 1;
         let ran = call(context, (command, argv), false);
         context.session.script_since_us = None;
         let Interrupt { database, key } = match ran {

@@ -99,6 +99,8 @@ pub(crate) struct Draft {
     pub(crate) calls: Vec<Call>,
     /// A command has run that Redis refuses when memory is full.
     pub(crate) denyoom: bool,
+    /// The run has created a key and deleted it again, which leaves no effect.
+    pub(crate) has_transient_key: bool,
 }
 
 impl Draft {
@@ -295,7 +297,11 @@ impl Copies<'_, '_> {
         let mut draft = self.0.stage.draft.take().unwrap_or_default();
         let mut effects = std::mem::take(&mut draft.effects);
         for (key, tracked) in &mut draft.keys {
-            effects.extend(effect_of(self.0, key, tracked));
+            let before = tracked.base.fingerprint;
+            match effect_of(self.0, key, tracked) {
+                Some(effect) => effects.push(effect),
+                None => draft.has_transient_key |= tracked.base.fingerprint != before,
+            }
         }
         (draft, effects)
     }

@@ -1,6 +1,7 @@
 //! Runs consecutive scripts of a pipeline as one transaction, so that they share its locks and its commit.
 //!
-//! Redis may run a pipeline without another client's command in between, so a client cannot tell the difference.
+//! Redis too may run a pipeline without another client's command in between. But here, blocked clients are served only
+//! after the commit.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -64,6 +65,8 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, mut scripts: VecDeque<OwnedAr
             }
             Err(error) => (0..count).map(|_| Err(error.clone())).collect(),
         };
+        // What has divided this job is likely to divide the next one too.
+        most = results.len();
         let nanos_each = (sub.now() - began).as_nanos() as u64 / results.len().max(1) as u64;
         for (script, result) in scripts.drain(..results.len()).zip(results) {
             let timing = resolve(script.argv()).map(|command| {
