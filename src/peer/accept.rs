@@ -232,6 +232,7 @@ impl RefusalLog {
         }
         self.last.set(Some(now));
         let suppressed = self.suppressed.take();
-        tracing::warn!(%from, reason = %error, suppressed, "a peer's connection was refused");
+        // `unsaid` is the released name of the field.
+        tracing::warn!(%from, reason = %error, suppressed, unsaid = suppressed, "a peer's connection was refused");
     }
 }
