@@ -33,15 +33,15 @@ impl Pipeline {
             return;
         }
         let (worker, writes) = (&self.worker, self.uncommitted.len());
-        if !worker
+        let is_committed = worker
             .commit_or_replicate(self.group, &self.pass, writes)
-            .await
-        {
+            .await;
+        session.unanswered.nanos += worker.commit_us.get() * 1_000;
+        let is_synced = self.sync_alone(session).await;
+        if !is_committed || !is_synced {
             let plane = &mut self.worker.plane.borrow_mut();
             self.pass.unlogged(plane, &self.uncommitted);
         }
-        session.unanswered.nanos += self.worker.commit_us.get() * 1_000;
-        self.sync_alone(session).await;
         self.uncommitted.clear();
     }
 
@@ -64,7 +64,8 @@ impl Pipeline {
     }
 
     /// Waits for the fsync that DW asks of a single node. In a cluster, `Worker::settle` does that.
-    async fn sync_alone(&mut self, session: &mut Session) {
+    /// False: the fsync failed.
+    async fn sync_alone(&mut self, session: &mut Session) -> bool {
         let once = std::mem::take(&mut self.once_wants_disk);
         let wants_disk = {
             let view = &self.worker.plane.borrow().view;
@@ -74,12 +75,14 @@ impl Pipeline {
             };
             view.alone && (once || session.quorum.dw.unwrap_or(view.dw) > 0 || by_policy())
         };
-        if wants_disk {
-            let began = self.worker.node.clock.now();
-            self.worker.node.fsynced(None).await;
-            let waited = self.worker.node.clock.now() - began;
-            session.unanswered.nanos += waited.as_nanos() as u64;
+        if !wants_disk {
+            return true;
         }
+        let began = self.worker.node.clock.now();
+        let is_synced = self.worker.node.fsynced(None).await;
+        let waited = self.worker.node.clock.now() - began;
+        session.unanswered.nanos += waited.as_nanos() as u64;
+        is_synced
     }
 
     /// Records the latency of a batch whose replies are complete, unless the client itself caused the wait.

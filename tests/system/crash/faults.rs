@@ -107,6 +107,26 @@ fn a_failed_fsync_stops_acknowledging_and_a_restart_has_what_was_acknowledged() 
     assert_eq!(wire.ask("SET during 2").unwrap(), Reply::ok());
 }
 
+#[test]
+fn a_write_with_dw_is_not_acknowledged_if_its_fsync_fails() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(shim) = compile_shim(directory.path(), "fsync_eio") else {
+        skip("no failing fsync: no C compiler `cc` to build tests/shims/fsync_eio.c");
+        return;
+    };
+    let flag = directory.path().join("fail-now");
+    let server = Launch::fjall(&directory.path().join("data"), "os")
+        .environment("LD_PRELOAD", &shim)
+        .environment("FSYNC_EIO_WHEN", &flag)
+        .start();
+    let mut wire = server.connect();
+    for command in ["POLICY SET during LWW DW 1", "SET before 1"] {
+        assert_eq!(wire.ask(command).unwrap(), Reply::ok());
+    }
+    fs::write(&flag, b"").unwrap();
+    expect_refusal(&server, "SET during 1");
+}
+
 /// Checks that a write on a new connection fails: with MISCONF if nothing was written, or with NOQUORUM if its commit
 /// group hit the fault and the outcome is unknown.
 fn expect_refusal(server: &Server, command: &str) {
