@@ -39,6 +39,9 @@ const OUTAGES: usize = 2;
 /// Clients send without a pause for this long before an outage, and again after it.
 const BURST_MS: u64 = 150;
 
+/// A surge of clients starts within this time before an outage, which is about as long as one step takes.
+const SURGE_MS: usize = 40;
+
 /// The application of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
@@ -59,7 +62,8 @@ pub enum Workload {
 impl Workload {
     /// The workload of a seed. Consecutive seeds take turns.
     pub fn of(seed: u64) -> Self {
-        match seed % 6 {
+        // The order shifts in each round, because every third seed has relays.
+        match (seed % 6 + seed / 6) % 6 {
             0 => Self::Overwrites,
             1 => Self::Bank,
             2 => Self::Jobs,
@@ -274,9 +278,11 @@ impl Run {
     }
 
     /// Every client repeats `step` through the outages, each time at a random node. Returns what the steps returned,
-    /// once the cluster has recovered.
+    /// once the cluster has recovered. `surge` more clients take one step each, so that an outage meets every phase of
+    /// a commit.
     async fn drive<T: 'static>(
         self: &Rc<Self>,
+        surge: usize,
         step: impl AsyncFn(&Self, Host) -> T + Copy + 'static,
     ) -> Vec<T> {
         let mut results = Vec::new();
@@ -301,7 +307,16 @@ impl Run {
                     results
                 })
             };
-            let clients: Vec<_> = (0..CLIENTS).map(client).collect();
+            let mut clients: Vec<_> = (0..CLIENTS).map(client).collect();
+            clients.extend((0..surge).map(|_| {
+                let run = Rc::clone(self);
+                tokio::task::spawn_local(async move {
+                    run.cluster
+                        .wait_ms(BURST_MS - run.below(SURGE_MS) as u64)
+                        .await;
+                    vec![step(&run, run.any_node()).await]
+                })
+            }));
             self.cluster.wait_ms(BURST_MS).await;
             if !self.is_healthy {
                 Outage::draw(self).inflict(self, lasts_ms).await;

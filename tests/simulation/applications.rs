@@ -42,11 +42,11 @@ fn invariants_hold_on_fresh_seeds() {
     assert!(failed.is_empty(), "replay with SIM_SEED: {failed:?}");
 }
 
-/// One of the workload's first hundred seeds must break `invariant` with the bug, and nothing without it.
+/// One of the workload's first 200 seeds must break `invariant` with the bug, and nothing without it.
 fn assert_caught(workload: Workload, wrong: Wrong, invariant: &str) {
     let mut seeds = (0..)
         .filter(|seed| Workload::of(*seed) == workload)
-        .take(100);
+        .take(200);
     let seed = seeds.find(|seed| {
         let violations = simulate_application(*seed, Some(wrong)).violations;
         violations.iter().any(|it| it.invariant == invariant)

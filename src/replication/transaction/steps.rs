@@ -363,6 +363,7 @@ impl<'a> Seat<'a> {
     ) {
         let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
         let written = intent.effects.iter().map(|one| &one.effect.key);
+        // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
         let reachable = self.view.owners_up(self.view.route(partition)) as u8;
         let quorum = (self.view.n.saturating_sub(self.view.w) + 1).min(reachable);
         hook.confirm(keys, std::iter::once(&ledger).chain(written), quorum);

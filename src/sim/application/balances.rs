@@ -20,7 +20,7 @@ pub(super) async fn check(run: &Rc<Run>) {
     for key in 0..KEYS {
         run.must(&format!("SET balance:{key} {OPENING}")).await;
     }
-    run.drive(step).await;
+    run.drive(8, step).await;
     for key in 0..KEYS {
         let balance = run.must(&format!("GET balance:{key}")).await.text();
         run.require(is_intact(&balance), INVARIANT, (key, &balance));

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::{Ended, Run, eval};
 use crate::env::net::simulated::Host;
 
-const ACCOUNTS: usize = 12;
+const ACCOUNTS: usize = 40;
 
 const TRANSFER: &str = "redis.call('DECRBY', KEYS[1], ARGV[1]) redis.call('INCRBY', KEYS[2], ARGV[1]) \
     return redis.call('SET', KEYS[3], 1)";
@@ -21,7 +21,7 @@ struct Transfer {
 
 pub(super) async fn check(run: &Rc<Run>) {
     let mut committed = Vec::new();
-    for transfer in run.drive(step).await {
+    for transfer in run.drive(16, step).await {
         let exists = run
             .must(&format!("EXISTS {}", transfer.marker))
             .await

@@ -18,7 +18,7 @@ struct Pipeline {
 }
 
 pub(super) async fn check(run: &Rc<Run>) {
-    let pipelines = run.drive(step).await;
+    let pipelines = run.drive(4, step).await;
     let done = run.must("LRANGE done 0 -1").await.items();
     let waiting = run.must("LRANGE waiting 0 -1").await.items();
     let count = |list: &[String], id: &String| list.iter().filter(|it| *it == id).count();

@@ -22,7 +22,7 @@ const CASES: &[Case] = &[
 ];
 
 pub(super) async fn check(run: &Rc<Run>) {
-    for [_, old, new, read, expected] in run.drive(step).await.into_iter().flatten() {
+    for [_, old, new, read, expected] in run.drive(80, step).await.into_iter().flatten() {
         let found = run.must(&read).await.text();
         run.require(
             found == expected,

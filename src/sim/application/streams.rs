@@ -18,7 +18,7 @@ struct Turn {
 
 pub(super) async fn check(run: &Rc<Run>) {
     run.must("XGROUP CREATE events group 0 MKSTREAM").await;
-    let turns = run.drive(step).await;
+    let turns = run.drive(4, step).await;
     let stored = entries(&run.must("XRANGE events - +").await);
     run.must("XREADGROUP GROUP group last STREAMS events >")
         .await;
