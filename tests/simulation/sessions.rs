@@ -169,6 +169,8 @@ fn consumers_of_a_list_take_turns() {
 fn a_burst_and_a_delete_reach_the_consumers_of_every_group() {
     script(3, |cluster| async move {
         let (cluster, mut consumers) = (Rc::new(cluster), Vec::new());
+        // The seats of a new cluster still move, which can reorder blocked clients.
+        cluster.wait_ms(6_000).await;
         for group in ["a", "b"] {
             cluster
                 .ask(0, &format!("XGROUP CREATE s {group} $ MKSTREAM"))
