@@ -52,7 +52,7 @@ catalog! {
 
     MEMORY_ALLOCATED: Gauge "memory_allocated_bytes" [], "bytes", "Memory allocated by the process.";
     MEMORY_RESIDENT: Gauge "memory_resident_bytes" [], "bytes", "Resident set size of the process.";
-    MAX_MEMORY: Gauge "memory_max_bytes" [], "bytes", "The limit storage.max_memory, or 0 for none.";
+    MAX_MEMORY: Gauge "memory_max_bytes" [], "bytes", "The configured memory limit, or 0 for none.";
     TABLE_BYTES: Gauge "table_bytes" [], "bytes", "Logical size of the records in memory.";
     DIRTY_BYTES: Gauge "dirty_bytes" [], "bytes", "Logical size of the records not yet flushed to the LSM tree.";
 
