@@ -126,7 +126,7 @@ fn the_doctor_is_quiet_until_something_is_wrong() {
         "node-silent",
         "\"about\":\"n3\"",
         "\"told_by\":[\"n1\",\"n2\"]",
-        "RING LOST n3",
+        "dynamo admin lost n3",
     ] {
         assert!(found.contains(part), "{part}: {found}");
     }
