@@ -205,7 +205,7 @@ pub(super) fn render(bytes: &[u8]) -> (String, &[u8]) {
             Value::Other(_) | Value::Map(_) => panic!("no RESP2 reply: {value:?}"),
         }
     }
-    let (value, length) = Value::parse(bytes).expect("a reply");
+    let (value, length) = Value::parse_to_depth(bytes, usize::MAX).expect("a reply");
     (text(&value), &bytes[length..])
 }
 

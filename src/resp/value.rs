@@ -35,8 +35,13 @@ pub(crate) enum ParseError {
 impl Value {
     /// Parses the first reply. Returns it with its length.
     pub(crate) fn parse(bytes: &[u8]) -> Result<(Self, usize), ParseError> {
+        Self::parse_to_depth(bytes, DEPTH_MAX)
+    }
+
+    /// Like [`Self::parse`], with another limit on nesting.
+    pub(crate) fn parse_to_depth(bytes: &[u8], depth: usize) -> Result<(Self, usize), ParseError> {
         let mut rest = bytes;
-        Ok((take(&mut rest, DEPTH_MAX)?, bytes.len() - rest.len()))
+        Ok((take(&mut rest, depth)?, bytes.len() - rest.len()))
     }
 
     /// Parses replies up to the first that is incomplete or malformed.
