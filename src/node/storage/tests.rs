@@ -459,6 +459,9 @@ fn a_100_kb_key_survives_a_flush() {
     let mut cold = config(directory.path());
     cold.cache_bytes = 0;
     let store = Store::open(&cold);
+    // Otherwise the cache can evict the key each time before an unoptimised build has hashed it.
+    let hold = store.runtime.block_on(store.durable.hold_cache());
     assert_eq!(store.get(&long).as_deref(), Some("v"));
+    drop(hold);
     store.stop();
 }
