@@ -36,6 +36,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::tls_peers::", BUSY),
     ("cluster::waiting::", BUSY),
     ("cluster::", MEDIUM),
+    ("compat::applications_", TIMED),
     ("compat::", BUSY),
     ("crash::", BUSY),
     ("demo::", BUSY),
