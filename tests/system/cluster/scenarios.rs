@@ -75,11 +75,13 @@ fn halves(cluster: &mut Cluster) {
 
 fn flapping(cluster: &mut Cluster) {
     let flap = |c: &mut Cluster| {
-        for _ in 0..5 {
+        // TCP retransmits every 204 ms. With a steady period near a multiple of that, every retransmission can meet a
+        // cut. So every other heal outlasts that interval.
+        for healed_ms in [150, 300, 150, 300, 150] {
             c.separate(&[0], &[1]);
             sleep(Duration::from_millis(250));
             c.heal();
-            sleep(Duration::from_millis(150));
+            sleep(Duration::from_millis(healed_ms));
         }
         c.separate(&[0], &[1]);
     };
