@@ -18,7 +18,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 
 use self::command::Target;
@@ -26,8 +26,8 @@ use self::url::Url;
 use self::verbs::Verb;
 use super::client::{Client, Connector, TlsArgs};
 use super::show;
-use crate::resp::Value;
-use crate::tls::PLAIN_TEXT_ERROR;
+use crate::resp::{ErrorCode, Value};
+use crate::tls::{Failure, PLAIN_TEXT_ERROR};
 pub(super) use doctor::Diagnosis;
 pub(super) use restore::verify;
 
@@ -132,13 +132,14 @@ impl Access {
         if !auth.is_empty()
             && let Value::Error(text) = client.call(&auth)?
             // `REDISCLI_AUTH` may be meant for other nodes.
-            && !text.contains("without any password configured")
+            && ErrorCode::of(&text) != ErrorCode::NoPasswordSet
         {
+            ensure!(text != PLAIN_TEXT_ERROR, Failure::new(PLAIN_TEXT_ERROR));
             bail!("{text}");
         }
         // RESP3 has maps. A server without it returns lists.
         if matches!(client.call(&["HELLO", "3"])?, Value::Error(text) if text == PLAIN_TEXT_ERROR) {
-            bail!(PLAIN_TEXT_ERROR);
+            bail!(Failure::new(PLAIN_TEXT_ERROR));
         }
         client.set_patience(PATIENCE)?;
         Ok(client)
@@ -154,12 +155,15 @@ impl Access {
     /// Connects to the node that the command line names.
     fn connect_first(&self, address: &str) -> anyhow::Result<Client> {
         self.connect(address).map_err(|error| {
-            let advice = match format!("{error:#}") {
-                text if text.starts_with("WRONGPASS") => {
-                    " (check --user and --password, or REDISCLI_AUTH)"
-                }
+            let is_of_tls = error.is::<Failure>()
+                || error
+                    .downcast_ref::<std::io::Error>()
+                    .and_then(Failure::within)
+                    .is_some();
+            let advice = match ErrorCode::of(error.to_string()) {
+                ErrorCode::WrongPass => " (check --user and --password, or REDISCLI_AUTH)",
                 // The error names what to change, and another node would fail in the same way.
-                text if text.contains("certificate") || text.contains("TLS") => "",
+                _ if is_of_tls => "",
                 _ => " (use --addr to choose another node)",
             };
             error.context(format!("cannot query {address}{advice}"))

@@ -134,6 +134,7 @@ fn take(bytes: &mut &[u8], depth: usize) -> Result<Value, ParseError> {
 }
 
 /// The kinds of error that the product reacts to. On the wire, the code is the error's first word.
+/// Redis gives some kinds only the word ERR, so [`GENERIC_ERRORS`] has their texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorCode {
     Busy,
@@ -149,8 +150,35 @@ pub(crate) enum ErrorCode {
     TryAgain,
     Unkillable,
     WrongType,
+    NoAuth,
+    WrongPass,
+    /// Protected mode.
+    Denied,
+    /// CONFLICT or TOOMANYSIBLINGS.
+    Siblings,
+    /// A consumer group, a stream entry, a library or a function.
+    AlreadyExists,
+    NoPasswordSet,
+    TooManyClients,
+    TooManyLogins,
+    UnknownCommand,
     Other,
 }
+
+/// The beginnings of the errors that have no code of their own.
+const GENERIC_ERRORS: [(&str, ErrorCode); 5] = [
+    ("ERR unknown command", ErrorCode::UnknownCommand),
+    (
+        "ERR AUTH <password> called without",
+        ErrorCode::NoPasswordSet,
+    ),
+    ("ERR max number of", ErrorCode::TooManyClients),
+    ("ERR too many failed AUTH", ErrorCode::TooManyLogins),
+    (
+        "ERR The ID specified in XADD is equal",
+        ErrorCode::AlreadyExists,
+    ),
+];
 
 impl ErrorCode {
     /// The code of an error's text.
@@ -170,8 +198,23 @@ impl ErrorCode {
             b"TRYAGAIN" => Self::TryAgain,
             b"UNKILLABLE" => Self::Unkillable,
             b"WRONGTYPE" => Self::WrongType,
-            _ => Self::Other,
+            b"NOAUTH" => Self::NoAuth,
+            b"WRONGPASS" => Self::WrongPass,
+            b"DENIED" => Self::Denied,
+            b"CONFLICT" | b"TOOMANYSIBLINGS" => Self::Siblings,
+            b"BUSYGROUP" => Self::AlreadyExists,
+            _ => Self::of_generic(text.as_ref()),
         }
+    }
+
+    fn of_generic(text: &[u8]) -> Self {
+        let begins = |start: &str| text.starts_with(start.as_bytes());
+        let is_of_function = begins("ERR Library ") || begins("ERR Function ");
+        if is_of_function && text.trim_ascii_end().ends_with(b"already exists") {
+            return Self::AlreadyExists;
+        }
+        let known = GENERIC_ERRORS.iter().find(|(start, _)| begins(start));
+        known.map_or(Self::Other, |(_, code)| *code)
     }
 
     /// The code of an encoded reply, if it is an error.
@@ -246,6 +289,14 @@ mod tests {
             ("-NOQUORUM R=2 not met\r\n", Some(ErrorCode::NoReadQuorum)),
             ("-NOQUORUM W=2 not met\r\n", Some(ErrorCode::NoWriteQuorum)),
             ("+TRYAGAIN\r\n", None),
+            (
+                "-ERR Library 'a' already exists\r\n",
+                Some(ErrorCode::AlreadyExists),
+            ),
+            (
+                "-ERR unknown command 'max number of'\r\n",
+                Some(ErrorCode::UnknownCommand),
+            ),
         ] {
             assert_eq!(ErrorCode::of_reply(reply.as_bytes()), code, "{reply}");
         }

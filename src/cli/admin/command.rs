@@ -9,7 +9,7 @@ use super::url::Url;
 use super::{Access, AdminArgs, degraded, say};
 use crate::cli::{arguments, show};
 use crate::env::log;
-use crate::resp::Value;
+use crate::resp::{ErrorCode, Value};
 
 /// The node to send a command to.
 pub(super) struct Target<'a> {
@@ -63,7 +63,9 @@ impl Target<'_> {
                 show::json(&show::sections(text))
             }
             _ if is_json => show::json(&answer),
-            Value::Error(text) if name.is_empty() && text.starts_with("ERR unknown command") => {
+            Value::Error(text)
+                if name.is_empty() && ErrorCode::of(text) == ErrorCode::UnknownCommand =>
+            {
                 bail!("{text}\n{}", suggestion(words.first().unwrap_or(&"")))
             }
             Value::Error(text) => bail!("{text}"),

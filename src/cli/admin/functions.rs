@@ -3,7 +3,7 @@
 use anyhow::bail;
 
 use crate::cli::client::Client;
-use crate::resp::Value;
+use crate::resp::{ErrorCode, Value};
 
 /// The first words of a library's entry.
 pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
@@ -12,7 +12,7 @@ pub(super) const BEGINS: [&[u8]; 2] = [b"FUNCTION", b"LOAD"];
 pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
     let libraries = match client.call(&["FUNCTION", "LIST", "WITHCODE"])? {
         Value::Array(libraries) => libraries,
-        Value::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
+        Value::Error(text) if ErrorCode::of(&text) == ErrorCode::UnknownCommand => Vec::new(),
         other => bail!("{}", other.plain()),
     };
     let code = |library: &Value| match library.field("library_code") {
@@ -25,7 +25,7 @@ pub(super) fn codes(client: &mut Client) -> anyhow::Result<Vec<Vec<u8>>> {
 /// Loads a library, unless the cluster has one of its name or one of its functions.
 pub(super) fn restore(client: &mut Client, entry: &[&[u8]]) -> anyhow::Result<()> {
     match client.call(entry)? {
-        Value::Error(text) if !text.ends_with("already exists") => bail!("{text}"),
+        Value::Error(text) if ErrorCode::of(&text) != ErrorCode::AlreadyExists => bail!("{text}"),
         _ => Ok(()),
     }
 }

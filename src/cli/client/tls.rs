@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Error, anyhow, ensure};
+use anyhow::{Error, ensure};
 use clap::Args;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -108,10 +108,11 @@ impl Connector {
                 return Err(match (Failure::within(&error), error.kind()) {
                     (Some(failure), _) => failure.into(),
                     (None, ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                        anyhow!("no answer: the port may not use TLS")
+                        Failure::new("no answer: the port may not use TLS").into()
                     }
                     (None, _) => {
-                        anyhow!("the node closed the connection: the port may not use TLS")
+                        Failure::new("the node closed the connection: the port may not use TLS")
+                            .into()
                     }
                 });
             }

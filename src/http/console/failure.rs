@@ -3,6 +3,8 @@
 use axum::http::StatusCode;
 use serde::Serialize;
 
+use crate::resp::ErrorCode;
+
 #[derive(Debug, Serialize)]
 pub(super) struct Failure {
     #[serde(skip)]
@@ -22,17 +24,20 @@ impl Failure {
 
     /// From the text of an error reply.
     pub(super) fn of_reply(error: &str) -> Self {
-        let status = match error.split(' ').next().unwrap_or_default() {
-            "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
-            "NOPERM" | "DENIED" => StatusCode::FORBIDDEN,
-            "THROTTLED" => StatusCode::TOO_MANY_REQUESTS,
-            "ERR" if error.contains("too many failed AUTH") => StatusCode::TOO_MANY_REQUESTS,
-            "ERR" if error.contains("max number of") => StatusCode::SERVICE_UNAVAILABLE,
-            "ERR" | "BADCTX" => StatusCode::BAD_REQUEST,
-            "WRONGTYPE" | "TOOMANYSIBLINGS" => StatusCode::CONFLICT,
+        let status = match ErrorCode::of(error) {
+            ErrorCode::NoAuth | ErrorCode::WrongPass => StatusCode::UNAUTHORIZED,
+            ErrorCode::NoPerm | ErrorCode::Denied => StatusCode::FORBIDDEN,
+            ErrorCode::Throttled | ErrorCode::TooManyLogins => StatusCode::TOO_MANY_REQUESTS,
+            ErrorCode::WrongType | ErrorCode::Siblings => StatusCode::CONFLICT,
+            ErrorCode::Other | ErrorCode::NoPasswordSet => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error)
+    }
+
+    /// Whether the user's rules forbid the command.
+    pub(super) fn is_forbidden(&self) -> bool {
+        ErrorCode::of(&self.error) == ErrorCode::NoPerm
     }
 }
 

@@ -43,7 +43,6 @@ use self::html::Page;
 use self::params::Params;
 use self::traffic::History;
 use super::listener::Peer;
-use crate::resp::ErrorCode;
 use crate::server::listener::in_process::Connector;
 
 /// The way into the node, once it serves clients.
@@ -151,7 +150,7 @@ impl Console {
         });
         let mut response = served.unwrap_or_else(|mut failure| {
             // Another user may be allowed what the default user is not.
-            if is_anonymous && ErrorCode::of(&failure.error) == ErrorCode::NoPerm {
+            if is_anonymous && failure.is_forbidden() {
                 failure.status = StatusCode::UNAUTHORIZED;
             }
             let body = match target {

@@ -4,7 +4,7 @@ use anyhow::bail;
 
 use super::Report;
 use crate::cli::client::parse;
-use crate::resp::{Value, append_request};
+use crate::resp::{ErrorCode, Value, append_request};
 use crate::types::Printable;
 
 /// A batch is full with this many commands or bytes.
@@ -13,12 +13,6 @@ const BYTES_MAX: usize = 512 << 10;
 
 /// Keys in messages are truncated to this length.
 const KEY_BYTES_SHOWN: usize = 200;
-
-/// What the second attempt at a piece of a large stream gets, if the first has taken effect.
-const REPEATED: [&str; 2] = [
-    "ERR The ID specified in XADD is equal or smaller",
-    "BUSYGROUP",
-];
 
 /// Encoded commands. A batch selects its own databases, so it can be sent on any connection.
 #[derive(Debug, Default)]
@@ -126,7 +120,8 @@ impl Batch {
             };
             for (index, result) in (end.saturating_sub(results.len())..).zip(results) {
                 if let Value::Error(text) = result
-                    && !(is_retry && REPEATED.iter().any(|start| text.starts_with(start)))
+                    // The first attempt at a piece of a large stream may have taken effect.
+                    && !(is_retry && ErrorCode::of(text) == ErrorCode::AlreadyExists)
                 {
                     report.skip(&describe(&self.command(index)), text);
                 }

@@ -70,8 +70,8 @@ pub(super) fn failure(screen: Screen, failure: &Failure) -> String {
         section.card.empty {
             h1 { (failure.status.canonical_reason().unwrap_or("Error")) }
             p role="alert" { (failure.error) }
-            @if failure.error.starts_with("NOPERM") && failure.error.contains("'ring|") {
-                p { "This page is for operators. Log in as a user who may run RING." }
+            @if failure.is_forbidden() {
+                p { "Log in as a user with this permission." }
             }
         }
     };
