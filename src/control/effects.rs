@@ -87,6 +87,10 @@ impl Control {
                 GossipEffect::LoseName { name, keeper } => {
                     tracing::warn!(name, %keeper, "another member has this name; using the default name");
                 }
+                GossipEffect::Retire(status @ Status::Left) => {
+                    tracing::info!(?status, "this node has left the cluster: stopping");
+                    self.node.shut_down(false);
+                }
                 GossipEffect::Retire(status) => {
                     tracing::error!(?status, "this node was removed from the cluster: stopping");
                     self.node.shut_down(false);
@@ -182,7 +186,12 @@ impl Control {
                 LifecycleEffect::ClaimLayout { members } => self.claim(&members),
                 LifecycleEffect::Say(text) => tracing::info!("{text}"),
                 LifecycleEffect::Stop { reason } => {
+                    let own = self.gossip.state().members().get(self.node.id);
+                    if own.is_some_and(|it| it.status == Status::Left) {
+                        tracing::info!("{reason}");
+                    } else {
                     tracing::error!("{reason}");
+}
                     self.node.shut_down(false);
                 }
                 // These need the connection that asked: `asked` carries them out.

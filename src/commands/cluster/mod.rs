@@ -18,8 +18,15 @@ use crate::types::slot_of;
 
 /// On the other ports a node is a Redis without cluster mode.
 fn require_cluster_port(context: &Context<'_>) -> Result<(), CommandError> {
+    /// Clients match the text of Redis's error, so the advice goes to the log.
+    static ADVISED: std::sync::Once = std::sync::Once::new();
     let disabled = CommandError::text("ERR This instance has cluster support disabled");
     let is_enabled = context.session.handle.is_cluster_client;
+    if !is_enabled {
+        ADVISED.call_once(|| {
+            tracing::info!("refused a CLUSTER command: cluster clients need client.cluster_port");
+        });
+    }
     is_enabled.then_some(()).ok_or(disabled)
 }
 
