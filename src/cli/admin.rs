@@ -8,6 +8,7 @@ mod doctor;
 mod export;
 mod functions;
 mod import;
+mod nodes;
 mod progress;
 mod restore;
 mod url;
@@ -47,6 +48,7 @@ Examples:
   dynamo admin status
   dynamo admin -h n1 -p 7001 doctor
   dynamo admin backup monday -u rediss://ops@n1 --cacert ca.crt
+  dynamo admin --all config set log.level debug
   dynamo admin --json config get 'storage.*'";
 
 /// Flags of `dynamo admin`.
@@ -56,6 +58,9 @@ pub struct AdminArgs {
     /// Print JSON.
     #[arg(long, global = true)]
     json: bool,
+    /// Run the command on every node, and name the nodes that do not answer.
+    #[arg(long, global = true)]
+    all: bool,
     /// The node's client address, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`. By default,
     /// 127.0.0.1:6379.
     #[arg(
@@ -218,6 +223,10 @@ pub(super) fn fail_as_json(error: String) -> anyhow::Result<ExitCode> {
 }
 
 fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
+    ensure!(
+        !args.all || args.verb.suits_all_nodes(),
+        "this verb acts on the cluster through one node, so it does not take --all"
+    );
     let url = Url::parse(args.addr.as_deref().unwrap_or("127.0.0.1"))?;
     let url = &url.overridden(args.host.as_deref(), args.port)?;
     let (access, address) = (&Access::of(args, url)?, url.address.as_str());

@@ -1,4 +1,4 @@
-//! Sends one command to one node, prints the reply, and derives the exit code from it.
+//! Sends one command to one node or to all, prints the reply, and derives the exit code from it.
 
 use std::process::ExitCode;
 
@@ -6,8 +6,10 @@ use anyhow::bail;
 use clap::{Args as _, Command};
 
 use super::url::Url;
-use super::{Access, AdminArgs, degraded, say};
+use super::{Access, AdminArgs, degraded, nodes, say};
+use crate::cli::client::Client;
 use crate::cli::{arguments, show};
+use crate::commands::ring::report::Field as _;
 use crate::env::log;
 use crate::resp::{ErrorCode, Value};
 
@@ -49,29 +51,22 @@ impl Target<'_> {
             words.push(operand);
         }
         let mut client = self.access.connect_first(&self.url.address)?;
-        if let Some(database) = self.url.database {
-            client.ask(&["SELECT", &database.to_string()])?;
+        if self.args.all {
+            return self.send_to_all(&mut client, &words);
         }
-        let answer = match client.call(&words) {
-            // SHUTDOWN closes the connection without a reply.
-            Err(_) if starts_with(&words, &["shutdown"]) => return Ok(ExitCode::SUCCESS),
-            answer => answer?,
+        let Some(answer) = self.call(&mut client, &words)? else {
+            return Ok(ExitCode::SUCCESS);
         };
         let is_json = self.args.json;
         say(&match &answer {
-            Value::Bulk(text) if is_json && starts_with(&words, &["info"]) => {
-                show::json(&show::sections(text))
-            }
-            _ if is_json => show::json(&answer),
+            _ if is_json => show::json(&structured(&words, &answer)),
             Value::Error(text)
                 if name.is_empty() && ErrorCode::of(text) == ErrorCode::UnknownCommand =>
             {
                 bail!("{text}\n{}", suggestion(words.first().unwrap_or(&"")))
             }
             Value::Error(text) => bail!("{text}"),
-            // The values of a hash or of CONFIG GET stay on one line, for scripts.
-            Value::Map(_) if !starts_with(&words, &["ring"]) => show::unwrapped(&answer),
-            _ => show::table(&answer),
+            _ => as_text(&words, &answer),
         })?;
         if !is_json
             && starts_with(&words, &["ring", "plan"])
@@ -83,6 +78,52 @@ impl Target<'_> {
             Value::Error(_) => ExitCode::FAILURE,
             _ => degraded(is_degraded(&words, &answer)),
         })
+    }
+
+    /// `None`: the command was SHUTDOWN, which closes the connection without a reply.
+    fn call(&self, client: &mut Client, words: &[&str]) -> anyhow::Result<Option<Value>> {
+        if let Some(database) = self.url.database {
+            client.ask(&["SELECT", &database.to_string()])?;
+        }
+        match client.call(words) {
+            Err(_) if starts_with(words, &["shutdown"]) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
+    /// `--all`. Each line of text starts with its node's name, so that `grep` keeps it.
+    fn send_to_all(&self, client: &mut Client, words: &[&str]) -> anyhow::Result<ExitCode> {
+        let replies = nodes::on_each(client, self.access, |node| {
+            let answer = self.call(node, words)?;
+            Ok(answer.unwrap_or_else(|| Value::Simple("OK".to_owned())))
+        })?;
+        if self.args.json {
+            let named = replies.answered.iter();
+            let named = named.map(|(name, it)| (name.to_value(), structured(words, it)));
+            say(&show::json(&Value::Map(vec![
+                (
+                    Value::Bulk(b"replies".to_vec()),
+                    Value::Map(named.collect()),
+                ),
+                (
+                    Value::Bulk(b"unanswered".to_vec()),
+                    replies.unanswered.to_value(),
+                ),
+            ])))?;
+        } else {
+            for (name, answer) in &replies.answered {
+                for line in as_text(words, answer).lines() {
+                    say(format!("{name}: {line}").trim_end())?;
+                }
+            }
+            nodes::say_unanswered(&replies.unanswered)?;
+        }
+        let mut answers = replies.answered.iter().map(|(_, answer)| answer);
+        if replies.answered.is_empty() || answers.clone().any(|it| it.code().is_some()) {
+            return Ok(ExitCode::FAILURE);
+        }
+        let has_problem = answers.any(|it| is_degraded(words, it));
+        Ok(degraded(has_problem || !replies.unanswered.is_empty()))
     }
 
     /// The command that commits a plan, with this call's options except for the password.
@@ -115,6 +156,23 @@ impl Target<'_> {
             ", run"
         };
         format!("\nTo commit this plan{note}:\n  {}", words.join(" "))
+    }
+}
+
+/// A reply for `--json`.
+fn structured(words: &[&str], answer: &Value) -> Value {
+    match answer {
+        Value::Bulk(text) if starts_with(words, &["info"]) => show::sections(text),
+        _ => answer.clone(),
+    }
+}
+
+fn as_text(words: &[&str], answer: &Value) -> String {
+    match answer {
+        Value::Error(text) => format!("(error) {text}"),
+        // The values of a hash or of CONFIG GET stay on one line, for scripts.
+        Value::Map(_) if !starts_with(words, &["ring"]) => show::unwrapped(answer),
+        _ => show::table(answer),
     }
 }
 

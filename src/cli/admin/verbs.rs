@@ -142,3 +142,23 @@ pub(super) enum Verb {
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
+
+impl Verb {
+    /// Whether `--all` is allowed.
+    pub(super) fn suits_all_nodes(&self) -> bool {
+        matches!(
+            self,
+            Self::Status
+                | Self::Doctor
+                | Self::Info { .. }
+                | Self::Ping { .. }
+                | Self::Hints
+                | Self::Aae
+                | Self::Map
+                | Self::Owners { .. }
+                | Self::Explain { .. }
+                | Self::Repair { .. }
+                | Self::Other(_)
+        )
+    }
+}

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use super::failure::Failure;
 use super::guard::Credentials;
 use crate::commands::ring::name;
-use crate::commands::ring::report::{Field, Unanswered};
+use crate::commands::ring::report::{Field, Replies};
 use crate::node::Node;
 use crate::resp::{Value, reply_length, request};
 use crate::server::listener::in_process::Connector;
@@ -26,27 +26,6 @@ pub(super) struct Client {
     pub(super) name: String,
     /// `None` once a reply was left unread.
     stream: Option<UnixStream>,
-}
-
-/// The replies of all nodes to one command.
-pub(super) struct Replies<T> {
-    /// By the node's name.
-    pub(super) answered: Vec<(String, T)>,
-    pub(super) unanswered: Vec<Unanswered>,
-}
-
-impl<T> Replies<T> {
-    /// The answers. Adds the other nodes to a list that names each node once.
-    pub(super) fn noting(self, unanswered: &mut Vec<Unanswered>) -> Vec<(String, T)> {
-        add_unanswered(unanswered, self.unanswered);
-        self.answered
-    }
-}
-
-pub(super) fn add_unanswered(list: &mut Vec<Unanswered>, more: Vec<Unanswered>) {
-    list.extend(more);
-    list.sort_by(|one, other| one.name.cmp(&other.name));
-    list.dedup_by(|one, other| one.name == other.name);
 }
 
 impl Client {
@@ -112,27 +91,9 @@ impl Client {
         command: &str,
         args: &[&[u8]],
     ) -> Result<Replies<T>, Failure> {
-        let own = self.ask(command, args).await?;
+        let own = self.call(command, args).await?;
         let others = self.call(&format!("RING OTHERS {command}"), args).await?;
-        let others = others.as_array().ok_or_else(|| unexpected(command))?;
-        let (mut answered, mut unanswered) = (vec![(self.name.clone(), own)], Vec::new());
-        for [name, reply] in others.as_chunks::<2>().0 {
-            let name = String::read(name).unwrap_or_default();
-            if let Some(report) = T::read(reply) {
-                answered.push((name, report));
-            } else {
-                let why = match reply {
-                    Value::Error(text) => text.trim_start_matches("ERR ").to_owned(),
-                    _ => unexpected(command).error,
-                };
-                unanswered.push(Unanswered { name, why });
-            }
-        }
-        answered.sort_by(|one, other| one.0.cmp(&other.0));
-        Ok(Replies {
-            answered,
-            unanswered,
-        })
+        Ok(Replies::read((&self.name, &own), &others))
     }
 
     pub(super) async fn select(&mut self, database: u64) -> Result<(), Failure> {

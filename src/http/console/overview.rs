@@ -3,10 +3,10 @@
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::client::{Client, add_unanswered};
+use super::client::Client;
 use super::failure::{Failure, Part};
 use super::traffic::{self, History, Traffic};
-use crate::commands::ring::report::{Diagnosis, Finding, Status, Unanswered};
+use crate::commands::ring::report::{Diagnosis, Finding, Status, Unanswered, add_unanswered};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Overview {

@@ -4,6 +4,7 @@
 //!
 //! `DYNAMO_FAULT_SECONDS=10` sets the duration of every fault.
 
+mod all_nodes;
 mod bootstrap;
 mod certificates;
 mod changes;

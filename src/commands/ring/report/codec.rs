@@ -2,18 +2,25 @@
 
 use bytes::Bytes;
 
-use crate::resp::{Reply, Value};
+use crate::resp::{Protocol, Reply, Value};
 
 /// A value in a report.
 pub(crate) trait Field: Sized {
     fn write(&self, reply: &mut Reply<'_>);
 
-    /// Reads one RESP2 reply. `None`: it has another shape.
+    /// Reads one reply. `None`: it has another shape.
     fn read(reply: &Value) -> Option<Self>;
 
     /// Whether a map leaves this field out.
     fn is_omitted(&self) -> bool {
         false
+    }
+
+    /// The report as a parsed RESP3 reply.
+    fn to_value(&self) -> Value {
+        let mut wire = Vec::new();
+        self.write(&mut Reply::new(&mut wire, Protocol::Resp3));
+        Value::parse(&wire).map_or(Value::Null, |(value, _)| value)
     }
 }
 
@@ -25,12 +32,20 @@ pub(crate) fn write_field(reply: &mut Reply<'_>, name: &str, value: &impl Field)
     }
 }
 
-/// Reads a field from the elements of a map. A field that an older node does not send has its default.
-pub(crate) fn read_field<T: Field + Default>(map: &[Value], name: &str) -> Option<T> {
+/// The names and values of a map, which is a flat list in RESP2.
+pub(crate) fn pairs(reply: &Value) -> Option<Vec<(&Value, &Value)>> {
+    if let Value::Map(pairs) = reply {
+        return Some(pairs.iter().map(|(name, value)| (name, value)).collect());
+    }
+    let pairs = reply.as_array()?.as_chunks::<2>().0.iter();
+    Some(pairs.map(|[name, value]| (name, value)).collect())
+}
+
+/// Reads a field of a map. A field that an older node does not send has its default.
+pub(crate) fn read_field<T: Field + Default>(map: &[(&Value, &Value)], name: &str) -> Option<T> {
     let name = name.trim_start_matches("r#").as_bytes();
-    let mut pairs = map.as_chunks::<2>().0.iter();
-    match pairs.find(|[field, _]| field.as_bulk() == Some(name)) {
-        Some([_, value]) => T::read(value),
+    match map.iter().find(|(field, _)| field.as_bulk() == Some(name)) {
+        Some((_, value)) => T::read(value),
         None => Some(T::default()),
     }
 }
@@ -55,7 +70,7 @@ macro_rules! reports {
 
             fn read(reply: &$crate::resp::Value) -> Option<Self> {
                 use $crate::commands::ring::report::codec;
-                let map = reply.as_array()?;
+                let map = codec::pairs(reply)?;
                 Some(Self {
                     $($field: codec::read_field(&map, stringify!($field))?,)*
                 })
@@ -183,7 +198,6 @@ impl Field for IfAny {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::Protocol;
 
     reports! {
         struct Example {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::Finding;
+use super::{Finding, Unanswered};
 
 /// What the nodes of a cluster have found.
 #[derive(Debug, Default, Serialize)]
@@ -11,13 +11,6 @@ pub(crate) struct Diagnosis {
     pub(crate) not_asked: Vec<Unanswered>,
     /// The worst first.
     pub(crate) findings: Vec<Reported>,
-}
-
-/// A node that gave no answer.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Unanswered {
-    pub(crate) name: String,
-    pub(crate) why: String,
 }
 
 /// A finding, and the nodes that report it.

@@ -4,6 +4,7 @@
 
 pub(crate) mod codec;
 mod diagnosis;
+mod replies;
 
 use std::fmt;
 
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 pub(crate) use self::codec::{Field, IfAny, reports};
-pub(crate) use self::diagnosis::{Diagnosis, Reported, Unanswered};
+pub(crate) use self::diagnosis::{Diagnosis, Reported};
+pub(crate) use self::replies::{Replies, Unanswered, add_unanswered};
 use crate::resp::{Reply, Value};
 
 reports! {

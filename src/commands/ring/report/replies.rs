@@ -1,0 +1,65 @@
+//! The replies of all nodes to one command, for `dynamo admin` and the console.
+
+use super::codec::pairs;
+use super::{Field, reports};
+use crate::resp::Value;
+
+reports! {
+    /// A node that gave no answer.
+    struct Unanswered {
+        name: String,
+        why: String,
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Replies<T> {
+    /// By the node's name.
+    pub(crate) answered: Vec<(String, T)>,
+    pub(crate) unanswered: Vec<Unanswered>,
+}
+
+impl<T> Replies<T> {
+    /// Sorts the outcomes of the nodes, each after its name.
+    pub(crate) fn new(mut all: Vec<(String, Result<T, String>)>) -> Self {
+        all.sort_by(|one, other| one.0.cmp(&other.0));
+        let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
+        for (name, outcome) in all {
+            match outcome {
+                Ok(reply) => answered.push((name, reply)),
+                Err(why) => unanswered.push(Unanswered { name, why }),
+            }
+        }
+        Self {
+            answered,
+            unanswered,
+        }
+    }
+
+    /// The answers. Adds the other nodes to a list that names each node once.
+    pub(crate) fn noting(self, unanswered: &mut Vec<Unanswered>) -> Vec<(String, T)> {
+        add_unanswered(unanswered, self.unanswered);
+        self.answered
+    }
+}
+
+impl<T: Field> Replies<T> {
+    /// Joins one node's own reply and its reply to RING OTHERS.
+    pub(crate) fn read((name, own): (&str, &Value), others: &Value) -> Self {
+        let read = |reply: &Value| match reply {
+            Value::Error(text) => Err(text.trim_start_matches("ERR ").to_owned()),
+            reply => T::read(reply).ok_or_else(|| "unexpected reply".to_owned()),
+        };
+        let mut all = vec![(name.to_owned(), read(own))];
+        for (name, reply) in pairs(others).unwrap_or_default() {
+            all.push((String::read(name).unwrap_or_default(), read(reply)));
+        }
+        Self::new(all)
+    }
+}
+
+pub(crate) fn add_unanswered(list: &mut Vec<Unanswered>, more: Vec<Unanswered>) {
+    list.extend(more);
+    list.sort_by(|one, other| one.name.cmp(&other.name));
+    list.dedup_by(|one, other| one.name == other.name);
+}
