@@ -52,6 +52,26 @@ impl Setting {
         endings.iter().any(|ending| self.name.ends_with(ending))
     }
 
+    /// Whether each node has its own value, and the values should be equal. That excludes identities, addresses,
+    /// paths, sizes that follow the machine's memory, and secrets.
+    pub(crate) fn is_uniform(&self) -> bool {
+        let own = [
+            "bind",
+            "port",
+            "advertise",
+            "seeds",
+            "hosts",
+            "bootstrap",
+            "password",
+            "secret",
+        ];
+        let is_own = self.key().split('_').any(|word| own.contains(&word))
+            || self.section() == "node"
+            || self.is_path()
+            || self.default.contains('%');
+        !is_own && !self.shared
+    }
+
     /// Whether the value is a list.
     pub(super) fn is_list(&self) -> bool {
         self.default.starts_with('[')

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::{Access, present};
+use super::{Access, nodes};
 use crate::cli::client::Client;
 pub(in crate::cli) use crate::commands::ring::report::Diagnosis;
-use crate::commands::ring::report::{Finding, Reported, Unanswered};
+use crate::commands::ring::report::{Field as _, Finding, Reported, Settings, Unanswered};
 use crate::resp::Value;
 
 fn word(answer: &Value, field: &str) -> String {
@@ -16,23 +16,18 @@ impl Diagnosis {
     /// Queries the node behind `client`, and every other node that it knows.
     pub(in crate::cli) fn ask(client: &mut Client, access: &Access) -> anyhow::Result<Self> {
         let mut diagnosis = Self::default();
-        let status = client.ask(&["RING", "STATUS"])?;
-        for (place, node) in present(&status)?.into_iter().enumerate() {
-            let name = word(node, "name");
-            let found = if place == 0 {
-                client.ask(&["RING", "DOCTOR"])
-            } else {
-                let other = access.connect_to(node, &access.address_of(node));
-                other.and_then(|mut other| other.ask(&["RING", "DOCTOR"]))
-            };
-            match found {
-                Ok(found) => diagnosis.take(name, &found),
-                Err(error) => {
-                    let why = format!("{error:#}");
-                    diagnosis.not_asked.push(Unanswered { name, why });
-                }
-            }
+        let replies = nodes::on_each(client, access, |node| {
+            let found = node.ask(&["RING", "DOCTOR"])?;
+            // A node of an older release is left out of the comparison.
+            let settings = Settings::read(&node.call(&["RING", "SETTINGS"])?);
+            Ok((found, settings.unwrap_or_default()))
+        })?;
+        let mut all = Vec::new();
+        for (name, (found, settings)) in replies.noting(&mut diagnosis.not_asked) {
+            diagnosis.take(name.clone(), &found);
+            all.push((name, settings));
         }
+        diagnosis.compare(&all);
         Ok(diagnosis)
     }
 
@@ -99,12 +94,9 @@ impl Diagnosis {
                 ("told_by", texts(told_by)),
             ])
         };
-        let not_asked = self.not_asked.iter();
-        let not_asked =
-            not_asked.map(|it| map(vec![("name", text(&it.name)), ("why", text(&it.why))]));
         map(vec![
             ("asked", texts(&self.asked)),
-            ("not_asked", Value::Array(not_asked.collect())),
+            ("not_asked", self.not_asked.to_value()),
             (
                 "findings",
                 Value::Array(self.findings.iter().map(told).collect()),

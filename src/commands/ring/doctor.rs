@@ -1,8 +1,9 @@
-//! RING DOCTOR: reports problems, with advice.
+//! RING DOCTOR reports problems, with advice. RING SETTINGS has the values to compare between nodes.
 
 use super::report::{Field as _, Finding};
 use crate::commands::acl::key_filter;
 use crate::commands::{Context, Flow, Outcome};
+use crate::config::settings::SETTINGS;
 use crate::node::status::doctor::{Facts, findings};
 use crate::resp::Argv;
 
@@ -20,6 +21,14 @@ pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         about: finding.about,
         what: finding.what,
     });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
+    Ok(Flow::Done)
+}
+
+pub(super) fn settings(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let config = context.node.config.load();
+    let uniform = SETTINGS.iter().filter(|it| it.is_uniform());
+    let rows = uniform.map(|it| (it.name.to_owned(), it.get(&config)));
     rows.collect::<Vec<_>>().write(&mut context.reply);
     Ok(Flow::Done)
 }

@@ -84,6 +84,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             ..RING
         },
         CommandSpec {
+            name: "settings",
+            arity: 2,
+            summary: "Returns this node's settings that should be equal on all nodes.",
+            traits: &[Trait::Report],
+            run: doctor::settings,
+            ..RING
+        },
+        CommandSpec {
             name: "others",
             arity: -3,
             flags: &[

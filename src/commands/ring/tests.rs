@@ -53,6 +53,15 @@ fn a_lost_node_is_distinguished_from_its_namesake() {
 }
 
 #[test]
+fn the_compared_settings_include_no_secret_or_address() {
+    let settings = Bench::new().run("RING SETTINGS");
+    assert!(settings.contains("[storage.engine, memory]"), "{settings}");
+    for word in ["password", "secret", "client.port", "node.name", "_file"] {
+        assert!(!settings.contains(word), "{word}: {settings}");
+    }
+}
+
+#[test]
 fn the_health_of_a_partition_follows_its_reachable_owners() {
     let mut bench = Bench::new();
     let mut view = View::clone(&bench.node.view.load());

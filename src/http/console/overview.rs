@@ -6,7 +6,9 @@ use serde::Serialize;
 use super::client::Client;
 use super::failure::{Failure, Part};
 use super::traffic::{self, History, Traffic};
-use crate::commands::ring::report::{Diagnosis, Finding, Status, Unanswered, add_unanswered};
+use crate::commands::ring::report::{
+    Diagnosis, Finding, Settings, Status, Unanswered, add_unanswered,
+};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Overview {
@@ -35,6 +37,9 @@ pub(super) async fn report(
     let mut doctor = Diagnosis::default();
     for (node, findings) in found.noting(&mut doctor.not_asked) {
         doctor.add(node, findings);
+    }
+    if let Ok(settings) = client.ask_all::<Settings>("RING SETTINGS", &[]).await {
+        doctor.compare(&settings.answered);
     }
     let traffic = Part::from(traffic::report(client, history).await);
     let mut unanswered = doctor.not_asked.clone();

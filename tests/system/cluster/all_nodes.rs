@@ -24,7 +24,13 @@ fn a_command_runs_on_all_nodes_and_names_a_dead_one() {
     let refused = admin(port, "--all config set slowlog.max_len x", 1);
     assert!(refused["replies"]["n2"]["error"].is_string(), "{refused}");
     assert!(admin(port, "drain --all", 1)["error"].is_string());
+    admin(port, "config set slowlog.slower_than_us 5", 0);
     cluster.kill(2);
+    let doctor = admin(port, "doctor", 2);
+    let findings = doctor["findings"].as_array().unwrap().iter();
+    let differing = findings.filter(|it| it["finding"] == "settings-differ");
+    let what = json!(r#"slowlog.slower_than_us is "10000" on n2; "5" on n1."#);
+    assert!(differing.map(|it| &it["what"]).eq([&what]), "{doctor}");
     let all = admin(port, "--all config get slowlog.max_len", 2);
     assert_eq!(all["replies"], json!({"n1": set, "n2": set}));
     assert_eq!(all["unanswered"][0]["name"], "n3");

@@ -1,8 +1,15 @@
 //! Merges the findings of all nodes, for `dynamo admin doctor` and the console.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::{Finding, Unanswered};
+use crate::node::status::doctor::SETTINGS_DIFFER;
+use crate::types::Printable;
+
+/// RING SETTINGS: names and values.
+pub(crate) type Settings = Vec<(String, String)>;
 
 /// What the nodes of a cluster have found.
 #[derive(Debug, Default, Serialize)]
@@ -41,6 +48,32 @@ impl Diagnosis {
         self.findings.sort_by_key(|it| rank(&it.finding.severity));
         self.asked.push(node);
         self.asked.sort();
+    }
+
+    /// Adds a note for each setting that has several values. Call it after [`Self::add`].
+    pub(crate) fn compare(&mut self, nodes: &[(String, Settings)]) {
+        let mut all: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+        for (node, settings) in nodes {
+            for (name, value) in settings {
+                let values = all.entry(name).or_default();
+                values.entry(value).or_default().push(node.clone());
+            }
+        }
+        for (name, values) in all.into_iter().filter(|(_, values)| values.len() > 1) {
+            let groups = values.iter().map(|(value, nodes)| {
+                format!("\"{}\" on {}", Printable::new(*value), nodes.join(", "))
+            });
+            let finding = Finding {
+                severity: SETTINGS_DIFFER.severity.name().to_owned(),
+                finding: SETTINGS_DIFFER.name.to_owned(),
+                about: name.to_owned(),
+                what: format!("{name} is {}.", groups.collect::<Vec<_>>().join("; ")),
+                r#do: SETTINGS_DIFFER.advice.replace("{}", name),
+            };
+            let mut told_by: Vec<String> = values.into_values().flatten().collect();
+            told_by.sort();
+            self.findings.push(Reported { finding, told_by });
+        }
     }
 
     /// Whether an operator has something to do.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 pub(crate) use self::codec::{Field, IfAny, reports};
-pub(crate) use self::diagnosis::{Diagnosis, Reported};
+pub(crate) use self::diagnosis::{Diagnosis, Reported, Settings};
 pub(crate) use self::replies::{Replies, Unanswered, add_unanswered};
 use crate::resp::{Reply, Value};
 

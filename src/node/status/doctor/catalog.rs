@@ -100,6 +100,10 @@ catalog! {
         --hotkeys`.";
     UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
         two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set.";
+    WEAK_QUORUM: Note "weak-quorum", "Unless you have chosen this for latency, raise cluster.r or cluster.w with \
+        `dynamo admin config set`, so that R + W > N.";
+    SETTINGS_DIFFER: Note "settings-differ", "Unless this is intended, run `dynamo admin --all config set {} VALUE` \
+        and `dynamo admin --all config rewrite`. If the setting is not live, edit the files and restart the nodes.";
     DRAINED: Note "drained", "Run `dynamo admin undrain {}` when the maintenance is done.";
     OWNS_NOTHING: Note "owns-nothing", "Run `dynamo admin stage join {} now`, or set \
         cluster.auto_join = true.";

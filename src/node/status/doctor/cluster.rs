@@ -253,6 +253,17 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// Read and write quorums that need not overlap.
+pub(super) fn quorums(facts: &Facts, found: &mut Findings) {
+    let [n, r, w] = facts.quorums;
+    if n > 1 && r + w <= n {
+        let what = format!(
+            "R + W = {r} + {w} is not greater than N = {n}, so a read can miss an acknowledged write."
+        );
+        found.add(catalog::WEAK_QUORUM, "cluster", what);
+    }
+}
+
 /// Nodes that lack capabilities of this release.
 pub(super) fn versions(facts: &Facts, found: &mut Findings) {
     for (name, missing) in &facts.outdated {

@@ -29,6 +29,8 @@ pub struct Facts {
     pub layout: u64,
     /// The configured number of copies, and the members and zones available.
     pub replicas: Replicas,
+    /// The N, R and W in effect.
+    pub(crate) quorums: [u8; 3],
     /// Partition counts.
     pub ring: Ring,
     /// Every other member.
@@ -189,6 +191,7 @@ impl Facts {
                 members: members().count() as u64,
                 zones: zones.len() as u64,
             },
+            quorums: [view.n, view.r, view.w],
             ring: ring(node, &view),
             others: others(node, &view, now),
             outdated: outdated(&view),

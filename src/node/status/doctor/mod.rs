@@ -12,8 +12,8 @@ mod facts;
 mod machine;
 pub(crate) mod words;
 
-pub(crate) use catalog::SECOND_CLUSTER;
 pub use catalog::{AILMENTS, Ailment};
+pub(crate) use catalog::{SECOND_CLUSTER, SETTINGS_DIFFER};
 pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
 
 /// How bad it is.
@@ -88,6 +88,7 @@ const CHECKS: &[Check] = &[
     cluster::layouts,
     cluster::wholeness,
     cluster::replicas,
+    cluster::quorums,
     cluster::versions,
     cluster::second_clusters,
     cluster::intents,

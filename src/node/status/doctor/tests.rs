@@ -292,6 +292,17 @@ fn lost_data_and_missing_copies_are_reported() {
 }
 
 #[test]
+fn quorums_that_do_not_overlap_are_reported() {
+    let with = |quorums| after(move |facts| facts.quorums = quorums);
+    for weak in [[3, 1, 2], [5, 2, 2], [2, 1, 1]] {
+        assert_eq!(with(weak), about("weak-quorum", "cluster"));
+    }
+    for strong in [[3, 2, 2], [3, 1, 3], [1, 1, 1]] {
+        assert_eq!(with(strong), []);
+    }
+}
+
+#[test]
 fn intents_are_reported_once_recovery_is_overdue() {
     assert_eq!(after(|facts| facts.orphaned_intents = (2, 3_000)), []);
     let overdue = after(|facts| facts.orphaned_intents = (2, 12_000));
