@@ -11,6 +11,7 @@ mod import;
 mod nodes;
 mod progress;
 mod restore;
+mod status;
 mod url;
 mod users;
 mod verbs;
@@ -202,11 +203,10 @@ fn present(status: &Value) -> anyhow::Result<Vec<&Value>> {
     let Some(Value::Array(nodes)) = status.field("nodes") else {
         bail!("this server does not support RING STATUS");
     };
-    let is_gone = |node: &&Value| {
-        node.field("status")
-            .is_some_and(|it| it.plain().starts_with("left"))
-    };
-    Ok(nodes.iter().filter(|node| !is_gone(node)).collect())
+    Ok(nodes
+        .iter()
+        .filter(|node| !status::has_left(node))
+        .collect())
 }
 
 pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
@@ -237,7 +237,15 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Ok(degraded(is_degraded))
     };
     match &args.verb {
-        Verb::Status => node.ring("STATUS", []),
+        Verb::Status if args.all => node.ring("STATUS", []),
+        Verb::Status => {
+            let mut answer = status::ask(&mut access.connect_first(address)?)?;
+            let is_degraded = command::is_degraded(&["RING", "STATUS"], &answer);
+            if !args.json {
+                status::reword(&mut answer);
+            }
+            report(&answer, is_degraded)
+        }
         Verb::Doctor => {
             let diagnosis = Diagnosis::ask(&mut access.connect_first(address)?, access)?;
             if args.json {

@@ -209,7 +209,7 @@ fn starts_with(words: &[&str], name: &[&str]) -> bool {
 
 /// Whether INFO or RING STATUS reports that the node rejects writes or that a member is unreachable. Other replies may
 /// hold a client's data, and are not examined.
-fn is_degraded(words: &[&str], answer: &Value) -> bool {
+pub(super) fn is_degraded(words: &[&str], answer: &Value) -> bool {
     match answer {
         Value::Bulk(text) if starts_with(words, &["info"]) => {
             String::from_utf8_lossy(text).lines().any(|line| {

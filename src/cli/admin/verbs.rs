@@ -16,7 +16,7 @@ macro_rules! examples {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Show the members, quorums and health of the cluster.
+    /// Show the cluster's quorums and health, and each member's keys and disk use.
     #[command(after_help = examples!("status", "status -h n1 -p 7001 --json"))]
     Status,
     /// Collect the problems that each node sees, with advice.

@@ -87,9 +87,19 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         nodes: nodes.collect(),
         capabilities: view.capabilities.to_string(),
         staged: node.facts.staged(),
+        pending: IfAny(pending(&view, cluster.n).filter(|_| node.transfers.report().is_none())),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)
+}
+
+/// Describes a change of `cluster.n` that no layout has yet.
+fn pending(view: &View, asked: u8) -> Option<String> {
+    let members = view.nodes.iter().filter(|known| known.member).count();
+    let (now, next) = (usize::from(view.n), members.min(asked.into()));
+    (next > 0 && next != now && view.layout == view.written).then(|| {
+        format!("the change of N from {now} to {next} waits for `dynamo admin plan` and `dynamo admin commit`")
+    })
 }
 
 fn names(view: &View, ids: &[NodeId]) -> String {
@@ -101,7 +111,7 @@ fn names(view: &View, ids: &[NodeId]) -> String {
 fn waits(view: &View, held: &Held) -> String {
     let (waiting, silent) = (names(view, &held.waiting), names(view, &held.silent));
     format!(
-        "none: {waiting} waits for a layout while {silent} is silent; start {silent}, or run `dynamo admin stage \
+        "none: {waiting} waits for a layout while {silent} is unreachable; start {silent}, or run `dynamo admin stage \
          replace {silent} {waiting} now` or `dynamo admin lost {silent}`"
     )
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::failure::Failure;
-use crate::commands::ring::report::Unanswered;
+use crate::commands::ring::report::{Unanswered, info_field as field};
 use crate::metrics::Histogram;
 
 /// The time that the charts cover.
@@ -58,13 +58,6 @@ struct Counters {
     writes: Histogram,
     /// Siblings created, received and resolved, and conflicts masked.
     conflicts: [u64; 4],
-}
-
-fn field<'i>(info: &'i str, name: &str) -> &'i str {
-    let value = info
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.unwrap_or_default()
 }
 
 impl Counters {

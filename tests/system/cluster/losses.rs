@@ -49,7 +49,7 @@ fn a_dead_machine_is_replaced_by_a_waiting_node() {
     cluster.add();
     // The join would wait for the dead node, so it is not committed. Every node reports why.
     cluster.until("n4 waits, and all know for whom", |wire| {
-        status(wire, "change").contains("n4 waits for a layout while n3 is silent")
+        status(wire, "change").contains("n4 waits for a layout while n3 is unreachable")
     });
     let warnings = replace(&mut wire, "n3", "n4");
     assert!(

@@ -5,6 +5,7 @@
 pub(crate) mod codec;
 mod diagnosis;
 mod replies;
+mod usage;
 
 use std::fmt;
 
@@ -14,6 +15,7 @@ use serde::Serialize;
 pub(crate) use self::codec::{Field, IfAny, reports};
 pub(crate) use self::diagnosis::{Diagnosis, Reported, Settings};
 pub(crate) use self::replies::{Replies, Unanswered, add_unanswered};
+pub(crate) use self::usage::{Usage, info_field};
 use crate::resp::{Reply, Value};
 
 reports! {
@@ -39,6 +41,7 @@ reports! {
         nodes: Vec<Member>,
         capabilities: String,
         staged: u64,
+        pending: IfAny,
     }
 
     /// A node in RING STATUS.

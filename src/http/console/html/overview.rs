@@ -61,6 +61,7 @@ fn verdict(report: &Overview) -> Markup {
                         (format!("N={} R={} W={}", status.n, status.r, status.w)) " · layout " (status.layout)
                     }
                     @if status.change != "none" { p { a href="/repair" { "Change" } " " (status.change) } }
+                    @if let Some(pending) = &status.pending.0 { p { "Pending: " (pending) } }
                 }
             }
             @if !findings.is_empty() {
