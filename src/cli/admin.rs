@@ -12,6 +12,7 @@ mod nodes;
 mod progress;
 mod restore;
 mod status;
+mod top;
 mod url;
 mod users;
 mod verbs;
@@ -254,6 +255,7 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
             say(&diagnosis.text())?;
             Ok(degraded(diagnosis.is_degraded()))
         }
+        Verb::Top(it) => top::top(&node, it),
         Verb::Info { section } => node.send(&["INFO"], section),
         Verb::Ping { message } => node.send(&["PING"], message),
         Verb::Transfers => node.ring("TRANSFERS", []),

@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::export::ExportArgs;
 use super::import::ImportArgs;
+use super::top::TopArgs;
 
 /// Formats the examples in a verb's help.
 macro_rules! examples {
@@ -22,6 +23,7 @@ pub(super) enum Verb {
     /// Collect the problems that each node sees, with advice.
     #[command(after_help = examples!("doctor", "doctor --json"))]
     Doctor,
+    Top(TopArgs),
     /// Show a node's INFO.
     #[command(after_help = examples!("info", "info memory --json"))]
     Info {
@@ -150,6 +152,7 @@ impl Verb {
             self,
             Self::Status
                 | Self::Doctor
+                | Self::Top(_)
                 | Self::Info { .. }
                 | Self::Ping { .. }
                 | Self::Hints

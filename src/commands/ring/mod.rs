@@ -1,6 +1,7 @@
 //! RING: commands that inspect and change the cluster. They report this node's current view. Only TRANSFERS and OTHERS
 //! query other nodes.
 
+mod activity;
 mod backup;
 mod cut;
 mod doctor;

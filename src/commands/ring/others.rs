@@ -23,7 +23,18 @@ pub(crate) fn check_report(
     if !command.spec.fits(call.len()) {
         return Err(CommandError::Arity(command.full_name.as_str().into()));
     }
-    acl::recheck(node, session, call)
+    acl::recheck(node, session, call)?;
+    if command.is(Trait::CrossesTenants) {
+        require_all_keys(node, session)?;
+    }
+    Ok(())
+}
+
+pub(super) fn require_all_keys(node: &Node, session: &mut Session) -> Result<(), CommandError> {
+    let refusal = CommandError::text("NOPERM This report needs a user who may read all keys");
+    acl::reads_all_keys(node, session)
+        .then_some(())
+        .ok_or(refusal)
 }
 
 /// Runs only on a node that is alone.

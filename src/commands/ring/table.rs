@@ -1,6 +1,6 @@
 //! Command table for RING.
 
-use super::{backup, cut, doctor, explain, others, plan, repair, status};
+use super::{activity, backup, cut, doctor, explain, others, plan, repair, status};
 use crate::commands::{
     Acl, Arg, ArgKind, Broadcast, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait, help,
 };
@@ -89,6 +89,16 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             summary: "Returns this node's settings that should be equal on all nodes.",
             traits: &[Trait::Report],
             run: doctor::settings,
+            ..RING
+        },
+        CommandSpec {
+            name: "hotkeys",
+            arity: 3,
+            flags: &[Flag::Admin, Flag::Noscript],
+            summary: "Counts the commands on each key for a time, and returns the busiest keys.",
+            args: &[Arg::new("seconds", ArgKind::Integer)],
+            traits: &[Trait::Report, Trait::CrossesTenants],
+            run: activity::hot_keys,
             ..RING
         },
         CommandSpec {

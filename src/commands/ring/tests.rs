@@ -62,6 +62,35 @@ fn the_compared_settings_include_no_secret_or_address() {
 }
 
 #[test]
+fn keys_are_counted_only_on_request_and_hidden_from_tenants() {
+    let mut bench = Bench::new();
+    bench.check(&[
+        ("SET a 1", "+OK"),
+        ("RING HOTKEYS 0", "[window_ms, :0, keys, []]"),
+    ]);
+    for wrong in ["-1", "301", "x"] {
+        assert!(
+            bench
+                .run(&format!("RING HOTKEYS {wrong}"))
+                .starts_with("-ERR")
+        );
+    }
+    assert!(!bench.node.monitors.is_any_on());
+    for line in ["RING HOTKEYS 300", "MGET a b", "MULTI", "INCR b", "EXEC"] {
+        bench.run(line);
+    }
+    assert!(!bench.node.is_monitored(), "MONITOR changes the routing");
+    let counts = bench.run("RING HOTKEYS 0");
+    let expected = "[[key, b, db, :0, commands, :2], [key, a, db, :0, commands, :1]]";
+    assert!(counts.contains(expected), "{counts}");
+    bench.run("ACL SETUSER tenant on nopass ~a %W~* +@all");
+    bench.run("AUTH tenant any");
+    for line in ["RING HOTKEYS 0", "RING OTHERS RING HOTKEYS 0"] {
+        assert!(bench.run(line).starts_with("-NOPERM"), "{line}");
+    }
+}
+
+#[test]
 fn the_health_of_a_partition_follows_its_reachable_owners() {
     let mut bench = Bench::new();
     let mut view = View::clone(&bench.node.view.load());

@@ -64,4 +64,6 @@ pub enum Trait {
     RingAdmin,
     /// Only reports the state of the node that runs it, so RING OTHERS accepts it.
     Report,
+    /// Is a report about all users' keys or connections, so RING OTHERS needs a user who may read all keys.
+    CrossesTenants,
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,11 +11,39 @@ use crate::node::Node;
 use crate::resp::Argv;
 use crate::session::{ClientHandle, Session};
 
+/// The reasons to look at each command. They share a byte, so that dispatch tests both at once.
+const MONITORING: u8 = 1;
+const COUNTING: u8 = 2;
+
 /// The connections in MONITOR mode.
 #[derive(Debug, Default)]
 pub struct Monitors {
-    any: AtomicBool,
+    reasons: AtomicU8,
     handles: Mutex<Vec<Arc<ClientHandle>>>,
+}
+
+impl Monitors {
+    /// Whether a connection is in MONITOR mode, or hot keys are being counted.
+    #[inline]
+    pub(crate) fn is_any_on(&self) -> bool {
+        self.reasons.load(Ordering::Relaxed) != 0
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.reasons.load(Ordering::Relaxed) & COUNTING != 0
+    }
+
+    pub(crate) fn set_counting(&self, is_on: bool) {
+        self.set(COUNTING, is_on);
+    }
+
+    fn set(&self, reason: u8, is_on: bool) {
+        if is_on {
+            self.reasons.fetch_or(reason, Ordering::Release);
+        } else {
+            self.reasons.fetch_and(!reason, Ordering::Release);
+        }
+    }
 }
 
 impl Node {
@@ -26,25 +54,23 @@ impl Node {
         if !handles.iter().any(|known| known.id == handle.id) {
             handles.push(Arc::clone(handle));
         }
-        self.monitors.any.store(true, Ordering::Release);
+        self.monitors.set(MONITORING, true);
     }
 
     /// A connection leaves MONITOR, or ends.
     pub fn stop_monitoring(&self, id: u64) {
-        if !self.monitors.any.load(Ordering::Acquire) {
+        if self.monitors.reasons.load(Ordering::Acquire) & MONITORING == 0 {
             return;
         }
         let mut handles = self.monitors.handles.lock();
         handles.retain(|handle| handle.id != id);
-        self.monitors
-            .any
-            .store(!handles.is_empty(), Ordering::Release);
+        self.monitors.set(MONITORING, !handles.is_empty());
     }
 
     /// Whether any connection is in MONITOR mode.
     #[inline]
     pub fn is_monitored(&self) -> bool {
-        self.monitors.any.load(Ordering::Relaxed)
+        self.monitors.reasons.load(Ordering::Relaxed) & MONITORING != 0
     }
 
     /// Sends a command to all monitoring connections.

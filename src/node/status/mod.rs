@@ -2,6 +2,7 @@
 //!
 //! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
 //! - `doctor`: RING DOCTOR.
+//! - `hot_keys`: RING HOTKEYS.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `readiness`: `/readyz`.
 
@@ -9,6 +10,7 @@ pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;
 mod hash_tags;
+mod hot_keys;
 pub mod latency;
 pub mod memory;
 pub(super) mod peers;

@@ -154,6 +154,7 @@ struct Rates {
 pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
+    pub(crate) hot_keys: super::hot_keys::HotKeys,
     /// Connections accepted.
     pub connections: AtomicU64,
     /// Connections refused at the limit.

@@ -11,7 +11,7 @@ use super::nodes::{Cluster, Engine, SOON, field, figure, number, siblings};
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire, encode};
 
-fn admin(port: u16, words: &[&str]) -> Output {
+pub(super) fn admin(port: u16, words: &[&str]) -> Output {
     let address = format!("127.0.0.1:{port}");
     let mut command = Command::new(binary());
     command

@@ -1,0 +1,174 @@
+//! Counts the commands on each key, for as long as RING HOTKEYS has asked for it.
+//!
+//! Dispatch comes here through the flag that it tests for MONITOR, so counting costs nothing while it is off. Each shard
+//! is a Misra-Gries summary. The sum of their counts is never too high, and at most 1/513 of all accesses too low.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use crate::node::clients::monitor::Monitors;
+use crate::types::Database;
+
+/// Each connection uses one shard, so workers seldom wait for each other.
+const SHARDS: usize = 16;
+const COUNTERS_MAX: usize = 512;
+
+/// A longer key is not counted. This bounds the keys of all shards to 8 MiB.
+const KEY_BYTES_MAX: usize = 1_024;
+
+/// A reading covers the current period and the one before, so readers do not reset each other's counts.
+const PERIOD_MS: u64 = 10_000;
+
+/// Counts by the database's number and then the key.
+type Counts = BTreeMap<Vec<u8>, u64>;
+
+#[derive(Debug, Default)]
+struct Shard {
+    counts: Counts,
+    /// Saves an allocation for a key that has a counter.
+    name: Vec<u8>,
+}
+
+impl Shard {
+    fn add(&mut self, database: Database, key: &[u8]) {
+        self.name.clear();
+        self.name.push(database.0);
+        self.name.extend_from_slice(key);
+        if let Some(count) = self.counts.get_mut(&self.name) {
+            *count += 1;
+        } else if self.counts.len() < COUNTERS_MAX {
+            self.counts.insert(self.name.clone(), 1);
+        } else {
+            self.counts.retain(|_, count| {
+                *count -= 1;
+                *count > 0
+            });
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Periods {
+    previous: Counts,
+    previous_start_ms: u64,
+    start_ms: u64,
+}
+
+/// The counts of one node's clients.
+#[derive(Debug, Default)]
+pub(crate) struct HotKeys {
+    /// When counting ends. It changes, and so does the flag, only under the lock of `periods`.
+    until_ms: AtomicU64,
+    periods: Mutex<Periods>,
+    shards: [Mutex<Shard>; SHARDS],
+}
+
+impl HotKeys {
+    /// Counts the keys of a command. The first command after the end turns the flag off.
+    pub(crate) fn count<'k>(
+        &self,
+        (flag, now_ms): (&Monitors, u64),
+        (client, database): (u64, Database),
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) {
+        if now_ms >= self.until_ms.load(Relaxed) {
+            let _periods = self.periods.lock();
+            flag.set_counting(now_ms < self.until_ms.load(Relaxed));
+        } else if let Some(shard) = self.shards.get(client as usize % SHARDS) {
+            let mut shard = shard.lock();
+            keys.filter(|key| key.len() <= KEY_BYTES_MAX)
+                .for_each(|key| shard.add(database, key));
+        }
+    }
+
+    /// Counts for at least `duration_ms` more. If counting had ended, it starts from zero.
+    pub(crate) fn extend(&self, (flag, now_ms): (&Monitors, u64), duration_ms: u64) {
+        let periods = &mut *self.periods.lock();
+        let had_ended = now_ms >= self.until_ms.fetch_max(now_ms + duration_ms, Relaxed);
+        if had_ended || now_ms >= periods.start_ms + PERIOD_MS {
+            let counts = self.sum(Counts::new(), take);
+            (periods.previous, periods.previous_start_ms) = if had_ended {
+                (Counts::new(), now_ms)
+            } else {
+                (counts, periods.start_ms)
+            };
+            periods.start_ms = now_ms;
+        }
+        flag.set_counting(true);
+    }
+
+    /// The time that the counts cover, and each count with its database and key. The highest is first.
+    pub(crate) fn read(&self, now_ms: u64) -> (u64, Vec<(u64, u8, Vec<u8>)>) {
+        let periods = self.periods.lock();
+        let counts = self.sum(periods.previous.clone(), |counts| counts.clone());
+        let rows = counts.into_iter().filter_map(|(name, count)| {
+            let (database, key) = name.split_first()?;
+            Some((count, *database, key.to_vec()))
+        });
+        let mut rows: Vec<_> = rows.collect();
+        rows.sort_by_key(|row| Reverse(row.0));
+        let end_ms = now_ms.min(self.until_ms.load(Relaxed));
+        (end_ms.saturating_sub(periods.previous_start_ms), rows)
+    }
+
+    fn sum(&self, mut sum: Counts, fetch: fn(&mut Counts) -> Counts) -> Counts {
+        for shard in &self.shards {
+            let counts = fetch(&mut shard.lock().counts);
+            for (name, count) in counts {
+                *sum.entry(name).or_default() += count;
+            }
+        }
+        sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct Counter(HotKeys, Monitors);
+
+    impl Counter {
+        fn touch(&self, now_ms: u64, client: u64, key: &str) {
+            let keys = std::iter::once(key.as_bytes());
+            self.0.count((&self.1, now_ms), (client, Database(3)), keys);
+        }
+    }
+
+    #[test]
+    fn a_late_hot_key_is_found_among_many_cold_ones() {
+        let it = Counter::default();
+        it.0.extend((&it.1, 0), 1_000);
+        for number in 0..30_000 {
+            it.touch(1, number % 3, &number.to_string());
+            if number >= 10_000 && number % 50 == 0 {
+                it.touch(1, number % 3, "hot");
+            }
+        }
+        let (_, rows) = it.0.read(1);
+        assert!(rows.len() <= 3 * COUNTERS_MAX);
+        assert_eq!(rows[0].2, b"hot");
+        assert!((400 - 30_400 / 513..=400).contains(&rows[0].0));
+    }
+
+    #[test]
+    fn counting_ends_by_itself_and_old_periods_are_dropped() {
+        let it = Counter::default();
+        let once = |key: &str| (1, 3, key.as_bytes().to_vec());
+        for (now_ms, key) in [(0, "a"), (10_000, "b"), (20_000, "c")] {
+            it.0.extend((&it.1, now_ms), 15_000);
+            it.touch(now_ms, 1, key);
+        }
+        assert!(it.1.is_any_on());
+        it.touch(35_000, 1, "late");
+        assert!(!it.1.is_any_on());
+        assert_eq!(it.0.read(99_000), (25_000, vec![once("b"), once("c")]));
+        it.0.extend((&it.1, 99_000), 1_000);
+        assert_eq!(it.0.read(99_005), (5, vec![]));
+    }
+}
