@@ -226,6 +226,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         }
         node.look_at_clients();
         node.writes_since_flush();
+        node.record_traffic();
         node.clients.follow_lines();
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;

@@ -1,9 +1,10 @@
 //! Reports on what this node's clients do.
 
 use super::others::require_all_keys;
-use super::report::{Field as _, KeyCount, KeyCounts};
+use super::report::{Field as _, Interval, KeyCount, KeyCounts};
 use crate::commands::args::integer;
 use crate::commands::{Context, Flow, Outcome};
+use crate::node::status::history::Counters;
 use crate::resp::Argv;
 
 pub(super) fn hot_keys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -27,4 +28,27 @@ pub(super) fn hot_keys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let keys = keys.collect();
     KeyCounts { window_ms, keys }.write(&mut context.reply);
     Ok(Flow::Done)
+}
+
+pub(super) fn traffic(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    let (node, now) = (context.node, Counters::of(context.node));
+    let intervals = node.stats.history.lock().intervals(node.mono_ms(), &now);
+    let rows = intervals
+        .iter()
+        .map(|(start_ms, length_ms, counts)| Interval {
+            start_ms: *start_ms,
+            length_ms: *length_ms,
+            reads: trimmed(&counts.reads.buckets),
+            writes: trimmed(&counts.writes.buckets),
+            conflicts: trimmed(&counts.conflicts),
+        });
+    rows.collect::<Vec<_>>().write(&mut context.reply);
+    Ok(Flow::Done)
+}
+
+fn trimmed(mut counts: &[u64]) -> Vec<u64> {
+    while let [rest @ .., 0] = counts {
+        counts = rest;
+    }
+    counts.to_vec()
 }

@@ -102,6 +102,14 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             ..RING
         },
         CommandSpec {
+            name: "traffic",
+            arity: 2,
+            summary: "Returns this node's requests, latencies and conflicts in the last hour.",
+            traits: &[Trait::Report],
+            run: activity::traffic,
+            ..RING
+        },
+        CommandSpec {
             name: "others",
             arity: -3,
             flags: &[

@@ -1,6 +1,7 @@
-//! Rates and latency percentiles of the whole cluster, from the differences between two readings of every node's INFO.
+//! Rates and latency percentiles of the whole cluster.
 //!
-//! The console takes a reading only when a page asks, so it costs nothing while no page is open.
+//! The last hour comes from every node's RING TRAFFIC. The finer samples of the last minutes are the differences between
+//! two readings of every node's INFO, which the console takes only when a page asks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,10 +10,11 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::failure::Failure;
-use crate::commands::ring::report::{Unanswered, info_field as field};
+use crate::commands::ring::report::{Interval, Unanswered, Usage, info_field as field};
 use crate::metrics::Histogram;
+use crate::node::status::history::{Counters, HOUR_MS, INTERVAL_MS};
 
-/// The time that the charts cover.
+/// The time that the finer samples cover.
 pub(super) const WINDOW_MS: u64 = 120_000;
 
 /// Readings are at least this far apart, however many pages are open.
@@ -22,6 +24,8 @@ const INTERVAL_MIN_MS: u64 = 1_000;
 pub(super) struct Traffic {
     /// The oldest first.
     pub(super) samples: Vec<Sample>,
+    /// The last hour, the oldest first.
+    pub(super) hour: Vec<Sample>,
     pub(super) nodes: BTreeMap<String, Load>,
     pub(super) unanswered: Vec<Unanswered>,
 }
@@ -47,22 +51,16 @@ pub(super) struct Sample {
 pub(super) struct Load {
     pub(super) version: String,
     pub(super) memory_bytes: u64,
+    pub(super) uptime_ms: u64,
+    #[serde(flatten)]
+    pub(super) usage: Usage,
     pub(super) requests_per_second: Option<f64>,
     pub(super) p99_us: Option<f64>,
 }
 
-/// What a node has counted.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counters {
-    reads: Histogram,
-    writes: Histogram,
-    /// Siblings created, received and resolved, and conflicts masked.
-    conflicts: [u64; 4],
-}
-
 impl Counters {
     /// A field that an older node lacks counts as zero.
-    fn of(info: &str) -> Self {
+    fn of_info(info: &str) -> Self {
         let histogram = |name| {
             let mut histogram = Histogram::default();
             for (bucket, count) in histogram
@@ -87,15 +85,19 @@ impl Counters {
         }
     }
 
-    fn combine(&mut self, other: &Self, with: fn(u64, u64) -> u64) {
-        let each = |ours: &mut [u64], theirs: &[u64]| {
-            for (ours, theirs) in ours.iter_mut().zip(theirs) {
-                *ours = with(*ours, *theirs);
-            }
+    fn of_interval(interval: &Interval) -> Self {
+        fn padded<const N: usize>(counts: &[u64]) -> [u64; N] {
+            std::array::from_fn(|index| counts.get(index).copied().unwrap_or(0))
+        }
+        let histogram = |counts: &[u64]| Histogram {
+            buckets: padded(counts),
+            nanos: 0,
         };
-        each(&mut self.reads.buckets, &other.reads.buckets);
-        each(&mut self.writes.buckets, &other.writes.buckets);
-        each(&mut self.conflicts, &other.conflicts);
+        Self {
+            reads: histogram(&interval.reads),
+            writes: histogram(&interval.writes),
+            conflicts: padded(&interval.conflicts),
+        }
     }
 
     fn sample(&self, interval_ms: u64) -> Sample {
@@ -135,8 +137,9 @@ impl History {
         if interval_ms.is_some_and(|it| it < INTERVAL_MIN_MS) {
             return;
         }
-        let read =
-            |(_, info): &(String, String)| (field(info, "run_id").to_owned(), Counters::of(info));
+        let read = |(_, info): &(String, String)| {
+            (field(info, "run_id").to_owned(), Counters::of_info(info))
+        };
         let before = std::mem::replace(&mut self.counters, infos.iter().map(read).collect());
         self.read_at_ms = Some(now_ms);
         self.last_of_node.clear();
@@ -166,6 +169,8 @@ impl History {
             let load = Load {
                 version: field(info, "dynamo_version").to_owned(),
                 memory_bytes: field(info, "used_memory").parse().unwrap_or(0),
+                uptime_ms: field(info, "uptime_in_seconds").parse::<u64>().unwrap_or(0) * 1_000,
+                usage: Usage::of(info),
                 requests_per_second: last.map(|it| it.reads_per_second + it.writes_per_second),
                 p99_us: last.and_then(|it| it.p99_us),
             };
@@ -174,9 +179,27 @@ impl History {
         Traffic {
             samples: samples.collect(),
             nodes: nodes.collect(),
-            unanswered: Vec::new(),
+            ..Traffic::default()
         }
     }
+}
+
+/// Adds up the intervals of all nodes.
+fn hour(nodes: &[(String, Vec<Interval>)], wall_ms: u64) -> Vec<Sample> {
+    let mut sums: BTreeMap<u64, (u64, Counters)> = BTreeMap::new();
+    for interval in nodes.iter().flat_map(|(_, intervals)| intervals) {
+        let (length_ms, sum) = sums.entry(interval.start_ms).or_default();
+        *length_ms = interval.length_ms.max(*length_ms);
+        sum.combine(&Counters::of_interval(interval), u64::saturating_add);
+    }
+    let recent = sums.range(wall_ms.saturating_sub(HOUR_MS)..=wall_ms);
+    // Some nodes may not have begun an interval that is shorter.
+    let begun = recent.filter(|(_, (length_ms, _))| *length_ms >= INTERVAL_MIN_MS);
+    let samples = begun.map(|(start_ms, (length_ms, sum))| Sample {
+        age_ms: wall_ms.saturating_sub(start_ms + INTERVAL_MS),
+        ..sum.sample(*length_ms)
+    });
+    samples.collect()
 }
 
 pub(super) async fn report(
@@ -186,12 +209,16 @@ pub(super) async fn report(
     // Before the request: the nodes answer at once, but the reply may wait for one that does not.
     let now_ms = client.node.mono_ms();
     let infos = client
-        .ask_all::<String>("INFO server memory dynamo", &[])
+        .ask_all::<String>("INFO server memory keyspace dynamo", &[])
         .await?;
+    // A node of an older release has no history, and the user may lack the permission.
+    let past = client.ask_all::<Vec<Interval>>("RING TRAFFIC", &[]).await;
+    let past = past.map(|it| it.answered).unwrap_or_default();
     let mut history = history.lock();
     history.add(now_ms, &infos.answered);
     Ok(Traffic {
         unanswered: infos.unanswered,
+        hour: hour(&past, client.node.clock.wall().0),
         ..history.traffic(now_ms, &infos.answered)
     })
 }
@@ -206,6 +233,28 @@ mod tests {
              write_latency_buckets:0,0,0,0,0,0,0,0,0,0,{slow}\r\nsiblings_created:{slow}\r\n"
         );
         (name.to_owned(), info)
+    }
+
+    #[test]
+    fn the_hour_adds_up_the_nodes_by_interval() {
+        let interval = |start_ms, length_ms, reads| Interval {
+            start_ms,
+            length_ms,
+            reads: vec![0, reads],
+            ..Interval::default()
+        };
+        let first = vec![
+            interval(0, 30_000, 30),
+            interval(30_000, 30_000, 60),
+            interval(60_000, 200, 9),
+        ];
+        // This node has started during the second interval.
+        let second = vec![interval(30_000, 10_000, 90)];
+        let samples = hour(&[first, second].map(|it| (String::new(), it)), 60_200);
+        let rates = samples
+            .iter()
+            .map(|it| (it.age_ms, it.reads_per_second as u64));
+        assert_eq!(rates.collect::<Vec<_>>(), [(30_200, 1), (200, 5)]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! - `stats`, `cluster_stats`, `durations`, `memory`, `peers`: figures for INFO and /metrics.
 //! - `doctor`: RING DOCTOR.
-//! - `hot_keys`: RING HOTKEYS.
+//! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `readiness`: `/readyz`.
 
@@ -10,6 +10,7 @@ pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;
 mod hash_tags;
+pub(crate) mod history;
 mod hot_keys;
 pub mod latency;
 pub mod memory;

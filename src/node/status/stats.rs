@@ -155,6 +155,7 @@ pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
     pub(crate) hot_keys: super::hot_keys::HotKeys,
+    pub(crate) history: Mutex<super::history::Readings>,
     /// Connections accepted.
     pub connections: AtomicU64,
     /// Connections refused at the limit.

@@ -202,6 +202,15 @@ reports! {
         age_ms: Option<u64>,
     }
 
+    /// A row of RING TRAFFIC. The lists have no trailing zeros.
+    struct Interval {
+        start_ms: u64,
+        length_ms: u64,
+        reads: Vec<u64>,
+        writes: Vec<u64>,
+        conflicts: Vec<u64>,
+    }
+
     /// A row of RING DOCTOR.
     struct Finding {
         severity: String,

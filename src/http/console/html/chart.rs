@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use maud::{Markup, html};
 
 use super::figures::or_unknown;
-use crate::http::console::traffic::{Sample, WINDOW_MS};
+use crate::http::console::traffic::{Sample, Traffic, WINDOW_MS};
+use crate::node::status::history::HOUR_MS;
 
 /// The chart's own coordinates. The stylesheet stretches them.
 const WIDTH: f64 = 600.0;
@@ -14,16 +15,27 @@ const HEIGHT: f64 = 100.0;
 /// A line's name, and its value in a sample.
 pub(super) type Series = (&'static str, fn(&Sample) -> Option<f64>);
 
+/// Chooses which of its two plots each chart shows. The stylesheet does the rest.
+pub(super) fn spans() -> Markup {
+    html! {
+        div.spans role="radiogroup" aria-label="Time span of the charts" {
+            label { input type="radio" name="span" checked; "Last hour" }
+            label { input #recent type="radio" name="span"; "Last 2 minutes" }
+        }
+    }
+}
+
 pub(super) fn chart(
     title: &str,
-    samples: &[Sample],
+    traffic: &Traffic,
     series: &[Series],
     format: fn(f64) -> String,
 ) -> Markup {
-    let values = series
-        .iter()
-        .flat_map(|(_, of)| samples.iter().filter_map(*of));
-    let top = round_up(values.fold(1.0, f64::max));
+    let last = traffic.samples.last().or(traffic.hour.last());
+    let plots = [
+        ("hour", &traffic.hour, HOUR_MS),
+        ("recent", &traffic.samples, WINDOW_MS),
+    ];
     html! {
         section.card.chart {
             h2 { (title) }
@@ -31,21 +43,38 @@ pub(super) fn chart(
                 @for (index, (name, of)) in series.iter().enumerate() {
                     div {
                         dt class={ "node c" (index) } { (name) }
-                        dd { (or_unknown(samples.last().and_then(*of), format)) }
+                        dd { (or_unknown(last.and_then(*of), format)) }
                     }
                 }
             }
-            div.plot {
-                div.scale aria-hidden="true" { span { (format(top)) } span { (format(top / 2.0)) } span { "0" } }
-                svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
-                    aria-label={ (title) " in the last two minutes" } {
-                    path.rule d={ "M0 0h" (WIDTH) "M0 " (HEIGHT / 2.0) "h" (WIDTH) "M0 " (HEIGHT) "h" (WIDTH) } {}
-                    @for (index, (_, of)) in series.iter().enumerate() {
-                        path class={ "line c" (index) } d=(line(samples, *of, top)) {}
-                    }
-                }
-                div.times aria-hidden="true" { span { "2 min ago" } span { "1 min ago" } span { "now" } }
+            @for (class, samples, span_ms) in plots {
+                div class={ "plot " (class) } { (plot(title, (samples.as_slice(), span_ms), series, format)) }
             }
+        }
+    }
+}
+
+fn plot(
+    title: &str,
+    (samples, span_ms): (&[Sample], u64),
+    series: &[Series],
+    format: fn(f64) -> String,
+) -> Markup {
+    let values = series
+        .iter()
+        .flat_map(|(_, of)| samples.iter().filter_map(*of));
+    let (top, minutes) = (round_up(values.fold(1.0, f64::max)), span_ms / 60_000);
+    html! {
+        div.scale aria-hidden="true" { span { (format(top)) } span { (format(top / 2.0)) } span { "0" } }
+        svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
+            aria-label={ (title) " in the last " (minutes) " minutes" } {
+            path.rule d={ "M0 0h" (WIDTH) "M0 " (HEIGHT / 2.0) "h" (WIDTH) "M0 " (HEIGHT) "h" (WIDTH) } {}
+            @for (index, (_, of)) in series.iter().enumerate() {
+                path class={ "line c" (index) } d=(line(samples, span_ms, *of, top)) {}
+            }
+        }
+        div.times aria-hidden="true" {
+            span { (minutes) " min ago" } span { (minutes / 2) " min ago" } span { "now" }
         }
     }
 }
@@ -58,8 +87,8 @@ fn round_up(value: f64) -> f64 {
 }
 
 /// A sample without a value breaks the line. A new line begins where its first sample's interval does.
-fn line(samples: &[Sample], of: fn(&Sample) -> Option<f64>, top: f64) -> String {
-    let x = |age_ms: u64| WIDTH * (1.0 - age_ms.min(WINDOW_MS) as f64 / WINDOW_MS as f64);
+fn line(samples: &[Sample], span_ms: u64, of: fn(&Sample) -> Option<f64>, top: f64) -> String {
+    let x = |age_ms: u64| WIDTH * (1.0 - age_ms.min(span_ms) as f64 / span_ms as f64);
     let (mut path, mut is_drawing) = (String::new(), false);
     for sample in samples {
         let y = of(sample).map(|value| HEIGHT * (1.0 - value / top));

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::chart::{Series, chart};
+use super::chart::{Series, chart, spans};
 use super::figures::{count, counted, decimal};
 use super::{Page, unanswered};
 use crate::http::console::conflicts::{Conflicts, Found, Linked};
@@ -22,7 +22,7 @@ const RATES: [Series; 4] = [
 ];
 
 fn rates(traffic: &Traffic) -> Markup {
-    html! { div #rates data-live { (chart("Conflicts per second", &traffic.samples, &RATES, decimal)) } }
+    html! { div #rates data-live { (chart("Conflicts per second", traffic, &RATES, decimal)) } }
 }
 
 /// Only the live parts of the page.
@@ -45,6 +45,7 @@ pub(in crate::http::console) fn page(report: &Conflicts) -> Page {
             }
         }
         (unanswered(&report.unanswered))
+        @if traffic.is_some() { (spans()) }
         div.columns {
             @if let Some(traffic) = traffic { (rates(traffic)) }
             (prefixes(found))

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
-use super::chart::{Series, chart};
-use super::figures::{UNKNOWN, bytes, count, counted, decimal, micros, or_unknown};
+use super::chart::{Series, chart, spans};
+use super::figures::{UNKNOWN, bytes, count, counted, decimal, micros, millis, or_unknown};
 use super::{Page, Palette, ROWS_MAX, notice, omitted, pill, table, unanswered};
 use crate::commands::ring::report::{Member, Reported};
 use crate::http::console::failure::Part;
@@ -27,11 +27,12 @@ pub(in crate::http::console) fn page(report: &Overview) -> Page {
     let content = html! {
         (verdict(report))
         (unanswered(&report.unanswered))
+        (spans())
         div.columns #charts data-live {
             @match &report.traffic {
                 Part::Ready(traffic) => {
-                    (chart("Requests per second", &traffic.samples, &THROUGHPUT, decimal))
-                    (chart("Latency", &traffic.samples, &LATENCY, micros))
+                    (chart("Requests per second", traffic, &THROUGHPUT, decimal))
+                    (chart("Latency", traffic, &LATENCY, micros))
                 }
                 Part::Failed(failure) => { (notice("warn", &failure.error)) }
             }
@@ -122,7 +123,10 @@ fn nodes(report: &Overview) -> Markup {
         "#Seats",
         "#Requests/s",
         "#p99",
+        "#Keys",
         "#Memory",
+        "#Disk",
+        "#Uptime",
     ];
     let rows = html! {
         @for node in &nodes {
@@ -137,7 +141,10 @@ fn nodes(report: &Overview) -> Markup {
                 td.num { (count(node.seated)) }
                 td.num { (or_unknown(load.and_then(|it| it.requests_per_second), decimal)) }
                 td.num { (or_unknown(load.and_then(|it| it.p99_us), micros)) }
+                td.num { (or_unknown(load.map(|it| it.usage.keys), count)) }
                 td.num { (or_unknown(load.map(|it| it.memory_bytes), bytes)) }
+                td.num { (or_unknown(load.map(|it| it.usage.disk_bytes), bytes)) }
+                td.num { (or_unknown(load.map(|it| it.uptime_ms), millis)) }
             }
         }
     };
