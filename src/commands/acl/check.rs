@@ -7,7 +7,7 @@ use crate::commands::server::usage_of;
 use crate::commands::sort::Sort;
 use crate::commands::{Command, CommandError, Context, KeySpec, Trait, queued, resolve};
 use crate::node::Node;
-use crate::resp::Argv;
+use crate::resp::{Argv, OwnedArgv};
 use crate::session::Session;
 
 /// Where a call comes from.
@@ -143,6 +143,18 @@ fn check_sort(user: &User, command: &Command, argv: Argv<'_>) -> Result<(), Comm
 pub(in crate::commands) fn reads_all_keys(node: &Node, session: &mut Session) -> bool {
     let reads_all = |selector: &Selector| selector.keys.allows_all(Access::READ);
     restricted(node, session).is_none_or(|user| user.all_selectors().any(reads_all))
+}
+
+/// Whether a user may run a command, given as words without keys. The console hides the pages that would be refused.
+pub(crate) fn may_run(user: &User, words: &str) -> bool {
+    let call = OwnedArgv::from_words(words.split(' ').map(str::as_bytes));
+    let reads_all = user
+        .all_selectors()
+        .any(|it| it.keys.allows_all(Access::READ));
+    resolve(call.argv()).is_some_and(|command| {
+        denial(user, command, call.argv()).is_none()
+            && (reads_all || !command.is(Trait::CrossesTenants))
+    })
 }
 
 /// `redis.acl_check_cmd`.

@@ -14,8 +14,8 @@ mod tests;
 
 use std::sync::LazyLock;
 
-pub(crate) use self::check::recheck;
 pub(super) use self::check::{Origin, allows, check, check_queued, permits, reads_all_keys};
+pub(crate) use self::check::{may_run, recheck};
 pub(crate) use self::file::{check_file, load_at_start};
 pub(super) use self::login::{authenticate, log_out};
 pub(crate) use self::login::{channel_filter, key_filter, refresh, run_as};

@@ -52,27 +52,43 @@ impl Client {
 
     /// Runs a command, whose first words are in `command`, and returns its reply.
     pub(super) async fn call(&mut self, command: &str, args: &[&[u8]]) -> Result<Value, Failure> {
+        let replies = self.pipeline(&[encode(command, args)]).await?;
+        match replies
+            .into_iter()
+            .next()
+            .ok_or_else(|| unexpected(command))?
+        {
+            Value::Error(error) => Err(Failure::of_reply(&error)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Sends encoded requests at once, and returns a reply to each, which may be an error.
+    pub(super) async fn pipeline(&mut self, requests: &[Vec<u8>]) -> Result<Vec<Value>, Failure> {
         let lost = || Failure::of_reply("TRYAGAIN the node closed the console's connection");
         let mut stream = self.stream.take().ok_or_else(lost)?;
-        let name: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        let request = request(&[&name, args].concat());
-        stream.write_all(&request).await.map_err(|_| lost())?;
-        let mut reply = Vec::new();
-        while reply_length(&reply).is_none() {
-            if reply.len() > REPLY_BYTES_MAX {
-                let error = format!("The reply to {command} is too large for the console.");
+        stream
+            .write_all(&requests.concat())
+            .await
+            .map_err(|_| lost())?;
+        let (mut input, mut replies) = (Vec::new(), Vec::new());
+        while replies.len() < requests.len() {
+            if let Some(length) = reply_length(&input) {
+                replies.push(Value::parse(&input).map_err(|_| unexpected("a command"))?.0);
+                input.drain(..length);
+                continue;
+            }
+            if input.len() > REPLY_BYTES_MAX {
+                let error = "The reply is larger than the console's limit of 16 MiB.";
                 return Err(Failure::new(StatusCode::BAD_GATEWAY, error));
             }
-            reply.reserve(READ_BYTES);
-            if !matches!(stream.read_buf(&mut reply).await, Ok(1..)) {
+            input.reserve(READ_BYTES);
+            if !matches!(stream.read_buf(&mut input).await, Ok(1..)) {
                 return Err(lost());
             }
         }
         self.stream = Some(stream);
-        match Value::parse(&reply).map_err(|_| unexpected(command))?.0 {
-            Value::Error(error) => Err(Failure::of_reply(&error)),
-            reply => Ok(reply),
-        }
+        Ok(replies)
     }
 
     /// Runs a command, and reads its reply as a report.
@@ -102,6 +118,12 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// A request whose first words are in `command`.
+pub(super) fn encode(command: &str, args: &[&[u8]]) -> Vec<u8> {
+    let name: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+    request(&[&name, args].concat())
 }
 
 fn unexpected(command: &str) -> Failure {

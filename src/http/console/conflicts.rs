@@ -19,7 +19,7 @@ const LISTED: usize = 100;
 
 /// The walk ends after this many keys with siblings, or after this time.
 const COUNTED_MAX: usize = 10_000;
-const WALK_MS: u64 = 3_000;
+pub(super) const WALK_MS: u64 = 3_000;
 
 const PREFIXES_MAX: usize = 10;
 

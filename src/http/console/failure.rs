@@ -58,6 +58,12 @@ impl<T> Part<T> {
     }
 }
 
+impl<T: Default> Default for Part<T> {
+    fn default() -> Self {
+        Self::Ready(T::default())
+    }
+}
+
 impl<T> From<Result<T, Failure>> for Part<T> {
     fn from(result: Result<T, Failure>) -> Self {
         result.map_or_else(Self::Failed, Self::Ready)

@@ -1,4 +1,4 @@
-//! The data of the key page: the versions of a key, what each replica holds, and which write had seen which.
+//! The data of the key page: the value, its versions, what each replica holds, and which write had seen which.
 //!
 //! A record has one causal history for all of its versions, which gives two facts. Siblings had not seen each other.
 //! A version had seen another if some replica holds it alone, and has seen the other.
@@ -8,7 +8,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::client::{Client, REPLY_BYTES_MAX};
+use super::contents::{self, Contents, Position};
 use super::failure::{Failure, Part};
+use super::keys::{Summary, summaries};
 use super::params::{Params, url};
 use super::text::Text;
 use crate::commands::ring::report::{Explained, LocalRecord, Unanswered, reports};
@@ -16,9 +18,9 @@ use crate::resp::Value;
 use crate::types::Hlc;
 
 /// The values of one page share this budget, within the bounds for one value.
-const SHOWN_BYTES: usize = 256 << 10;
-const VALUE_BYTES_MIN: usize = 256;
-const VALUE_BYTES_MAX: usize = 64 << 10;
+pub(super) const SHOWN_BYTES: usize = 256 << 10;
+pub(super) const VALUE_BYTES_MIN: usize = 256;
+pub(super) const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// The values that only some replicas hold are fetched if all replicas together have no more than this.
 const STALE_BYTES_MAX: u64 = 1 << 20;
@@ -55,7 +57,7 @@ pub(super) struct Read {
     pub(super) warning: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Key {
     pub(super) key: Text,
     pub(super) db: u64,
@@ -71,6 +73,20 @@ pub(super) struct Key {
     /// The owners, and other nodes that hold something of the key.
     pub(super) replicas: Part<Vec<Explained>>,
     pub(super) unanswered: Vec<Unanswered>,
+    pub(super) summary: Summary,
+    /// `None` for a missing key, and for a string that has siblings or fits in its version.
+    pub(super) contents: Option<Part<Contents>>,
+    #[serde(skip)]
+    pub(super) position: Position,
+}
+
+impl Key {
+    pub(super) fn siblings(&self) -> usize {
+        self.versions
+            .iter()
+            .filter(|it| it.state == State::Current)
+            .count()
+    }
 }
 
 /// A version of a string.
@@ -105,7 +121,6 @@ pub(super) enum State {
 #[derive(Debug, Serialize)]
 pub(super) struct Collection {
     pub(super) r#type: String,
-    /// Known only if the key has several types.
     pub(super) length: Option<u64>,
 }
 
@@ -142,7 +157,49 @@ pub(super) async fn read(client: &mut Client, key: &[u8]) -> Result<Read, Failur
 
 pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, Failure> {
     let (key, db) = (params.required("key")?, params.number("db")?);
+    let position = Position::of(params)?;
     client.select(db).await?;
+    // Reading the versions takes the whole value, so a page with a position omits them.
+    let has_versions = position.at.is_empty();
+    let mut report = if has_versions {
+        inspect(client, key).await?
+    } else {
+        Key::default()
+    };
+    let summary = summaries(client, &[Bytes::copy_from_slice(key)])
+        .await?
+        .pop()
+        .unwrap_or_default();
+    if let Some(kind) = summary.r#type.as_deref() {
+        let is_string = kind == "string";
+        let is_short = summary.length <= Some(VALUE_BYTES_MAX as u64);
+        if !(is_string && has_versions && (is_short || report.siblings() > 1)) {
+            report.contents = Some(Part::from(
+                contents::read(client, (key, kind), &position).await,
+            ));
+        }
+        // GETVERSIONS lists the types only if there are several.
+        if !is_string && report.collections.is_empty() {
+            report.collections.push(Collection {
+                r#type: kind.to_owned(),
+                length: summary.length,
+            });
+        }
+    } else if let Some(error) = summary.error.as_ref().filter(|_| !has_versions) {
+        return Err(Failure::of_reply(error));
+    }
+    Ok(Key {
+        key: Text::of_key(key),
+        db,
+        url: url("/key?key=", key, db),
+        summary,
+        position,
+        ..report
+    })
+}
+
+/// The versions and the replicas.
+async fn inspect(client: &mut Client, key: &[u8]) -> Result<Key, Failure> {
     let mut unanswered = Vec::new();
     // The replicas are asked first, because the quorum read repairs them.
     let replicas = client
@@ -166,11 +223,12 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
         let local = local.noting(&mut unanswered).into_iter();
         stale.extend(local.flat_map(|(_, (_, entries))| entries));
     }
-    let read = if held
-        .iter()
-        .any(|it| string_bytes(it) > REPLY_BYTES_MAX as u64)
-    {
-        let warning = "The values exceed 16 MiB. Read and resolve them with a Redis client.";
+    let size = match held.iter().map(string_bytes).max() {
+        Some(size) => size,
+        None => string_size(client, key).await,
+    };
+    let read = if size > REPLY_BYTES_MAX as u64 {
+        let warning = "The values exceed 16 MiB. Resolve any siblings with a Redis client.";
         Read {
             warning: Some(warning.to_owned()),
             ..Read::default()
@@ -179,7 +237,6 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
         read(client, key).await?
     };
     let now_ms = client.node.clock.wall().0;
-    let collections = collections(client, key, &read.entries).await;
     let elements = read
         .entries
         .iter()
@@ -195,34 +252,34 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
     });
     let elements = elements.collect();
     Ok(Key {
-        key: Text::of_key(key),
-        db,
-        url: url("/key?key=", key, db),
         versions: versions((&read.entries, &stale), held, now_ms),
-        collections,
+        collections: collections(&read.entries),
         elements,
         context: read.context,
         warning: read.warning,
         replicas,
         unanswered,
+        ..Key::default()
     })
 }
 
-/// GETVERSIONS lists the types only if there are several, so a key without a live string needs TYPE too.
-async fn collections(client: &mut Client, key: &[u8], entries: &[Entry]) -> Vec<Collection> {
-    let types = entries.iter().filter(|it| it.length.is_some());
-    let mut all: Vec<_> = types.map(|it| (it.r#type.clone(), it.length)).collect();
-    if all.is_empty()
-        && !entries
-            .iter()
-            .any(|it| it.is_string() && it.value.is_some())
-        && let Ok(Value::Simple(name)) = client.call("TYPE", &[key]).await
-        && !["none", "string"].contains(&name.as_str())
-    {
-        all.push((name, None));
+/// The size of a string with all its siblings, for a user who may not ask the replicas. 0 for any other key.
+async fn string_size(client: &mut Client, key: &[u8]) -> u64 {
+    match client.call("TYPE", &[key]).await {
+        Ok(Value::Simple(kind)) if kind == "string" => {
+            client.ask("MEMORY USAGE", &[key]).await.unwrap_or(0)
+        }
+        _ => 0,
     }
-    let collection = |(r#type, length)| Collection { r#type, length };
-    all.into_iter().map(collection).collect()
+}
+
+fn collections(entries: &[Entry]) -> Vec<Collection> {
+    let types = entries.iter().filter(|it| it.length.is_some());
+    let collections = types.map(|it| Collection {
+        r#type: it.r#type.clone(),
+        length: it.length,
+    });
+    collections.collect()
 }
 
 fn is_involved(node: &Explained) -> bool {

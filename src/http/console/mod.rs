@@ -10,10 +10,12 @@
 
 mod client;
 mod conflicts;
+mod contents;
 mod failure;
 mod guard;
 mod html;
 mod key;
+mod keys;
 mod overview;
 mod params;
 mod repair;
@@ -43,6 +45,7 @@ use self::html::Page;
 use self::params::Params;
 use self::traffic::History;
 use super::listener::Peer;
+use crate::commands::acl::may_run;
 use crate::server::listener::in_process::Connector;
 
 /// The way into the node, once it serves clients.
@@ -65,17 +68,19 @@ enum Screen {
     Overview,
     Ring,
     Repair,
-    Key,
+    Keys,
     Conflicts,
+    Key,
 }
 
 impl Screen {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Overview,
         Self::Ring,
         Self::Repair,
-        Self::Key,
+        Self::Keys,
         Self::Conflicts,
+        Self::Key,
     ];
 
     fn title(self) -> &'static str {
@@ -84,7 +89,18 @@ impl Screen {
             Self::Ring => "Ring",
             Self::Repair => "Repair",
             Self::Key => "Key",
+            Self::Keys => "Keys",
             Self::Conflicts => "Conflicts",
+        }
+    }
+
+    /// The screen is of no use to a user who may run none of these.
+    fn commands(self) -> &'static [&'static str] {
+        match self {
+            Self::Overview | Self::Ring => &["RING STATUS"],
+            Self::Repair => &["RING OTHERS"],
+            Self::Keys | Self::Key => &["SCAN", "EXISTS"],
+            Self::Conflicts => &["CONFLICTS"],
         }
     }
 
@@ -94,6 +110,14 @@ impl Screen {
             other => format!("/{}", other.title().to_lowercase()),
         }
     }
+}
+
+/// What surrounds each page. It is empty until the visitor has logged in.
+#[derive(Clone, Debug, Default)]
+struct Frame {
+    node: String,
+    /// The screens that the user may not open.
+    hidden: Vec<Screen>,
 }
 
 /// What a route serves.
@@ -143,7 +167,9 @@ pub(super) fn routes(connecting: Connecting, local: SocketAddr) -> Router {
 impl Console {
     async fn respond(&self, peer: SocketAddr, request: Request, target: Target) -> Response {
         let is_anonymous = !request.headers().contains_key(header::AUTHORIZATION);
-        let served = tokio::time::timeout(TIMEOUT, self.serve(peer, request, target)).await;
+        let mut frame = Frame::default();
+        let served =
+            tokio::time::timeout(TIMEOUT, self.serve(peer, request, target, &mut frame)).await;
         let served = served.unwrap_or_else(|_| {
             let message = "The node did not answer in time. A write may still take effect.";
             Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, message))
@@ -154,8 +180,12 @@ impl Console {
                 failure.status = StatusCode::UNAUTHORIZED;
             }
             let body = match target {
-                Target::Page(screen) => Html(html::failure(screen, &failure)).into_response(),
-                Target::Resolve => Html(html::failure(Screen::Key, &failure)).into_response(),
+                Target::Page(screen) => {
+                    Html(html::failure(screen, &frame, &failure)).into_response()
+                }
+                Target::Resolve => {
+                    Html(html::failure(Screen::Key, &frame, &failure)).into_response()
+                }
                 Target::Data(_) | Target::Asset(..) => Json(&failure).into_response(),
             };
             (failure.status, body).into_response()
@@ -169,6 +199,7 @@ impl Console {
         peer: SocketAddr,
         request: Request,
         target: Target,
+        frame: &mut Frame,
     ) -> Result<Response, Failure> {
         if let Target::Asset(kind, content) = target {
             // Error pages need these too, and they say nothing about the cluster.
@@ -182,9 +213,25 @@ impl Console {
         let credentials = guard::credentials(&head.headers)?;
         let user = credentials.as_ref().map_or(&b"default"[..], |it| &it.user);
         let account = node.users.account(user);
-        let is_open = account.is_some_and(|it| node.needs_no_password(&it));
+        let is_open = account
+            .as_ref()
+            .is_some_and(|it| node.needs_no_password(it));
         guard::check(&node.config.load(), is_open, peer.ip(), &head)?;
+        let has_logged_in = credentials.is_some();
         let client = &mut Client::connect(connector, (peer, self.local), credentials).await?;
+        frame.node.clone_from(&client.name);
+        if let Some(user) = account.map(|it| it.user()) {
+            let is_hidden =
+                |screen: &Screen| !screen.commands().iter().any(|it| may_run(&user, it));
+            frame.hidden = Screen::ALL.into_iter().filter(is_hidden).collect();
+        }
+        // A tenant starts with its keys. An anonymous visitor is asked to log in instead.
+        if has_logged_in
+            && matches!(target, Target::Page(Screen::Overview))
+            && frame.hidden.contains(&Screen::Overview)
+        {
+            return Ok(Redirect::to(&Screen::Keys.path()).into_response());
+        }
         let params = &Params::parse(head.uri.query().unwrap_or_default().as_bytes());
         let (Target::Page(screen) | Target::Data(screen)) = target else {
             let form = to_bytes(body, FORM_BYTES_MAX).await.map_err(|_| {
@@ -196,7 +243,7 @@ impl Console {
         };
         let output = Output {
             screen,
-            node: client.name.clone(),
+            frame: frame.clone(),
             is_json: matches!(target, Target::Data(_)),
         };
         self.show(client, params, &output).await
@@ -223,6 +270,10 @@ impl Console {
                 let report = repair::report(client).await?;
                 output.of(&report, || html::repair::page(&report))
             }
+            Screen::Keys => {
+                let report = keys::report(client, params).await?;
+                output.of(&report, || html::keys::page(&report))
+            }
             Screen::Key if params.get("key").is_none() && !output.is_json => {
                 output.of(&(), html::key::start)
             }
@@ -247,7 +298,7 @@ impl Console {
 /// How a report is sent.
 struct Output {
     screen: Screen,
-    node: String,
+    frame: Frame,
     is_json: bool,
 }
 
@@ -256,6 +307,6 @@ impl Output {
         if self.is_json {
             return Json(report).into_response();
         }
-        Html(html::document(self.screen, &self.node, &render())).into_response()
+        Html(html::document(self.screen, &self.frame, &render())).into_response()
     }
 }

@@ -12,7 +12,7 @@ use super::repair::Repair;
 use super::ring::{Ring, owners_after};
 use super::text::Text;
 use super::traffic::{Sample, Traffic};
-use super::{Screen, html};
+use super::{Frame, Screen, html};
 use crate::commands::ring::report::{
     AntiEntropy, Diagnosis, Explained, Finding, Health, Hints, Link, LocalRecord, Member, Move,
     Partition, Plan, Planned, Sibling, Status, Transfer, Unanswered,
@@ -46,7 +46,11 @@ fn unanswered() -> Vec<Unanswered> {
 
 /// The document, after the checks that hold for every page.
 fn rendered(screen: Screen, page: &html::Page, kilobytes_max: usize) -> String {
-    let document = html::document(screen, &name(0), page);
+    let frame = Frame {
+        node: name(0),
+        ..Frame::default()
+    };
+    let document = html::document(screen, &frame, page);
     assert!(
         document.len() < kilobytes_max * 1_000,
         "{} bytes",
@@ -287,15 +291,9 @@ fn a_hundred_large_siblings_are_all_shown_in_part() {
         .collect();
     let key = Key {
         key: Text::of_key(value.as_bytes()),
-        db: 0,
-        url: String::new(),
-        context: String::new(),
-        warning: None,
         versions: versions((&current, &[]), &[], 0),
-        collections: Vec::new(),
-        elements: Vec::new(),
-        replicas: Part::Ready(Vec::new()),
         unanswered: unanswered(),
+        ..Key::default()
     };
     let page = rendered(Screen::Key, &html::key::page(&key, false), 1_000);
     assert_eq!(page.matches("name=\"keep\"").count(), 100);

@@ -36,11 +36,7 @@ impl Text {
     }
 
     fn new(bytes: &[u8], most: usize, needs_escape: fn(char) -> bool) -> Self {
-        let splits_character = |at: &usize| bytes.get(*at).is_some_and(|byte| byte >> 6 == 0b10);
-        let end = (most.saturating_sub(3)..=most)
-            .rev()
-            .find(|at| !splits_character(at));
-        let shown = bytes.get(..end.unwrap_or(most)).unwrap_or(bytes);
+        let shown = cut(bytes, most);
         let plain = str::from_utf8(shown).ok();
         let plain = plain.filter(|text| !text.contains(needs_escape));
         Self {
@@ -54,6 +50,15 @@ impl Text {
     pub(super) fn as_typed(&self) -> Option<&str> {
         (!self.escaped && !self.truncated).then_some(self.text.as_str())
     }
+}
+
+/// At most `most` bytes, without a part of a character at the end.
+pub(super) fn cut(bytes: &[u8], most: usize) -> &[u8] {
+    let splits_character = |at: &usize| bytes.get(*at).is_some_and(|byte| byte >> 6 == 0b10);
+    let end = (most.saturating_sub(3)..=most)
+        .rev()
+        .find(|at| !splits_character(at));
+    bytes.get(..end.unwrap_or(most)).unwrap_or(bytes)
 }
 
 fn escape(bytes: &[u8], needs_escape: fn(char) -> bool) -> String {

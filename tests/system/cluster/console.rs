@@ -247,7 +247,8 @@ fn a_visitor_has_the_rights_of_its_user() {
         anonymous.as_user("tenant:p:w"),
         anonymous.as_user("viewer:pw"),
     );
-    for path in ["/", "/ring", "/repair"] {
+    assert!(tenant.get("/").head.contains("location: /keys"));
+    for path in ["/api/v1/overview", "/ring", "/repair"] {
         assert_eq!(
             (tenant.get(path).status, viewer.get(path).status),
             (403, 200),
@@ -256,6 +257,17 @@ fn a_visitor_has_the_rights_of_its_user() {
     }
     let secret = anonymous.as_user(":secret").data("key?key=secret:1");
     for visitor in [&tenant, &viewer] {
+        assert_eq!(
+            column(&visitor.data("keys")["keys"], "text"),
+            json!(["own:1"])
+        );
+        assert_eq!(visitor.data("keys?match=s*")["keys"], json!([]));
+        assert_eq!(visitor.get("/key?key=secret:1&at=0").status, 403);
+        // The answer must not say whether the key exists.
+        assert_eq!(
+            visitor.data("keys?match=secret:1"),
+            visitor.data("keys?match=secret:2")
+        );
         let conflicts = visitor.data("conflicts");
         assert_eq!(column(&conflicts["keys"], "text"), json!(["own:1"]));
         assert!(!conflicts.to_string().contains("secret"), "{conflicts}");
@@ -344,7 +356,7 @@ fn the_form_replaces_only_what_the_page_showed_and_alters_no_byte() {
     run(&mut wire, "HSET hash field value");
     let html = visitor.get("/key?key=hash&db=2").body;
     assert!(
-        html.contains("<h2>A hash</h2>") && !html.contains("Merge them"),
+        html.contains("<dd>1 field</dd>") && !html.contains("Merge them"),
         "{html}"
     );
 
@@ -354,6 +366,61 @@ fn the_form_replaces_only_what_the_page_showed_and_alters_no_byte() {
         (&shown["versions"][0]["bytes"], &shown["context"]),
         (&json!(17 << 20), &json!(""))
     );
+}
+
+#[test]
+fn paging_shows_every_key_and_every_element_once() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    let all: Vec<String> = (1_000..1_600).map(|it| format!("e{it}")).collect();
+    for it in &all {
+        for start in ["RPUSH list", "SADD set", "ZADD zset 1", "XADD stream * f"] {
+            run(&mut wire, &format!("{start} {it}"));
+        }
+        run(&mut wire, &format!("HSET hash {it} {it}"));
+        run(&mut wire, &format!("SET {it} v EX 9999"));
+    }
+    // The texts of all pages, by the JSON pointers to the rows, a row's text and the next position.
+    let walk = |url: &str, [rows, text, next]: [&str; 3]| {
+        let (mut at, mut texts) = (String::new(), Vec::new());
+        loop {
+            let page = visitor.data(&format!("{url}={at}"));
+            let rows = page
+                .pointer(rows)
+                .unwrap_or_else(|| panic!("{url}: {page}"));
+            for row in rows.as_array().unwrap() {
+                texts.push(row.pointer(text).unwrap().as_str().unwrap().to_owned());
+            }
+            let Some(next) = page.pointer(next).unwrap().as_str() else {
+                assert!(!at.is_empty(), "{url} has one page");
+                return texts;
+            };
+            next.clone_into(&mut at);
+        }
+    };
+    let contents = |key: &str| {
+        let text = format!("/values/{}/text", u8::from(key == "stream"));
+        walk(
+            &format!("key?key={key}&at"),
+            ["/contents/rows", &text, "/contents/next"],
+        )
+    };
+    for key in ["list", "zset", "stream"] {
+        assert_eq!(contents(key), all, "{key}");
+    }
+    let keys = walk("keys?match=e*&cursor", ["/keys", "/text", "/cursor"]);
+    for mut found in [contents("hash"), contents("set"), keys] {
+        found.sort();
+        assert_eq!(found, all);
+    }
+    let long = "€".repeat(50_000);
+    run(&mut wire, &format!("SET long {long}"));
+    assert!(contents("long").concat() == long);
+    let listed = &visitor.data("keys?match=e1000")["keys"][0];
+    assert!(
+        listed["length"] == 1 && listed["ttl_ms"].as_i64() > Some(0),
+        "{listed}"
+    );
+    assert_eq!(visitor.get("/key?key=list&at=x").status, 400);
 }
 
 #[test]

@@ -56,7 +56,7 @@ pub(in crate::http::console) fn page(report: &Conflicts) -> Page {
     Page { content, refresh }
 }
 
-fn link(linked: &Linked, empty: &str) -> Markup {
+pub(super) fn link(linked: &Linked, empty: &str) -> Markup {
     let name =
         html! { @if linked.name.text.is_empty() { (empty) } @else { code { (linked.name) } } };
     html! { @if let Some(url) = &linked.url { a href=(url) { (name) } } @else { (name) } }

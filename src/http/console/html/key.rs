@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::figures::{bytes, counted, millis};
-use super::{Page, colour, notice, pill, table, unanswered};
+use super::{Page, colour, contents, notice, pill, table, unanswered};
 use crate::commands::ring::report::Explained;
 use crate::http::console::failure::Part;
 use crate::http::console::key::{Key, State, Version, has_replaced, holds};
@@ -36,14 +36,12 @@ pub(in crate::http::console) fn start() -> Page {
 }
 
 pub(in crate::http::console) fn page(report: &Key, was_written: bool) -> Page {
-    let siblings = report
-        .versions
-        .iter()
-        .filter(|it| it.state == State::Current)
-        .count();
+    let siblings = report.siblings();
     // PUTCTX would replace a collection too.
     let has_collection = !report.collections.is_empty() || !report.elements.is_empty();
     let can_resolve = siblings > 1 && !has_collection;
+    let is_paged_string = report.contents.is_some() && !has_collection;
+    let has_conflicts = !report.elements.is_empty() || report.collections.len() + siblings > 1;
     let content = html! {
         div.heading {
             h1 { code { (report.key) } @if siblings > 1 { " " (pill("warn", &counted(siblings as u64, "sibling"))) } }
@@ -56,19 +54,24 @@ pub(in crate::http::console) fn page(report: &Key, was_written: bool) -> Page {
         }
         (unanswered(&report.unanswered))
         @if let Some(warning) = &report.warning { (notice("warn", warning)) }
-        @if report.versions.is_empty() && !has_collection {
+        @if report.versions.is_empty() && !has_collection && !is_paged_string {
             section.card.empty { p { "No value was found in database " (report.db) "." } }
         }
-        form.versions method="post" action=(report.url) {
-            input type="hidden" name="context" value=(report.context);
-            @for (index, version) in report.versions.iter().enumerate() { (card(index, version, can_resolve)) }
+        @if !can_resolve { (contents::card(report)) }
+        @if !is_paged_string || report.versions.len() > 1 {
+            form.versions method="post" action=(report.url) {
+                input type="hidden" name="context" value=(report.context);
+                @for (index, version) in report.versions.iter().enumerate() { (card(index, version, can_resolve)) }
+            }
         }
         @if can_resolve { (editor(report, siblings)) }
-        @if has_collection { (collections(report)) }
-        section.card #replicas {
-            @match &report.replicas {
-                Part::Ready(nodes) => { (replicas(nodes, &report.versions)) }
-                Part::Failed(failure) => { h2 { "Replicas" } p.muted { (failure.error) } }
+        @if has_collection && has_conflicts { (collections(report)) }
+        @match &report.replicas {
+            Part::Ready(nodes) => {
+                @if !nodes.is_empty() { section.card #replicas { (replicas(nodes, &report.versions)) } }
+            }
+            Part::Failed(failure) => {
+                @if !failure.is_forbidden() { section.card { h2 { "Replicas" } p.muted { (failure.error) } } }
             }
         }
     };

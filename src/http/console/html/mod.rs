@@ -5,18 +5,20 @@
 
 mod chart;
 pub(super) mod conflicts;
+mod contents;
 mod donut;
 mod figures;
 pub(super) mod key;
+pub(super) mod keys;
 pub(super) mod overview;
 pub(super) mod repair;
 pub(super) mod ring;
 
 use maud::{DOCTYPE, Markup, Render, html};
 
-use super::Screen;
 use super::failure::Failure;
 use super::text::Text;
+use super::{Frame, Screen};
 use crate::commands::ring::report::Unanswered;
 
 /// Rows of a table that can grow with the square of the nodes.
@@ -31,7 +33,15 @@ pub(super) struct Page {
     refresh: Option<&'static str>,
 }
 
-pub(super) fn document(screen: Screen, node: &str, page: &Page) -> String {
+pub(super) fn document(screen: Screen, Frame { node, hidden }: &Frame, page: &Page) -> String {
+    let current = if screen == Screen::Key {
+        Screen::Keys
+    } else {
+        screen
+    };
+    let tabs = (1_u8..)
+        .zip(Screen::ALL)
+        .filter(|(_, it)| *it != Screen::Key && !hidden.contains(it));
     let markup = html! {
         (DOCTYPE)
         html lang="en" {
@@ -48,8 +58,8 @@ pub(super) fn document(screen: Screen, node: &str, page: &Page) -> String {
                 header.top {
                     a.brand href="/" { img src="/console.svg" alt="" width="22" height="22"; "dynamo" }
                     nav aria-label="Screens" {
-                        @for (number, other) in (1_u8..).zip(Screen::ALL) {
-                            a href=(other.path()) aria-current=[(other == screen).then_some("page")]
+                        @for (number, other) in tabs {
+                            a href=(other.path()) aria-current=[(other == current).then_some("page")]
                                 data-shortcut=(number) title={ "Shortcut: g " (number) } { (other.title()) }
                         }
                     }
@@ -65,7 +75,7 @@ pub(super) fn document(screen: Screen, node: &str, page: &Page) -> String {
     markup.into_string()
 }
 
-pub(super) fn failure(screen: Screen, failure: &Failure) -> String {
+pub(super) fn failure(screen: Screen, frame: &Frame, failure: &Failure) -> String {
     let content = html! {
         section.card.empty {
             h1 { (failure.status.canonical_reason().unwrap_or("Error")) }
@@ -76,7 +86,7 @@ pub(super) fn failure(screen: Screen, failure: &Failure) -> String {
         }
     };
     let refresh = None;
-    document(screen, "", &Page { content, refresh })
+    document(screen, frame, &Page { content, refresh })
 }
 
 impl Render for Text {
@@ -113,6 +123,19 @@ fn table(headings: &[&str], rows: &Markup) -> Markup {
                     th.num[heading.starts_with('#')] scope="col" { (heading.trim_start_matches('#')) }
                 } } }
                 tbody { (rows) }
+            }
+        }
+    }
+}
+
+/// The links to the first and the next page, if there are such.
+fn pages(shown: &str, first: Option<&str>, next: Option<&str>) -> Markup {
+    html! {
+        @if first.or(next).is_some() {
+            nav.pages aria-label="Pages" {
+                span.muted { (shown) " on this page" }
+                @if let Some(first) = first { a.button href=(first) { "First page" } }
+                @if let Some(next) = next { a.button href=(next) { "Next page" } }
             }
         }
     }

@@ -1,0 +1,88 @@
+//! The card of the key page that shows the type, size and TTL, and one page of the value.
+
+use maud::{Markup, html};
+
+use super::figures::{counted, millis};
+use super::keys::{figures, missing};
+use super::{notice, pages, table};
+use crate::http::console::contents::{Contents, Row};
+use crate::http::console::failure::Part;
+use crate::http::console::key::Key;
+
+pub(super) fn card(report: &Key) -> Markup {
+    let Some(kind) = report.summary.r#type.as_deref() else {
+        return missing(report.summary.error.as_deref());
+    };
+    let facts = ["Length", "Size", "TTL"]
+        .into_iter()
+        .zip(figures(&report.summary));
+    html! {
+        section.card #contents {
+            dl.facts {
+                div { dt { "Type" } dd { (kind) } }
+                @for (name, figure) in facts { div { dt { (name) } dd { (figure) } } }
+            }
+            @match &report.contents {
+                Some(Part::Ready(contents)) => { (page(report, kind, contents)) }
+                Some(Part::Failed(failure)) => {
+                    (notice("warn", &failure.error))
+                    @if !failure.is_forbidden() { (one_at_a_time(report)) }
+                }
+                None => {}
+            }
+            @if !report.position.at.is_empty() { p { a href=(report.url) { "Show versions and replicas" } } }
+        }
+    }
+}
+
+fn one_at_a_time(report: &Key) -> Markup {
+    let url = format!("{}&count=1&at={}", report.url, report.position.at);
+    html! { @if report.position.count > 1 { p { a href=(url) { "Show fewer elements, and more of each" } } } }
+}
+
+fn page(report: &Key, kind: &str, contents: &Contents) -> Markup {
+    let (url, count) = (report.url.as_str(), report.position.count);
+    let next = contents
+        .next
+        .as_ref()
+        .map(|at| format!("{url}&count={count}&at={at}"));
+    let first = (report.position.start() != "0").then(|| format!("{url}&at=0"));
+    let values = || contents.rows.iter().flat_map(|row| &row.values);
+    let has_ttls = contents.rows.iter().any(|row| row.ttl_ms.is_some());
+    let headings: &[&str] = match kind {
+        "hash" if has_ttls => &["Field", "Value", "#TTL"],
+        "hash" => &["Field", "Value"],
+        "list" => &["Index", "Value"],
+        "set" => &["Member"],
+        "zset" => &["Score", "Member"],
+        "stream" => &["ID", "Fields"],
+        _ => &["Offset", "Bytes"],
+    };
+    let rows = html! {
+        @for row in &contents.rows {
+            tr {
+                @if headings.len() > 1 { th scope="row" { code { (row.name) } } }
+                td.wide { div.element { (element(row)) } }
+                @if has_ttls { td.num { @if let Some(ttl) = row.ttl_ms { (millis(ttl)) } } }
+            }
+        }
+    };
+    let shown = match kind {
+        "string" => "Up to 64 KiB".to_owned(),
+        _ => counted(contents.rows.len() as u64, "element"),
+    };
+    html! {
+        (table(headings, &rows))
+        @if values().any(|it| it.escaped) { p.muted { "Binary values are shown with escapes." } }
+        @if values().any(|it| it.truncated) { (one_at_a_time(report)) }
+        (pages(&shown, first.as_deref(), next.as_deref()))
+    }
+}
+
+fn element(row: &Row) -> Markup {
+    let (pairs, rest) = row.values.as_chunks::<2>();
+    html! {
+        @for [field, value] in pairs { p { span.muted { (field) } " " (value) } }
+        @for value in rest { (value) }
+    }
+}

@@ -1,0 +1,77 @@
+//! The key browser.
+
+use maud::{Markup, html};
+
+use super::conflicts::link;
+use super::figures::{UNKNOWN, bytes, counted, millis, or_unknown};
+use super::{Page, pages, pill, table};
+use crate::http::console::keys::{Keys, Summary};
+
+pub(in crate::http::console) fn page(report: &Keys) -> Page {
+    let rows = html! {
+        @for it in &report.keys {
+            tr {
+                td.wide { (link(&it.key, "(the empty key)")) }
+                td { @if let Some(kind) = &it.summary.r#type { (pill("plain", kind)) } }
+                @for figure in figures(&it.summary) { td.num { (figure) } }
+            }
+        }
+    };
+    let next = report
+        .cursor
+        .as_ref()
+        .map(|it| format!("{}&cursor={it}", report.url));
+    let first = (!report.is_first).then_some(report.url.as_str());
+    let error = report
+        .keys
+        .iter()
+        .find_map(|it| it.summary.error.as_deref());
+    let content = html! {
+        div.heading {
+            h1 { "Keys" }
+            form.search action="/keys" role="search" {
+                input name="match" value=[report.pattern.as_typed()] placeholder="Key, or pattern like user:*"
+                    aria-label="Key or pattern" autocapitalize="off" spellcheck="false";
+                label { "db " input name="db" type="number" min="0" value=(report.db); }
+                button { "Search" }
+            }
+        }
+        section.card #keys {
+            @if !report.keys.is_empty() {
+                (table(&["Key", "Type", "#Length", "#Size", "#TTL"], &rows))
+            } @else if next.is_some() {
+                p { "No match yet. The next page goes on with the search." }
+            } @else if report.is_first {
+                p { "No key that you may see matches in database " (report.db) ". End a prefix with " code { "*" } "." }
+                p { a href="/key" { "Inspect a deleted key, or one with a wildcard in its name" } }
+            } @else {
+                p { "There are no more keys." }
+            }
+            (missing(error))
+            (pages(&counted(report.keys.len() as u64, "key"), first, next.as_deref()))
+        }
+    };
+    let refresh = None;
+    Page { content, refresh }
+}
+
+pub(super) fn missing(error: Option<&str>) -> Markup {
+    html! { @if let Some(error) = error { p.muted { "Some details are missing: " (error) } } }
+}
+
+/// The length, the size and the TTL.
+pub(super) fn figures(summary: &Summary) -> [String; 3] {
+    let length = match (summary.length, summary.r#type.as_deref()) {
+        (None, _) => UNKNOWN.to_owned(),
+        (Some(length), Some("string")) => counted(length, "byte"),
+        (Some(length), Some("hash")) => counted(length, "field"),
+        (Some(length), Some("set" | "zset")) => counted(length, "member"),
+        (Some(length), _) => counted(length, "item"),
+    };
+    let ttl = |ttl_ms: i64| u64::try_from(ttl_ms).map_or_else(|_| "none".to_owned(), millis);
+    [
+        length,
+        or_unknown(summary.memory_bytes, bytes),
+        or_unknown(summary.ttl_ms, ttl),
+    ]
+}
