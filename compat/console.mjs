@@ -1,5 +1,5 @@
 // Drives the console in headless Chromium, against `dynamo demo`: a network partition, writes on both sides, the ring
-// page, the two siblings, and the form that resolves them.
+// page, the two siblings, and the form that resolves them. Then the activity page, and a tenant's keys.
 //
 // Usage: COMPAT_DIR=target/compat node compat/console.mjs DYNAMO CHROMIUM FIRST_PORT
 // With BLESS=1 it also writes the README's screenshot.
@@ -151,9 +151,62 @@ async function markupStaysTextAndBytesSurviveTheEditor(page, origin) {
   }
 }
 
+async function theActivityOfAnotherNodeShows(page, origin) {
+  await page.goto(origin);
+  // The earlier steps wrote while no chart was open. A point above the axis has a y below 100.
+  await eventually('the hour has writes', async () => {
+    const line = await page.locator('.plot:visible .line.c1').first().getAttribute('d');
+    return / \d?\d\.\d/.test(line);
+  });
+  assert.match(await page.locator('.times:visible').first().textContent(), /^60 min ago/);
+  await page.getByRole('radio', { name: 'Last 2 minutes' }).check();
+  assert.match(await page.locator('.times:visible').first().textContent(), /^2 min ago/);
+
+  await clients[3].client('SETNAME', 'checkout');
+  await clients[3].config('SET', 'slowlog.slower_than_us', 0);
+  await page.getByRole('link', { name: 'Activity' }).click();
+  await eventually('the open page has the key, the command and the client', async () => {
+    await clients[3].get('<i>hot');
+    const [hot, slow, connected] = await page.locator('#hot, #slow, #clients').allTextContents();
+    return hot.includes('<i>hot') && slow.includes('get <i>hotnode4') && connected.includes('checkout');
+  });
+}
+
+async function aTenantBrowsesOnlyItsOwnKeys(operator, origin) {
+  await clients[0].acl('SETUSER', 'shop', 'on', '>pw', '~shop:*', '+@all', '-@dangerous');
+  await clients[0].hset('shop:user', 'name', '<b>Ada', 'token', 'x');
+  await clients[0].call('HEXPIRE', 'shop:user', 5 * 86_400, 'FIELDS', 1, 'token');
+  await clients[0].rpush('shop:jobs', ...Array.from({ length: 51 }, (_, index) => `job ${index}`));
+  const extraHTTPHeaders = { Authorization: `Basic ${Buffer.from('shop:pw').toString('base64')}` };
+  const page = await operator.context().browser().newPage({ extraHTTPHeaders });
+  page.setDefaultTimeout(TIMEOUT_MS);
+  await page.goto(origin);
+  assert.deepEqual(await page.locator('.top nav a').allTextContents(), ['Keys', 'Conflicts']);
+  const next = page.getByRole('link', { name: 'Next page' });
+  const names = await page.locator('#keys td a').allTextContents();
+  while (await next.isVisible()) {
+    await page.goto(origin + (await next.getAttribute('href')));
+    names.push(...(await page.locator('#keys td a').allTextContents()));
+  }
+  assert.deepEqual(names.sort(), ['shop:jobs', 'shop:user']);
+
+  const cells = () => page.locator('#contents tbody tr > *').allTextContents();
+  await page.keyboard.type('/shop:jobs\n');
+  await page.waitForURL(/match=shop/);
+  await page.getByRole('link', { name: 'shop:jobs' }).click();
+  await next.click();
+  await page.waitForURL(/at=50/);
+  assert.deepEqual(await cells(), ['50', 'job 50']);
+  await page.goto(`${origin}/key?key=shop:user`);
+  assert.deepEqual(await cells(), ['name', '<b>Ada', '', 'token', 'x', '5 d']);
+  assert.doesNotMatch(await page.locator('main').textContent(), /NOPERM|version/);
+  await page.close();
+}
+
 async function everyScreenFitsAPhone(page, origin) {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const path of ['/', '/ring', '/repair', `/key?key=${KEY}`, '/conflicts']) {
+  const keys = ['/keys', `/key?key=${KEY}`, '/key?key=shop:user'];
+  for (const path of ['/', '/ring', '/repair', ...keys, '/conflicts', '/activity']) {
     await page.goto(origin + path);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, path);
   }
@@ -162,6 +215,8 @@ async function everyScreenFitsAPhone(page, origin) {
 const STEPS = [
   aPartitionShowsAndItsSiblingsAreResolved,
   markupStaysTextAndBytesSurviveTheEditor,
+  theActivityOfAnotherNodeShows,
+  aTenantBrowsesOnlyItsOwnKeys,
   everyScreenFitsAPhone,
 ];
 

@@ -246,6 +246,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                         .since("6.2.0"),
                 ],
                 tips: &["nondeterministic_output"],
+                traits: &[Trait::Report, Trait::CrossesTenants],
                 run: list::client_list,
                 ..CommandSpec::DEFAULT
             },

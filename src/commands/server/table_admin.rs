@@ -254,6 +254,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N entries returned",
                 args: &[Arg::new("count", ArgKind::Integer).maybe()],
                 tips: &["request_policy:all_nodes", "nondeterministic_output"],
+                traits: &[Trait::Report, Trait::CrossesTenants],
                 run: slow::slowlog_get,
                 ..CommandSpec::DEFAULT
             },

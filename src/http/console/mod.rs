@@ -8,6 +8,7 @@
     reason = "the fields are named as in the JSON"
 )]
 
+mod activity;
 mod client;
 mod conflicts;
 mod contents;
@@ -70,16 +71,18 @@ enum Screen {
     Repair,
     Keys,
     Conflicts,
+    Activity,
     Key,
 }
 
 impl Screen {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Overview,
         Self::Ring,
         Self::Repair,
         Self::Keys,
         Self::Conflicts,
+        Self::Activity,
         Self::Key,
     ];
 
@@ -91,6 +94,7 @@ impl Screen {
             Self::Key => "Key",
             Self::Keys => "Keys",
             Self::Conflicts => "Conflicts",
+            Self::Activity => "Activity",
         }
     }
 
@@ -101,6 +105,7 @@ impl Screen {
             Self::Repair => &["RING OTHERS"],
             Self::Keys | Self::Key => &["SCAN", "EXISTS"],
             Self::Conflicts => &["CONFLICTS"],
+            Self::Activity => &activity::COMMANDS,
         }
     }
 
@@ -269,6 +274,10 @@ impl Console {
             Screen::Repair => {
                 let report = repair::report(client).await?;
                 output.of(&report, || html::repair::page(&report))
+            }
+            Screen::Activity => {
+                let report = activity::report(client).await?;
+                output.of(&report, || html::activity::page(&report))
             }
             Screen::Keys => {
                 let report = keys::report(client, params).await?;

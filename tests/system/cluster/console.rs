@@ -19,7 +19,14 @@ use crate::common::server::{Launch, Server, page};
 use crate::common::wire::{Reply, Wire};
 use crate::common::writers::until;
 
-const SCREENS: [&str; 5] = ["overview", "ring", "repair", "key?key=k", "conflicts"];
+const SCREENS: [&str; 6] = [
+    "overview",
+    "ring",
+    "repair",
+    "key?key=k",
+    "conflicts",
+    "activity",
+];
 
 #[derive(Clone)]
 struct Visitor {
@@ -268,6 +275,7 @@ fn a_visitor_has_the_rights_of_its_user() {
             visitor.data("keys?match=secret:1"),
             visitor.data("keys?match=secret:2")
         );
+        assert_eq!(visitor.get("/api/v1/activity").status, 403);
         let conflicts = visitor.data("conflicts");
         assert_eq!(column(&conflicts["keys"], "text"), json!(["own:1"]));
         assert!(!conflicts.to_string().contains("secret"), "{conflicts}");
@@ -510,6 +518,8 @@ fn any_node_shows_a_cluster_with_tls_and_users_and_names_a_silent_node() {
     for (call, refusal) in [
         ("RING STATUS", "NOPERM"),
         ("RING EXPLAIN other", "NOPERM"),
+        ("RING HOTKEYS 0", "NOPERM"),
+        ("SLOWLOG GET", "NOPERM"),
         ("FLUSHALL", "ERR"),
     ] {
         let reply = wire.ask(&format!("RING OTHERS {call}")).unwrap();

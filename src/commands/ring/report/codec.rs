@@ -80,6 +80,17 @@ macro_rules! reports {
 }
 pub(crate) use reports;
 
+/// A reply of any shape.
+impl Field for Value {
+    fn write(&self, reply: &mut Reply<'_>) {
+        Self::write(self, reply);
+    }
+
+    fn read(reply: &Value) -> Option<Self> {
+        Some(reply.clone())
+    }
+}
+
 impl Field for Bytes {
     fn write(&self, reply: &mut Reply<'_>) {
         reply.bulk(self);

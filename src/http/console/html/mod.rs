@@ -3,6 +3,7 @@
 //! The content security policy allows no inline style, so colours are classes and sizes are attributes. The script
 //! refreshes the elements that have `data-live` and an ID. Every list has a bound, and says what it leaves out.
 
+pub(super) mod activity;
 mod chart;
 pub(super) mod conflicts;
 mod contents;
