@@ -1,6 +1,7 @@
 //! The settings of `[client]`.
 
 use crate::types::EventClasses;
+use crate::types::output_limit::OutputLimit;
 
 /// `[client]`
 #[derive(Clone, Debug, PartialEq)]
@@ -23,6 +24,12 @@ pub struct ClientConfig {
     pub(crate) notify_keyspace_events: EventClasses,
     /// Keys that the node tracks for client-side caching; 0: no limit.
     pub(crate) tracking_table_max_keys: usize,
+    /// The limits of the classes normal, replica and pubsub. No client here is a replica.
+    pub(crate) output_limits: [OutputLimit; 3],
+    /// The entries in a block of a stream; 0: no limit.
+    pub(crate) stream_node_max_entries: usize,
+    /// The size of a block of a stream; 0: no limit.
+    pub(crate) stream_node_max_bytes: u64,
     /// HELLO names the server as Redis 7.4.
     pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
@@ -66,6 +73,13 @@ impl Default for ClientConfig {
             unix_socket_permissions: 0,
             notify_keyspace_events: EventClasses::default(),
             tracking_table_max_keys: 1_000_000,
+            output_limits: [
+                OutputLimit::NORMAL,
+                OutputLimit::REPLICA,
+                OutputLimit::PUBSUB,
+            ],
+            stream_node_max_entries: 100,
+            stream_node_max_bytes: 4_096,
             hello_as_redis: false,
             sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),

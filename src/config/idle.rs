@@ -26,10 +26,6 @@ pub const IDLE: &[Idle] = &[
     idle(&["activerehashing"], "yes"),
     idle(&["auto-aof-rewrite-percentage"], "100"),
     idle(&["auto-aof-rewrite-min-size"], "67108864"),
-    idle(
-        &["client-output-buffer-limit"],
-        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
-    ),
     idle(&["dynamic-hz"], "yes"),
     idle(
         &["hash-max-listpack-entries", "hash-max-ziplist-entries"],
@@ -60,8 +56,6 @@ pub const IDLE: &[Idle] = &[
     idle(&["set-max-listpack-entries"], "128"),
     idle(&["set-max-listpack-value"], "64"),
     idle(&["stop-writes-on-bgsave-error"], "yes"),
-    idle(&["stream-node-max-bytes"], "4096"),
-    idle(&["stream-node-max-entries"], "100"),
     idle(&["tcp-keepalive"], "300"),
     idle(
         &["zset-max-listpack-entries", "zset-max-ziplist-entries"],

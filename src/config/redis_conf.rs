@@ -105,6 +105,7 @@ impl Translation<'_> {
                 directive.value()?;
                 self.directory.display().to_string()
             }
+            "client-output-buffer-limit" => directive.arguments.join(" "),
             "enable-debug-command" if directive.is("local") => "no".to_owned(),
             // Both name `peer.tls`, which is on if either of them is.
             "tls-cluster" | "tls-replication" if self.config.peer.tls == PeerTls::Yes => {

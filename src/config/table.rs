@@ -1,5 +1,6 @@
 //! Every setting, once, in the order of `dynamo.toml`.
 
+mod buffers;
 mod data;
 mod ports;
 mod reach;
@@ -27,6 +28,7 @@ const PLAIN: Setting = Setting {
 
 const PARTS: &[&[Setting]] = &[
     reach::ROWS,
+    buffers::ROWS,
     ports::ROWS,
     tls::ROWS,
     data::ROWS,

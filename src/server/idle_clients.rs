@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::task::yield_now;
 
+use crate::config::ClientConfig;
 use crate::env::clock::sleep;
 use crate::session::{ClientHandle, ClientKind};
 use crate::types::WallMs;
@@ -25,11 +26,11 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
     loop {
         sleep(Duration::from_secs(1)).await;
         let now = worker.node.clock.wall().0;
-        let timeout_ms = worker.node.config.load().client.timeout_seconds * 1_000;
+        let config = worker.node.config.load_full();
         let clients = &worker.node.clients;
         for (number, id) in (1_usize..).zip(clients.ids()) {
             if let Some(handle) = clients.get(id) {
-                judge(&handle, now, timeout_ms);
+                judge(&handle, now, &config.client);
             }
             if number.is_multiple_of(TOGETHER) {
                 yield_now().await;
@@ -38,8 +39,17 @@ pub(super) async fn close_silent(worker: Rc<Worker>) {
     }
 }
 
-fn judge(handle: &ClientHandle, now: u64, timeout_ms: u64) {
-    handle.mailbox.judge(WallMs(now));
+fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
+    let ([normal, _, pubsub], timeout_ms) = (config.output_limits, config.timeout_seconds * 1_000);
+    let replies = if handle.kind() == ClientKind::Pubsub {
+        pubsub
+    } else {
+        normal
+    };
+    let reply_bytes = handle.output_bytes.load(Ordering::Relaxed);
+    handle
+        .mailbox
+        .enforce(pubsub, (replies, reply_bytes), WallMs(now));
     let silent = now.saturating_sub(handle.active_ms.load(Ordering::Relaxed));
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
@@ -97,6 +107,33 @@ mod tests {
             sleep(Duration::from_secs(2)).await;
             assert_eq!([go_on(), go_on()], [TOGETHER, 2 * TOGETHER]);
         });
+    }
+
+    #[test]
+    fn the_configured_output_limits_close_a_client() {
+        let nowhere = "127.0.0.1:1".parse().expect("an address");
+        let mut config = crate::config::Config::default();
+        let limits = "normal 100 50 2 pubsub 10 0 0";
+        crate::config::settings::set(&mut config, "client-output-buffer-limit", limits)
+            .expect("they are valid");
+        for (replies, seconds, pushed, stays) in [
+            (50, 9, 10, true),
+            (0, 0, 11, false),
+            (101, 0, 0, false),
+            (51, 1, 0, true),
+            (51, 2, 0, false),
+        ] {
+            let handle = ClientHandle::new(1, nowhere, nowhere, 0, 1);
+            handle.output_bytes.store(replies, Ordering::Relaxed);
+            for second in 0..=seconds {
+                judge(&handle, second * 1_000, &config.client);
+            }
+            assert_eq!(
+                handle.mailbox.push(vec![0_u8; pushed].into()),
+                stays,
+                "{replies} {seconds} {pushed}"
+            );
+        }
     }
 
     /// Regression: RESET on a connection older than ten seconds got it closed at once.

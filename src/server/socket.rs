@@ -25,7 +25,7 @@ const READ_BYTES: usize = 16 * 1024;
 pub(super) const OUTPUT_KEPT_BYTES: usize = 64 * 1024;
 
 /// Reasons to close a client that does not read.
-const TOO_MANY_PUSHES: &str = "its pending messages exceeded 32 MB, or 8 MB for a minute";
+const TOO_MANY_PUSHES: &str = "its pending output exceeded client-output-buffer-limit";
 const TOO_MANY_REQUESTS: &str = "it sent 1 GB of requests without reading the replies";
 
 /// A killed client still gets its remaining replies, as long as it reads this often.

@@ -1,6 +1,6 @@
 //! Frames that others push to a connection: messages, MONITOR lines. Bounded in bytes: a subscriber
 //! that does not read is closed, as Redis closes it at its output buffer limit
-//! (`client-output-buffer-limit pubsub 32mb 8mb 60`).
+//! (`client-output-buffer-limit`).
 
 use std::collections::VecDeque;
 use std::task::{Context, Waker};
@@ -9,13 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::types::WallMs;
+use crate::types::output_limit::OutputLimit;
 
-/// The hard limit on queued bytes.
-pub const PUSH_BYTES_MAX: usize = 32 * 1024 * 1024;
-
-/// The soft limit, which may be exceeded for up to [`BUSY_MS`].
-const BUSY_BYTES_MAX: usize = 8 * 1024 * 1024;
-const BUSY_MS: u64 = 60_000;
+/// The default hard limit on queued bytes.
+pub const PUSH_BYTES_MAX: usize = OutputLimit::PUBSUB.hard_bytes as usize;
 
 /// The bytes copied out per drain. Queued frames are shared between subscribers, so they cost less than copies.
 const DRAINED_BYTES: usize = 1 << 20;
@@ -29,12 +26,19 @@ struct State {
     bytes: usize,
     overflowed: bool,
     nudged: bool,
-    /// More than [`BUSY_BYTES_MAX`] have been waiting since then.
-    busy_since: Option<WallMs>,
+    /// The limit on the frames, if it is not the default.
+    limit: Option<OutputLimit>,
+    /// Since when the frames, and the connection's replies, have been over their soft limits.
+    frames_since_ms: Option<u64>,
+    replies_since_ms: Option<u64>,
     waker: Option<Waker>,
 }
 
 impl State {
+    fn limit(&self) -> OutputLimit {
+        self.limit.unwrap_or(OutputLimit::PUBSUB)
+    }
+
     fn overflow(&mut self) {
         self.overflowed = true;
         self.frames.clear();
@@ -59,7 +63,11 @@ impl Mailbox {
     /// frame is dropped and the connection closes.
     pub fn push(&self, frame: Bytes) -> bool {
         let mut state = self.0.lock();
-        if state.overflowed || state.bytes + frame.len() > PUSH_BYTES_MAX {
+        if state.overflowed
+            || state
+                .limit()
+                .is_over_hard((state.bytes + frame.len()) as u64)
+        {
             state.overflow();
         } else {
             state.bytes += frame.len();
@@ -126,13 +134,23 @@ impl Mailbox {
 
     /// Overflows the mailbox if it has exceeded the soft limit for too long. Call this about once a second.
     pub fn judge(&self, now: WallMs) {
+        let limit = self.0.lock().limit();
+        self.enforce(limit, (OutputLimit::NORMAL, 0), now);
+    }
+
+    /// Like [`Self::judge`], but sets the limit on frames, and also checks the connection's unwritten replies.
+    pub(crate) fn enforce(
+        &self,
+        frames: OutputLimit,
+        (replies, reply_bytes): (OutputLimit, u64),
+        now: WallMs,
+    ) {
         let mut state = self.0.lock();
-        if state.bytes <= BUSY_BYTES_MAX {
-            state.busy_since = None;
-            return;
-        }
-        let since = *state.busy_since.get_or_insert(now);
-        if now.0.saturating_sub(since.0) < BUSY_MS {
+        state.limit = Some(frames);
+        let bytes = state.bytes as u64;
+        if !frames.is_exceeded(bytes, &mut state.frames_since_ms, now.0)
+            && !replies.is_exceeded(reply_bytes, &mut state.replies_since_ms, now.0)
+        {
             return;
         }
         state.overflow();

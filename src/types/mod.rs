@@ -8,6 +8,7 @@ pub(crate) mod event_classes;
 mod fetch;
 mod id;
 mod key;
+pub(crate) mod output_limit;
 pub mod planted;
 mod printable;
 mod reads;
