@@ -21,6 +21,9 @@ const HALF_SHUT: Duration = Duration::from_secs(10);
 /// The error for such a client, in case it still reads.
 pub(super) const DESERTED: &str = "ERR the client has disconnected or closed its sending side";
 
+const UNSAVED: &str = "ERR this node cannot save the cluster's state, so the change applies only here and a restart \
+                       would undo it; repeat it on another node";
+
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_deserted(session: &Session, stream: &Stream, waited: Duration) -> bool {
     session.handle.killed.load(Ordering::Acquire) || waited > HALF_SHUT && has_ended(stream)
@@ -41,7 +44,11 @@ pub(crate) async fn wait(
             }
         }
         Wait::Fsync { local, timeout, .. } => {
-            let own = local == 0 || node.fsynced(timeout).await;
+            let own = if local == 0 {
+                node.durable.as_ref().is_some_and(|it| it.is_fsynced())
+            } else {
+                node.fsynced(timeout).await
+            };
             if !unblock_error(session, reply) {
                 reply.array(2);
                 reply.integer(i64::from(own && node.is_logged()));
@@ -63,17 +70,18 @@ pub(crate) async fn wait(
         Wait::Kept { ticket, count } => {
             node.facts.until_kept(ticket).await;
             if node.facts.is_unsaved() {
-                reply.error(
-                    "ERR this node cannot save the cluster's state, so the change applies only here and a restart \
-                     would undo it; repeat it on another node",
-                );
+                reply.error(UNSAVED);
             } else {
                 reply.count_or_ok(count);
             }
         }
         Wait::Loaded { ticket, name } => {
             node.facts.until_kept(ticket).await;
-            reply.bulk(&name);
+            if node.facts.is_unsaved() {
+                reply.error(UNSAVED);
+            } else {
+                reply.bulk(&name);
+            }
         }
         Wait::Tracking => {
             super::tracking::await_feeds(node, &session.handle).await;

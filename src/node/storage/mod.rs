@@ -184,6 +184,13 @@ impl Durable {
         reached.is_ok_and(|at| *at != FAILED)
     }
 
+    /// Whether everything appended so far is fsynced.
+    pub(crate) fn is_fsynced(&self) -> bool {
+        let target = self.appended.load(Ordering::Acquire);
+        let synced = *self.synced.borrow();
+        synced != FAILED && synced >= target
+    }
+
     /// Waits until everything appended so far is fsynced. False: time is up, or the log failed.
     pub async fn fsynced(&self, timeout: Option<Duration>) -> bool {
         let target = self.appended.load(Ordering::Acquire);

@@ -211,6 +211,11 @@ fn a_revocation_that_cannot_be_saved_is_an_error() {
     let obstacle = directory.path().join("cluster.bin.new");
     std::fs::create_dir(&obstacle).unwrap();
     assert_error(&wire.ask("ACL SETUSER u off").unwrap(), "cannot save");
+    let library = b"#!lua name=l\nredis.register_function('f', function() end)";
+    assert_error(
+        &wire.call(&[b"FUNCTION", b"LOAD", library]).unwrap(),
+        "cannot save",
+    );
     std::fs::remove_dir(&obstacle).unwrap();
     ok(wire, "ACL SETUSER u off");
 }

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::nodes::{Cluster, Engine, SOON, number};
+use crate::common::server::Launch;
 use crate::common::wire::{Reply, Wire};
 
 const END: &str = "end";
@@ -44,6 +45,22 @@ fn until_waiting(cluster: &Cluster, n: usize, wanted: i64) {
         }
         assert!(Instant::now() < deadline, "{wanted} on n{}: {info}", n + 1);
         thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Regression: the local copy was always reported as fsynced. A background write or fsync can spoil single attempts.
+#[test]
+fn waitaof_0_reports_whether_the_local_copy_is_fsynced() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::fjall(directory.path(), "os").start();
+    let mut wire = server.connect();
+    for (command, fsynced) in [("SET k v", 0), ("WAITAOF 1 0 0", 1)] {
+        let wanted = Reply::Array(vec![Reply::Integer(fsynced), Reply::Integer(0)]);
+        let is_seen = (0..100).any(|_| {
+            wire.ask(command).unwrap();
+            wire.ask("WAITAOF 0 0 0").unwrap() == wanted
+        });
+        assert!(is_seen, "after {command}");
     }
 }
 
