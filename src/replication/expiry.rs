@@ -83,7 +83,7 @@ impl Plane {
                 continue;
             }
             for message in events.messages(event.kind, event.database, &event.key) {
-                node.pubsub.deliver(message.argv());
+                node.pubsub.deliver(message.argv(), false);
                 self.broadcast(message.argv());
                 has_published = true;
             }

@@ -155,9 +155,9 @@ impl PubSub {
     }
 
     /// Delivers the message of a PUBLISH or SPUBLISH command, and returns the number of receivers.
-    pub(crate) fn deliver(&self, command: Argv<'_>) -> usize {
+    pub(crate) fn deliver(&self, command: Argv<'_>, is_sharded: bool) -> usize {
         let [channel, message] = [1, 2].map(|at| command.get(at).unwrap_or_default());
-        if !is_sharded(command) {
+        if !is_sharded {
             return self.publish(channel, message);
         }
         let (all, mut frames) = (self.shard_channels.read(), Message::new());
@@ -168,9 +168,9 @@ impl PubSub {
     }
 
     /// How many would receive the message of such a command.
-    pub(crate) fn receivers(&self, command: Argv<'_>) -> usize {
+    pub(crate) fn receivers(&self, command: Argv<'_>, is_sharded: bool) -> usize {
         let channel = command.get(1).unwrap_or_default();
-        if is_sharded(command) {
+        if is_sharded {
             self.shard_listeners(channel)
         } else {
             self.audience(channel)
@@ -211,12 +211,6 @@ impl PubSub {
     pub fn patterns(&self) -> usize {
         self.patterns.read().len()
     }
-}
-
-fn is_sharded(command: Argv<'_>) -> bool {
-    command
-        .get(0)
-        .is_some_and(|name| name.eq_ignore_ascii_case(b"spublish"))
 }
 
 fn matching(channels: &BTreeMap<Bytes, Listeners>, pattern: Option<&[u8]>) -> Vec<Bytes> {

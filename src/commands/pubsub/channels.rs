@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::commands::{CommandError, Context, Flow, Outcome, Trait, resolve};
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
 
@@ -167,12 +167,13 @@ pub(super) fn publish(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 /// Delivers the message of such a command here, and queues it for the other nodes. Returns its receivers here.
 pub(in crate::commands) fn send(context: &mut Context<'_>, argv: Argv<'_>) -> usize {
     let node = context.node;
+    let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
     // On copies, the script's writes are not stored yet. Defer the message, so that its receivers can read them.
     let is_early = context.is_on_copies();
     let listeners = if is_early {
-        node.pubsub.receivers(argv)
+        node.pubsub.receivers(argv, is_sharded)
     } else {
-        node.pubsub.deliver(argv)
+        node.pubsub.deliver(argv, is_sharded)
     };
     if is_early || !node.view.load().alone {
         context.keys.stage.published.push(OwnedArgv::from(argv));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Subrequests, With, error, unexpected, without_errors};
 use crate::commands::acl::channel_filter;
 use crate::commands::ring::{check_report, name};
-use crate::commands::{Broadcast, Command};
+use crate::commands::{Broadcast, Command, Trait, resolve};
 use crate::env::clock::sleep;
 use crate::node::keyspace::flushdb::joined;
 use crate::node::replication::routing_table::NodeIndex;
@@ -118,7 +118,8 @@ pub(super) async fn publish(sub: &mut Subrequests<'_>, messages: &[OwnedArgv]) {
     others.retain(|to| *to != NodeIndex::ME);
     let mut questions = Vec::new();
     for message in messages.iter().map(OwnedArgv::argv) {
-        sub.worker.node.pubsub.deliver(message);
+        let is_sharded = resolve(message).is_some_and(|command| command.is(Trait::Sharded));
+        sub.worker.node.pubsub.deliver(message, is_sharded);
         questions.extend(others.iter().map(|to| Question {
             to: *to,
             inner: false,
