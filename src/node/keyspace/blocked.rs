@@ -16,7 +16,7 @@ use super::Keyspace;
 use super::locked::Locked;
 use crate::record::stream::Stream;
 use crate::record::{Collection, Kind};
-use crate::types::{NodeId, WallMs};
+use crate::types::{Database, NodeId, WallMs};
 
 /// A wake-up expires after this long without a reaction, since the client's node or link has probably failed.
 const WAKE_TIMEOUT_MS: u64 = 1_000;
@@ -166,6 +166,11 @@ impl Waiting {
         line.wake_readers(now, invited);
     }
 
+    /// Wakes the readers of a key that has expired or been evicted.
+    pub(in crate::node) fn removed(&mut self, key: &[u8], now: WallMs, invited: &mut Vec<Waiter>) {
+        self.stream_changed(key, || 0, now, invited);
+    }
+
     fn enter(
         &mut self,
         key: &[u8],
@@ -237,6 +242,19 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
+    /// Wakes the readers of all streams in a database that is being flushed.
+    pub(in crate::node) fn wake_flushed(&mut self, database: Database) {
+        let (now, mut invited) = (self.now, Vec::new());
+        self.for_each_partition(|_, partition| {
+            let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
+            for line in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
+                line.signal = None;
+                line.wake_readers(now, &mut invited);
+            }
+        });
+        self.stage.invited.append(&mut invited);
+    }
+
     /// Enters the queue of a locked key, or renews the position. Returns true if the key already has an element.
     /// `renews` means that the client renews periodically, and is removed if it stops.
     pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
@@ -315,7 +333,6 @@ impl Locked<'_> {
 mod tests {
     use super::*;
     use crate::node::keyspace::fixture::Fixture;
-    use crate::types::Database;
 
     const KEY: &[u8] = b"k";
 
@@ -388,6 +405,45 @@ mod tests {
         leave(&mut fixture, 1);
         assert_eq!(invited(&mut fixture), [2]);
         assert!(enter(&mut fixture, 2));
+    }
+
+    /// Regression: the reader noticed only when it checked again, after 5 s.
+    #[test]
+    fn a_stream_reader_is_woken_by_a_flush_and_by_expiry() {
+        let removals: [fn(&mut Fixture); 3] = [
+            |fixture| {
+                fixture.run(|l| l.flush(&[Database(0)], true));
+            },
+            |fixture| {
+                fixture.run(|l| {
+                    l.lock_all();
+                    l.flush_below(&[(Database(0), crate::version::Floor::default())])
+                });
+            },
+            |fixture| {
+                let later = WallMs(fixture.now.0 + 2_000);
+                crate::node::keyspace::expiry::reap_due(
+                    &fixture.keyspace,
+                    &mut fixture.stage,
+                    later,
+                    10,
+                    &mut Vec::new(),
+                );
+            },
+        ];
+        for (number, remove) in removals.into_iter().enumerate() {
+            let mut fixture = Fixture::new(4, true);
+            let deadline = WallMs(fixture.now.0 + 10);
+            fixture.run(|l| {
+                l.change(KEY, Kind::Stream)
+                    .expect("a stream")
+                    .put_encoded(&[0], crate::record::stream::Header::default().encode());
+                assert_eq!(l.set_expiry(KEY, Some(deadline)), Ok(true));
+                l.enter_line(KEY, Kind::Stream, client(1), false)
+            });
+            remove(&mut fixture);
+            assert_eq!(invited(&mut fixture), [1], "removal {number}");
+        }
     }
 
     #[test]

@@ -361,6 +361,8 @@ fn drop_key(
     }
     keyspace.events.note(EVICTED, database, key);
     stage.notices.removed(database, key);
+    let waiting = &mut partition.space_mut(database).waiting;
+    waiting.removed(key, keyspace.clock.last().wall(), &mut stage.invited);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

@@ -59,6 +59,7 @@ pub fn reap_due(
                         // It is found again until the seat has deleted it.
                         if since == at {
                             stage.notices.removed(database, &key);
+                            space.waiting.removed(&key, now, &mut stage.invited);
                         }
                         overdue.push(Overdue {
                             partition: id,

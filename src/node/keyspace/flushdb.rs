@@ -148,6 +148,7 @@ impl Locked<'_> {
         self.keyspace().tracking.publish_all();
         let mut flushed = self.keyspace().flushed.load().as_ref().clone();
         for (database, floor) in markers {
+            self.wake_flushed(*database);
             let index = usize::from(database.0);
             if flushed.len() <= index {
                 flushed.resize(index + 1, Floor::default());

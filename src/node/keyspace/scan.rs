@@ -350,6 +350,9 @@ impl Locked<'_> {
             }
         });
         keyspace.tracking.publish_all();
+        for database in databases {
+            self.wake_flushed(*database);
+        }
         let keys = emptied.keys();
         emptied.let_go();
         self.stage.writes += 1;

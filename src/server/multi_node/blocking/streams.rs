@@ -45,7 +45,7 @@ pub(super) async fn run(
         }
         (is_first, sub.parent.held.turn) = (false, None);
         sub.parent.held.release_cache();
-        // A flush, an expiry or a repair may wake no client, so a single node checks again too.
+        // A repair, or the expiry of a cold key, may wake no client, so a single node checks again too.
         match sub
             .socket
             .block(sub.session, deadline, Some(RENEW_INTERVAL))
