@@ -1,4 +1,7 @@
 //! FUNCTION: loads, lists and deletes libraries. FCALL runs a function like a script.
+//!
+//! A cluster client sends each change to every primary, and gossip may get there first. So on the cluster port, a change
+//! that has been made already succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -126,6 +129,12 @@ fn add(
     Ok(())
 }
 
+fn is_loaded(libraries: &Libraries, (name, library): &(String, Library)) -> bool {
+    libraries
+        .get(name)
+        .is_some_and(|it| it.code == library.code)
+}
+
 /// Replies OK once the change is saved.
 fn change(
     context: &mut Context<'_>,
@@ -147,10 +156,12 @@ pub(super) fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let node = context.node;
     let compiled = compile(node, args.bytes()?)?;
     let name: Box<[u8]> = compiled.0.as_bytes().into();
-    if let Some(ticket) = node
-        .functions
-        .change(node, |all| add(all, compiled, may_replace))?
-    {
+    let may_repeat = context.session.handle.is_cluster_client;
+    let edit = |all: &mut Libraries| {
+        let is_repeated = may_repeat && is_loaded(all, &compiled);
+        add(all, compiled, may_replace || is_repeated)
+    };
+    if let Some(ticket) = node.functions.change(node, edit)? {
         return Ok(Flow::Wait(Wait::Loaded { ticket, name }));
     }
     context.reply.bulk(&name);
@@ -159,8 +170,12 @@ pub(super) fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn delete(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let name = String::from_utf8_lossy(argv.get(2).unwrap_or_default());
+    let may_repeat =
+        context.session.handle.is_cluster_client && context.node.functions.has_known(&name);
     change(context, |all| {
-        all.remove(&*name).ok_or("ERR Library not found")?;
+        if all.remove(&*name).is_none() && !may_repeat {
+            return Err("ERR Library not found".to_owned());
+        }
         Ok(())
     })
 }
@@ -209,7 +224,9 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     for code in codes.map_err(|error| error.to_string())? {
         compiled.push(compile(context.node, &code)?);
     }
+    let may_repeat = context.session.handle.is_cluster_client && policy == b"append";
     change(context, |all| {
+        compiled.retain(|library| !(may_repeat && is_loaded(all, library)));
         let is_replaced =
             |name: &String| policy == b"replace" && compiled.iter().any(|(new, _)| new == name);
         all.retain(|name, _| policy != b"flush" && !is_replaced(name));

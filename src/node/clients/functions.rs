@@ -97,6 +97,12 @@ impl Functions {
         self.state.lock().libraries.clone()
     }
 
+    /// Whether the cluster has, or once had, a library of this name.
+    pub(crate) fn has_known(&self, name: &str) -> bool {
+        let fact = Bytes::from(format!("{HEAD_PREFIX}{name}"));
+        self.state.lock().facts.contains(&fact)
+    }
+
     /// Changes the libraries, all or none. Returns the ticket to wait for until that is saved. The error is the reply.
     pub(crate) fn change(
         &self,
