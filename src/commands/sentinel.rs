@@ -5,7 +5,7 @@ use super::{
     Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait,
 };
 use crate::node::Node;
-use crate::node::clients::sentinel::{Sentinels, ready_master};
+use crate::node::clients::sentinel::Sentinels;
 use crate::node::clients::slot_map::redis_id;
 use crate::node::replication::routing_table::{Known, View};
 use crate::resp::{Argv, Reply};
@@ -26,7 +26,7 @@ const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) 
     }
 }
 
-const NO_REPLICAS: &str = "Returns an empty list: every node is a master.";
+const REPLICAS: &str = "Describes the members other than the master.";
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sentinel",
@@ -50,8 +50,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             "Describes the masters of client.sentinel_names.",
             masters,
         ),
-        query("replicas", 3, NO_REPLICAS, replicas),
-        query("slaves", 3, NO_REPLICAS, replicas),
+        query("replicas", 3, REPLICAS, replicas),
+        query("slaves", 3, REPLICAS, replicas),
         query("sentinels", 3, "Describes the other members.", others),
         query("myid", 2, "Returns the node's ID.", myid),
         query("help", 2, "Lists the subcommands.", help),
@@ -78,21 +78,28 @@ fn known_name(node: &Node, argv: Argv<'_>) -> Result<String, CommandError> {
         .ok_or(CommandError::text("ERR No such master with that name"))
 }
 
+/// The master of a name and its replicas, for a client that will connect to them.
+fn serving<'v>(context: &Context<'_>, sentinels: Sentinels<'v>, name: &str) -> Vec<&'v Known> {
+    let node = context.node;
+    node.isolation
+        .note_sentinel_client(context.session.is_reported);
+    sentinels.serving(node, name)
+}
+
 fn address(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    // Clients take nil to mean that the name is wrong, and give up.
+    let Ok(name) = known_name(context.node, argv) else {
+        context.reply.null_array();
+        return Ok(Flow::Done);
+    };
     let view = context.node.view.load();
-    let (sentinels, name) = (sentinels(context, &view), known_name(context.node, argv));
-    match name
-        .ok()
-        .and_then(|name| ready_master(context.node, sentinels, &name))
-    {
-        Some(master) => {
-            let (host, port) = sentinels.address(master);
-            context.reply.array(2);
-            context.reply.bulk(host.as_bytes());
-            context.reply.bulk(port.to_string().as_bytes());
-        }
-        None => context.reply.null_array(),
-    }
+    let sentinels = sentinels(context, &view);
+    let master = serving(context, sentinels, &name).first().copied();
+    let none = CommandError::text("TRYAGAIN this node is not ready, and knows no other that is");
+    let (host, port) = sentinels.address(master.ok_or(none)?);
+    context.reply.array(2);
+    context.reply.bulk(host.as_bytes());
+    context.reply.bulk(port.to_string().as_bytes());
     Ok(Flow::Done)
 }
 
@@ -112,8 +119,11 @@ fn masters(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
 fn describe_master(context: &mut Context<'_>, name: &str) {
     let view = context.node.view.load();
     let sentinels = sentinels(context, &view);
-    let (known, flags) = match ready_master(context.node, sentinels, name) {
-        Some(master) => (Some(master), "master"),
+    let serving = serving(context, sentinels, name);
+    let (known, flags) = match serving.first().copied() {
+        Some(master) if master.reachable => (Some(master), "master"),
+        // A client that reads the flags asks a sentinel that knows better.
+        Some(master) => (Some(master), "s_down,master"),
         None => (view.nodes.first(), "s_down,o_down,master"),
     };
     let others = sentinels.all().count().saturating_sub(1).to_string();
@@ -122,7 +132,7 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
         ("flags", flags),
         ("role-reported", "master"),
         ("config-epoch", &view.layout.to_string()),
-        ("num-slaves", "0"),
+        ("num-slaves", &others),
         ("num-other-sentinels", &others),
         ("quorum", "1"),
     ];
@@ -149,8 +159,38 @@ fn describe(
 }
 
 fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    known_name(context.node, argv)?;
-    context.reply.array(0);
+    let name = known_name(context.node, argv)?;
+    let view = context.node.view.load();
+    let sentinels = sentinels(context, &view);
+    let serving = serving(context, sentinels, &name);
+    let Some(master) = serving.first() else {
+        context.reply.array(0);
+        return Ok(Flow::Done);
+    };
+    let (master_host, master_port) = sentinels.address(master);
+    let master_port = master_port.to_string();
+    let replicas: Vec<_> = sentinels.all().filter(|it| it.id != master.id).collect();
+    context.reply.array(replicas.len());
+    for known in replicas {
+        let (flags, link) = if serving.iter().any(|it| it.id == known.id) {
+            ("slave", "ok")
+        } else {
+            ("s_down,slave,disconnected", "err")
+        };
+        let (host, port) = sentinels.address(known);
+        let address = format!("{host}:{port}");
+        let fields = [
+            ("name", address.as_str()),
+            ("flags", flags),
+            ("role-reported", "slave"),
+            ("master-link-status", link),
+            ("master-host", master_host),
+            ("master-port", master_port.as_str()),
+            ("slave-priority", "100"),
+            ("slave-repl-offset", "0"),
+        ];
+        describe(&mut context.reply, sentinels, known, &fields);
+    }
     Ok(Flow::Done)
 }
 

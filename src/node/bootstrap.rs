@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::clients::functions::Functions;
+use super::clients::isolation::Isolation;
 use super::clients::slot_map::Handovers;
 use super::control::fault_injection::Faults;
 use super::control::heartbeats::Pulses;
@@ -159,6 +160,7 @@ impl Node {
             users: super::clients::users::Users::default(),
             guesses: Guesses::default(),
             handovers: Handovers::default(),
+            isolation: Isolation::default(),
             writes_at_flush: parking_lot::Mutex::default(),
             functions: Functions::default(),
             scripts: super::clients::script_cache::Scripts::default(),

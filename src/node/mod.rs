@@ -150,6 +150,8 @@ pub struct Node {
     pub(crate) writes_at_flush: parking_lot::Mutex<(WallMs, u64)>,
     /// Slots that have just moved to other nodes.
     pub(crate) handovers: clients::slot_map::Handovers,
+    /// Whether clients should leave this node.
+    pub(crate) isolation: clients::isolation::Isolation,
     /// SLOWLOG.
     pub slowlog: SlowLog,
     /// LATENCY.

@@ -14,6 +14,7 @@ use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Moment, Node, Stage};
 use crate::repair::gc::{PERIODS, period_ms};
+use crate::resp::OwnedArgv;
 use crate::types::{Hlc, NodeId, PartitionId, WallMs};
 use crate::worker::Worker;
 
@@ -228,6 +229,8 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         node.writes_since_flush();
         node.record_traffic();
         node.clients.follow_lines();
+        node.watch_isolation();
+        announce_sentinel_clients(&worker);
         let now = node.clock.wall();
         let seconds = node.mono_ms() / 1_000;
         node.keyspace
@@ -314,6 +317,15 @@ fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
         }
     }
     reaped + overdue.len().max(ended as usize)
+}
+
+/// Repeats a Sentinel query on the other members, so that they know of Sentinel clients when they are cut off.
+fn announce_sentinel_clients(worker: &Worker) {
+    if worker.node.isolation.take_news() {
+        let query = OwnedArgv::from_words(["SENTINEL", "MASTERS"].map(str::as_bytes));
+        worker.refreshed().broadcast(query.argv());
+        worker.want_fan_out();
+    }
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ mod pipelined_scripts;
 mod quorums;
 mod report;
 mod scenarios;
+mod sentinel;
 mod serializability;
 mod sessions;
 mod streams;

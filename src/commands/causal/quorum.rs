@@ -71,7 +71,10 @@ pub(super) fn quorum(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn readonly(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    context.session.quorum.r = Some(1);
+    // Some cluster libraries send it on every connection, because a Redis primary ignores it.
+    if !context.session.handle.is_cluster_client {
+        context.session.quorum.r = Some(1);
+    }
     context.reply.ok();
     Ok(Flow::Done)
 }

@@ -170,7 +170,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "readonly",
         arity: 1,
         summary: "Sets R to 1 for this connection.",
-        divergence: Some("It sets R to 1 on every port and node, so reads can be stale."),
+        divergence: Some(
+            "It sets R to 1, so reads can be stale. On the cluster port it has no effect.",
+        ),
         traits: &[Trait::UsesSession, Trait::Unthrottled],
         run: quorum::readonly,
         ..LOCAL

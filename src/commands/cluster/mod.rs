@@ -1,20 +1,17 @@
 //! Redis Cluster's commands and redirections, for the clients of `client.cluster_port`.
 
+mod redirect;
 mod slots;
 mod table;
 #[cfg(test)]
 mod tests;
 mod topology;
 
+pub(super) use redirect::redirect;
 pub(super) use table::COMMANDS;
 
-use super::{Command, CommandError, Context, Flow, Outcome};
-use crate::node::Node;
-use crate::node::clients::slot_map::{SlotMap, host_and_port};
-use crate::node::replication::routing_table::NodeIndex;
+use super::{CommandError, Context, Flow, Outcome};
 use crate::resp::Argv;
-use crate::session::Session;
-use crate::types::slot_of;
 
 /// On the other ports a node is a Redis without cluster mode.
 fn require_cluster_port(context: &Context<'_>) -> Result<(), CommandError> {
@@ -28,35 +25,6 @@ fn require_cluster_port(context: &Context<'_>) -> Result<(), CommandError> {
         });
     }
     is_enabled.then_some(()).ok_or(disabled)
-}
-
-/// Answers MOVED if the keys of a call are in one slot, and another node is its primary.
-pub(super) fn redirect(
-    node: &Node,
-    session: &Session,
-    (command, argv): (&Command, Argv<'_>),
-) -> Result<(), CommandError> {
-    // A part of a larger command, or a retry, has been accepted already. READONLY sets R to 1.
-    let is_replica_read = !command.write && session.quorum.r == Some(1);
-    if session.is_reported || session.in_exec || command.own_copy || is_replica_read {
-        return Ok(());
-    }
-    let mut slots = command.keys(argv).map(slot_of);
-    let Some(slot) = slots.next() else {
-        return Ok(());
-    };
-    let (view, partitions) = (node.view.load(), node.keyspace.partition_count());
-    let partition = slot.partition(partitions);
-    let primary = SlotMap(&view).primary(partition);
-    if primary == NodeIndex::ME
-        || slots.any(|other| other != slot)
-        || node.handovers.is_recent(partition, node.mono_ms())
-    {
-        return Ok(());
-    }
-    let address = view.node(primary).map_or("", |it| &it.cluster_address);
-    let (host, port) = host_and_port(address);
-    Err(format!("MOVED {} {host}:{port}", slot.0).into())
 }
 
 /// No node answers ASK, so there is nothing to permit.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::commands::testing::Bench;
+use crate::node::clients::isolation::tests::cut_off;
 use crate::node::clients::slot_map::tests::three_nodes;
 
 /// The first of three nodes. `b` is in one of its slots, and `a` too; `c` and `d` are not.
@@ -21,18 +22,64 @@ fn a_slot_of_another_primary_is_redirected() {
     on_cluster_port().check(&[
         ("SET b 1", "+OK"),
         ("SET c 1", moved),
-        ("MGET c {c}2", moved),
+        ("DEL c {c}2", moved),
         ("MSET c 1 b 2", "+OK"),
         ("MULTI", "+OK"),
-        ("GET c", moved),
-        ("EXEC", aborted),
-        ("READONLY", "+OK"),
-        ("GET c", "1"),
         ("DEL c", moved),
-        ("READWRITE", "+OK"),
+        ("EXEC", aborted),
         ("ASKING", "+OK"),
-        ("GET c", moved),
+        ("WATCH c", moved),
     ]);
+}
+
+#[test]
+fn every_owner_serves_reads_and_readonly_does_not_weaken_them() {
+    let moved = "-MOVED 7365 10.0.0.1:7000";
+    let mut bench = on_cluster_port();
+    bench.check(&[("GET c", "nil"), ("READONLY", "+OK"), ("DEL c", moved)]);
+    assert_eq!(bench.session.quorum.r, None);
+    let mut view = three_nodes();
+    for route in Arc::make_mut(&mut view.routes) {
+        route.mine = false;
+    }
+    bench.node.view.store(Arc::new(view));
+    bench.check(&[("GET c", moved), ("QUORUM R 1", "+OK"), ("GET c", "nil")]);
+}
+
+#[test]
+fn a_node_that_is_cut_off_gives_no_map_and_redirects_what_would_fail() {
+    let mut bench = on_cluster_port();
+    assert!(bench.run("CLUSTER INFO").contains("cluster_state:ok"));
+    bench.node.view.store(Arc::new(cut_off()));
+    assert!(bench.run("CLUSTER INFO").contains("cluster_state:fail"));
+    for query in ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES"] {
+        assert!(bench.run(query).starts_with("-CLUSTERDOWN"), "{query}");
+    }
+    let moved = "-MOVED 3300 10.0.0.1:7000";
+    bench.check(&[
+        ("GET b", moved),
+        ("MSET b 1 c 2", moved),
+        ("QUORUM W 1", "+OK"),
+        ("SET b 1", "+OK"),
+        ("GET b", moved),
+        ("QUORUM READS AVAILABLE", "+OK"),
+        ("GET b", "1"),
+    ]);
+}
+
+#[test]
+fn a_starting_node_gives_no_map_and_names_another_master() {
+    let (mut bench, mut view) = (on_cluster_port(), three_nodes());
+    let query = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    view.take_no_part();
+    view.nodes[0].id = bench.node.id;
+    view.nodes[1].reachable = false;
+    bench.node.view.store(Arc::new(view.clone()));
+    assert!(bench.run("CLUSTER SLOTS").starts_with("-CLUSTERDOWN"));
+    assert_eq!(bench.run(query), "[10.0.0.2, 6379]");
+    view.nodes.truncate(1);
+    bench.node.view.store(Arc::new(view));
+    assert!(bench.run(query).starts_with("-TRYAGAIN"));
 }
 
 #[test]

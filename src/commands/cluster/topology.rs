@@ -5,15 +5,25 @@
 use std::fmt::Write as _;
 
 use super::require_cluster_port;
-use crate::commands::{Context, Flow, Outcome};
+use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
-use crate::node::replication::routing_table::{Known, NodeIndex};
+use crate::node::replication::routing_table::{Known, NodeIndex, View};
 use crate::resp::{Argv, Reply};
 use crate::types::SLOTS;
+
+/// A node that is starting or cut off would claim all slots. After an error, a client asks another node.
+fn require_map(view: &View) -> Result<(), CommandError> {
+    let down = CommandError::text("CLUSTERDOWN this node is starting or cut off; ask another node");
+    (view.has_layout() && !is_cut_off(view))
+        .then_some(())
+        .ok_or(down)
+}
 
 pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let (view, reply) = (context.node.view.load(), &mut context.reply);
+    require_map(&view)?;
     let ranges = SlotMap(&view).ranges_by_role();
     reply.array(ranges.len());
     for range in ranges {
@@ -38,6 +48,7 @@ pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let has_tls = context.node.config.load().client.tls_port != 0;
     let (view, reply) = (context.node.view.load(), &mut context.reply);
+    require_map(&view)?;
     let map = SlotMap(&view);
     reply.array(map.nodes().count());
     for (index, known) in map.nodes() {
@@ -78,6 +89,7 @@ fn describe(known: &Known, has_tls: bool, reply: &mut Reply<'_>) {
 pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let (view, mut text) = (context.node.view.load(), String::new());
+    require_map(&view)?;
     for (index, known) in SlotMap(&view).nodes() {
         let (host, port) = host_and_port(&known.cluster_address);
         let (id, peer_port) = (redis_id(known), host_and_port(&known.peer_address).1);
@@ -105,13 +117,17 @@ pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let view = context.node.view.load();
     let (map, epoch) = (SlotMap(&view), view.layout);
-    let state = if view.has_layout() { "ok" } else { "fail" };
+    let (state, ok, failed) = if require_map(&view).is_ok() {
+        ("ok", SLOTS, 0)
+    } else {
+        ("fail", 0, SLOTS)
+    };
     let known = map.nodes().count();
     let has_slots = |(index, _): &(NodeIndex, &Known)| !map.slots_of(*index).is_empty();
     let size = map.nodes().filter(has_slots).count();
     let text = format!(
-        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
-         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n\
          cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
          cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
     );

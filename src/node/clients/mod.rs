@@ -5,12 +5,14 @@
 //! - `monitor`: MONITOR.
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
+//! - `isolation`: when those clients should leave this node.
 //! - `functions`: function libraries.
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
 pub(crate) mod denial_log;
 pub(crate) mod functions;
+pub(crate) mod isolation;
 pub(super) mod monitor;
 pub mod script_cache;
 pub(crate) mod script_traits;

@@ -5,12 +5,15 @@
 
 use siphasher::sip::SipHasher13;
 
+use super::isolation::is_cut_off;
 use super::slot_map::host_and_port;
 use crate::node::Node;
 use crate::node::replication::routing_table::{Known, View};
 use crate::session::ClientHandle;
 
-const SWITCH_CHANNEL: &[u8] = b"+switch-master";
+const SWITCH: &str = "+switch-master";
+const REPLICA_DOWN: &str = "+sdown";
+const REPLICA_UP: &str = "+slave";
 
 /// The sentinels of one routing table, for the clients of the plain port or of the TLS port.
 #[derive(Clone, Copy)]
@@ -32,51 +35,96 @@ impl<'a> Sentinels<'a> {
         }
     }
 
-    /// The members that these clients can connect to while they are up.
+    /// The members that these clients can connect to while they are up. Before it has a layout, a node takes all that
+    /// it knows for members.
     pub(crate) fn all(self) -> impl Iterator<Item = &'a Known> {
-        let members = self.view.nodes.iter().filter(|it| it.member && !it.gone);
-        members.filter(move |known| !self.address_text(known).is_empty())
+        let is_starting = !self.view.has_layout();
+        self.view.nodes.iter().filter(move |it| {
+            (it.member || is_starting) && !it.gone && !self.address_text(it).is_empty()
+        })
     }
 
-    /// A drained, loading or impaired member is chosen only if no other is reachable.
-    pub(crate) fn master(self, name: &str) -> Option<&'a Known> {
-        let rank = |known: &&Known| {
+    /// The members that clients should use, the best first. A drained, loading or impaired one comes last.
+    ///
+    /// A node that is cut off names the members that it cannot reach, because some clients ask only one sentinel.
+    fn ranked(self, name: &str) -> Vec<&'a Known> {
+        let is_cut_off = is_cut_off(self.view);
+        let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
+        ranked.sort_by_key(|known| {
             let is_unfit = known.read_rank().0 || known.condition.is_read_only;
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
             (is_unfit, hasher.hash(name.as_bytes()))
+        });
+        ranked
+    }
+
+    /// The master, followed by its replicas. This node is among them only if it is ready.
+    pub(crate) fn serving(self, node: &Node, name: &str) -> Vec<&'a Known> {
+        let mut ranked = self.ranked(name);
+        ranked.retain(|known| known.id != node.id || node.readiness().is_ok());
+        ranked
+    }
+
+    /// The channels and messages that describe a change of the master and its replicas.
+    fn events(
+        self,
+        name: &str,
+        before: &[&'a Known],
+        next: &[&'a Known],
+    ) -> Vec<(&'static str, String)> {
+        let (Some((old, old_replicas)), Some((new, replicas))) =
+            (before.split_first(), next.split_first())
+        else {
+            return Vec::new();
         };
-        self.all().filter(|known| known.reachable).min_by_key(rank)
+        let ((old_host, old_port), (new_host, new_port)) = (self.address(old), self.address(new));
+        let mut events = Vec::new();
+        if old.id != new.id {
+            events.push((
+                SWITCH,
+                format!("{name} {old_host} {old_port} {new_host} {new_port}"),
+            ));
+        }
+        for (channel, these, except) in [
+            (REPLICA_DOWN, old_replicas, next),
+            (REPLICA_UP, replicas, old_replicas),
+        ] {
+            for known in these
+                .iter()
+                .filter(|it| except.iter().all(|other| other.id != it.id))
+            {
+                let (host, port) = self.address(known);
+                events.push((
+                    channel,
+                    format!("slave {host}:{port} {host} {port} @ {name} {new_host} {new_port}"),
+                ));
+            }
+        }
+        events
     }
 }
 
-/// The master to give to a client. `None`: it would be this node, which is not ready, so the client should ask another.
-pub(crate) fn ready_master<'a>(
-    node: &Node,
-    sentinels: Sentinels<'a>,
-    name: &str,
-) -> Option<&'a Known> {
-    let master = sentinels.master(name)?;
-    (master.id != node.id || node.readiness().is_ok()).then_some(master)
-}
-
-/// Publishes `+switch-master` to this node's subscribers for each master that has changed.
+/// Tells this node's subscribers of each master and replica that has changed.
 pub(crate) fn announce_switches(node: &Node, before: &View, next: &View) {
-    if node.pubsub.audience(SWITCH_CHANNEL) == 0 {
+    let channels = [SWITCH, REPLICA_DOWN, REPLICA_UP];
+    if channels
+        .iter()
+        .all(|it| node.pubsub.audience(it.as_bytes()) == 0)
+    {
         return;
     }
     let config = node.config.load();
     let names = config.client.sentinel_names.iter();
     for (name, has_tls) in names.flat_map(|name| [(name, false), (name, true)]) {
         let [before, next] = [before, next].map(|view| Sentinels { view, has_tls });
-        let masters = before.master(name).zip(ready_master(node, next, name));
-        let Some((old, new)) = masters.filter(|(old, new)| old.id != new.id) else {
-            continue;
-        };
-        let ((old_host, old_port), (host, port)) = (before.address(old), next.address(new));
-        let message = format!("{name} {old_host} {old_port} {host} {port}");
         let is_for = |client: &ClientHandle| config.is_tls_port(client.local.port()) == has_tls;
-        node.pubsub
-            .publish_if(SWITCH_CHANNEL, message.as_bytes(), is_for);
+        for (channel, message) in next.events(name, &before.ranked(name), &next.ranked(name)) {
+            // Without Sentinel clients, the events of replicas would only disturb subscribers of `*`.
+            if channel == SWITCH || node.isolation.has_sentinel_clients() {
+                node.pubsub
+                    .publish_if(channel.as_bytes(), message.as_bytes(), is_for);
+            }
+        }
     }
 }
 
@@ -86,8 +134,8 @@ mod tests {
     use crate::node::clients::slot_map::tests::three_nodes;
 
     fn master(view: &View, has_tls: bool) -> Option<u128> {
-        let master = Sentinels { view, has_tls }.master("mymaster");
-        master.map(|known| known.id.0)
+        let ranked = Sentinels { view, has_tls }.ranked("mymaster");
+        ranked.first().map(|known| known.id.0)
     }
 
     #[test]
@@ -104,6 +152,31 @@ mod tests {
             known.reachable = known.drained;
         }
         assert_eq!(master(&view, false), first);
+    }
+
+    #[test]
+    fn changes_of_the_master_and_its_replicas_are_announced() {
+        let view = three_nodes();
+        let [a, b, c] = [0, 1, 2].map(|number| &view.nodes[number]);
+        let sentinels = Sentinels {
+            view: &view,
+            has_tls: false,
+        };
+        let replica = "slave 10.0.0.2:6379 10.0.0.2 6379 @ m 10.0.0.0 6379".to_owned();
+        let switch = "m 10.0.0.0 6379 10.0.0.1 6379".to_owned();
+        assert!(sentinels.events("m", &[a, b, c], &[a, c, b]).is_empty());
+        assert_eq!(
+            sentinels.events("m", &[a, b, c], &[b, c]),
+            [(SWITCH, switch)]
+        );
+        assert_eq!(
+            sentinels.events("m", &[a, b, c], &[a, b]),
+            [(REPLICA_DOWN, replica.clone())]
+        );
+        assert_eq!(
+            sentinels.events("m", &[a, b], &[a, b, c]),
+            [(REPLICA_UP, replica)]
+        );
     }
 
     #[test]

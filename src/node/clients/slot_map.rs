@@ -62,6 +62,15 @@ impl<'a> SlotMap<'a> {
         })
     }
 
+    /// The likely primary on the other side of a network partition.
+    pub(crate) fn unreachable_owner(self, partition: PartitionId) -> Option<NodeIndex> {
+        let owners = self.0.route(partition).owners.iter();
+        let listed = owners.filter_map(|owner| self.nodes().find(|(index, _)| index == owner));
+        let unreachable = listed.filter(|(_, known)| !known.reachable);
+        let best = unreachable.min_by_key(|(_, known)| known.rests());
+        best.map(|(index, _)| index)
+    }
+
     /// All slots, in order.
     pub(crate) fn ranges(self) -> Vec<SlotRange> {
         let width = SLOTS / self.0.routes.len() as u16;

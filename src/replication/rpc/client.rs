@@ -144,8 +144,8 @@ impl Plane {
         }
     }
 
-    /// Lets the other nodes run a command that publishes, and does not wait for them.
-    pub(in crate::replication) fn broadcast(&mut self, words: Argv<'_>) {
+    /// Lets the other nodes run a command, and does not wait for them.
+    pub(crate) fn broadcast(&mut self, words: Argv<'_>) {
         let item = CommandItem {
             flags: LOCAL,
             ..PLAIN

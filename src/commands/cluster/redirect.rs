@@ -1,0 +1,106 @@
+//! Sends a client to another node: a cluster client with MOVED, and a Sentinel client by closing its connection.
+
+use crate::commands::{Command, CommandError, Flag, Trait, is_to_write};
+use crate::node::Node;
+use crate::node::clients::isolation::is_cut_off;
+use crate::node::clients::slot_map::{SlotMap, host_and_port};
+use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::resp::Argv;
+use crate::session::{Reads, Session};
+use crate::types::{Slot, slot_of};
+
+const CUT_OFF: CommandError =
+    CommandError::text("CLUSTERDOWN this node is cut off from the others; nothing was written");
+
+/// Refuses a call that another node should run. On the ordinary ports, call it only while the node closes connections.
+pub(in crate::commands) fn redirect(
+    node: &Node,
+    session: &mut Session,
+    (command, argv): (&Command, Argv<'_>),
+) -> Result<(), CommandError> {
+    // A part of a larger command, or a retry, has been accepted already.
+    if session.is_reported || session.in_exec || command.own_copy {
+        return Ok(());
+    }
+    let view = node.view.load();
+    if !is_cut_off(&view) {
+        return redirect_to_primary(node, &view, session, (command, argv));
+    }
+    let Some(slot) = slot_without_quorum(node, &view, session, (command, argv)) else {
+        return Ok(());
+    };
+    if session.handle.is_cluster_client {
+        // Several libraries reload their map after MOVED, but not after CLUSTERDOWN.
+        let partition = slot.partition(node.keyspace.partition_count());
+        let owner = SlotMap(&view).unreachable_owner(partition);
+        return Err(owner.map_or(CUT_OFF, |owner| moved(&view, slot, owner)));
+    }
+    // A client would lose its own quorums with the connection.
+    if session.quorum.r.or(session.quorum.w).is_some() || session.quorum.reads.is_some() {
+        return Ok(());
+    }
+    session.closing = true;
+    Err(CUT_OFF)
+}
+
+/// Answers MOVED if the keys of a call are in one slot, and another node is its primary.
+fn redirect_to_primary(
+    node: &Node,
+    view: &View,
+    session: &Session,
+    (command, argv): (&Command, Argv<'_>),
+) -> Result<(), CommandError> {
+    let mut slots = command.keys(argv).map(slot_of);
+    let Some(slot) = slots.next().filter(|_| session.handle.is_cluster_client) else {
+        return Ok(());
+    };
+    let partition = slot.partition(node.keyspace.partition_count());
+    let primary = SlotMap(view).primary(partition);
+    // A replica needs no READONLY, because ioredis never sends it to a node that is also a primary.
+    if primary == NodeIndex::ME
+        || command.has(Flag::Readonly) && view.route(partition).mine
+        || !command.write && session.quorum.r == Some(1)
+        || slots.any(|other| other != slot)
+        || node.handovers.is_recent(partition, node.mono_ms())
+    {
+        return Ok(());
+    }
+    Err(moved(view, slot, primary))
+}
+
+/// The slot of the first key for which the reachable nodes cannot meet the call's quorum.
+fn slot_without_quorum(
+    node: &Node,
+    view: &View,
+    session: &Session,
+    (command, argv): (&Command, Argv<'_>),
+) -> Option<Slot> {
+    // With LOCAL, an operator inspects this node's copy.
+    if command.is(Trait::ReadsVersions) {
+        return None;
+    }
+    let quorum = session.quorum_once.unwrap_or(session.quorum);
+    let (policies, writes) = (
+        node.keyspace.policies.load(),
+        is_to_write(node, command, argv),
+    );
+    let key = command.keys(argv).find(|key| {
+        let (route, policy) = (
+            view.route(node.keyspace.partition_of(key)),
+            policies.of(key),
+        );
+        if writes {
+            let w = quorum.w.or(policy.w).unwrap_or(view.w);
+            return route.short_of(w.min(view.widest)).is_some();
+        }
+        let r = quorum.r.or(policy.r).unwrap_or(view.r).min(view.n);
+        quorum.reads.or(policy.reads) != Some(Reads::Available)
+            && view.owners_up(route) < usize::from(r)
+    });
+    key.map(slot_of)
+}
+
+fn moved(view: &View, slot: Slot, to: NodeIndex) -> CommandError {
+    let (host, port) = host_and_port(view.node(to).map_or("", |it| &it.cluster_address));
+    format!("MOVED {} {host}:{port}", slot.0).into()
+}

@@ -1,0 +1,133 @@
+//! Decides when a node is cut off, so that cluster clients and Sentinel clients should use the other nodes.
+//!
+//! A node cannot tell a network partition from the failure of all others. So it sends a client away only with a command
+//! that would fail here anyway.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::Mutex;
+
+use crate::node::Node;
+use crate::node::replication::routing_table::{Route, View};
+use crate::session::ClientKind;
+
+/// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
+const GRACE_MS: u64 = 2_000;
+
+/// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
+/// exactly half of the members, that holds only if every partition lacks a quorum.
+pub(crate) fn is_cut_off(view: &View) -> bool {
+    let members = view.nodes.iter().filter(|it| it.member && !it.gone);
+    let up = members.clone().filter(|it| it.reachable).count();
+    let down = members.count() - up;
+    let lacks_quorum = |route: &Route| {
+        view.owners_up(route) < usize::from(view.r) || route.short_of(view.w).is_some()
+    };
+    if down > up {
+        return view.routes.iter().any(lacks_quorum);
+    }
+    down == up && down > 0 && view.routes.iter().all(lacks_quorum)
+}
+
+/// Closes the connections of clients that look for another node only when they reconnect.
+#[derive(Debug, Default)]
+pub(crate) struct Isolation {
+    /// Some member has answered a Sentinel client. Such a client looks like any other on its data connections.
+    has_sentinel_clients: AtomicBool,
+    /// This node has answered one, and has not told the other members yet.
+    has_news: AtomicBool,
+    cut_off_since_ms: Mutex<Option<u64>>,
+    is_lasting: AtomicBool,
+}
+
+impl Isolation {
+    /// `is_relayed`: the client has asked another member.
+    pub(crate) fn note_sentinel_client(&self, is_relayed: bool) {
+        self.has_sentinel_clients.store(true, Relaxed);
+        self.has_news.fetch_or(!is_relayed, Relaxed);
+    }
+
+    pub(crate) fn has_sentinel_clients(&self) -> bool {
+        self.has_sentinel_clients.load(Relaxed)
+    }
+
+    /// Whether the caller must tell the other members. Every query counts, because a member may have restarted.
+    pub(crate) fn take_news(&self) -> bool {
+        self.has_news.load(Relaxed) && self.has_news.swap(false, Relaxed)
+    }
+
+    /// Whether a command that lacks its quorum ends its connection, on the ordinary ports.
+    #[inline]
+    pub(crate) fn closes_connections(&self) -> bool {
+        self.is_lasting.load(Relaxed) && self.has_sentinel_clients()
+    }
+
+    /// Returns true once for each time that the node is cut off, when the grace period ends.
+    fn observe(&self, is_cut_off: bool, now_ms: u64) -> bool {
+        let mut since_ms = self.cut_off_since_ms.lock();
+        *since_ms = is_cut_off.then_some(since_ms.unwrap_or(now_ms));
+        let is_lasting = since_ms.is_some_and(|since_ms| now_ms >= since_ms + GRACE_MS);
+        !self.is_lasting.swap(is_lasting, Relaxed) && is_lasting
+    }
+}
+
+impl Node {
+    /// Runs periodically. Disconnects the subscribers of a node that is cut off, which would miss messages silently.
+    pub(crate) fn watch_isolation(&self) {
+        let is_cut_off = is_cut_off(&self.view.load());
+        if !self.isolation.observe(is_cut_off, self.mono_ms()) {
+            return;
+        }
+        for client in self.clients.all() {
+            let can_move = client.is_cluster_client || self.isolation.closes_connections();
+            if can_move && client.kind() == ClientKind::Pubsub {
+                client.kill();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::node::clients::slot_map::tests::three_nodes;
+
+    /// The first of three nodes, which reaches no other.
+    pub(crate) fn cut_off() -> View {
+        let mut view = three_nodes();
+        (view.n, view.widest, view.r, view.w) = (3, 3, 2, 2);
+        view.nodes[1].reachable = false;
+        view.nodes[2].reachable = false;
+        view
+    }
+
+    #[test]
+    fn only_a_minority_without_a_quorum_is_cut_off() {
+        let mut view = cut_off();
+        assert!(is_cut_off(&view));
+        (view.r, view.w) = (1, 1);
+        assert!(!is_cut_off(&view));
+        view.r = 3;
+        assert!(is_cut_off(&view));
+        view.nodes[1].reachable = true;
+        assert!(!is_cut_off(&view));
+    }
+
+    #[test]
+    fn a_short_interruption_closes_nothing() {
+        let isolation = Isolation::default();
+        isolation.note_sentinel_client(false);
+        for (is_cut_off, now_ms, begins, closes) in [
+            (true, 0, false, false),
+            (false, 1_000, false, false),
+            (true, 2_000, false, false),
+            (true, 4_000, true, true),
+            (true, 9_000, false, true),
+            (false, 9_100, false, false),
+        ] {
+            assert_eq!(isolation.observe(is_cut_off, now_ms), begins, "{now_ms}");
+            assert_eq!(isolation.closes_connections(), closes, "{now_ms}");
+        }
+    }
+}
