@@ -14,12 +14,15 @@ SETTLE_TIMEOUT_S = 60
 class Member(Node):
     """A node that creates a cluster, or joins the cluster of `seed`."""
 
-    def __init__(self, binary, engine, name, port, seed):
+    def __init__(self, binary, engine, name, port, seed, has_cluster_port=False):
         super().__init__(binary, engine)
         self.name, self.port, self.seed = name, port, seed
+        self.cluster_port = free_port() if has_cluster_port else None
 
     def command(self):
         entry = ["--seed", f"127.0.0.1:{self.seed.port + PEER_PORT_OFFSET}"] if self.seed else ["--found"]
+        if self.cluster_port:
+            entry += ["--set", f"client.cluster_port={self.cluster_port}"]
         return [*super().command(), "--set", f"node.name={self.name}", "--allow-faults", *entry]
 
     def kill(self):
@@ -53,12 +56,12 @@ def fields(reply):
 class Cluster:
     """Use it in a `with` statement, or call `start` and `close`."""
 
-    def __init__(self, binary, size, engine="fjall"):
+    def __init__(self, binary, size, engine="fjall", has_cluster_ports=False):
         first_port = free_port(size)
         self.nodes = []
         for number in range(size):
             seed = self.nodes[0] if self.nodes else None
-            self.nodes.append(Member(binary, engine, f"n{number + 1}", first_port + number, seed))
+            self.nodes.append(Member(binary, engine, f"n{number + 1}", first_port + number, seed, has_cluster_ports))
         self.ports = [node.port for node in self.nodes]
 
     def start(self):

@@ -3,10 +3,10 @@
 
 Everything is pinned and nothing is installed on the machine: Debian packages are downloaded and
 unpacked, Python packages go to a virtual environment, Node.js packages to a folder. Sources are
-apt, PyPI, npm and conda-forge. Each part leaves a stamp with the hash of what it was made from; a second
-run does nothing. Needs no root: without package lists, apt gets private ones.
+apt, PyPI, npm, conda-forge, Maven and Go modules. Each part leaves a stamp with the hash of what it was made from;
+a second run does nothing. Needs no root: without package lists, apt gets private ones.
 
-Layout made: bin/ (redis-cli, redis-benchmark, redis-server, valkey-server, ruby), venv/, node/.
+Layout made: bin/ (redis-cli, redis-benchmark, redis-server, valkey-server, ruby, go-clients), venv/, node/, java/.
 """
 
 import argparse
@@ -53,6 +53,12 @@ SIDEKIQ_PACKAGES = [
     "ruby-sidekiq", "ruby-redis", "ruby-connection-pool", "ruby-rack", "ruby-rubygems",
     "ruby3.1", "libruby3.1", "libyaml-0-2", "libssl3",
 ]  # fmt: skip
+MAVEN_COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+# These programs run for seconds, so optimising them costs more than it saves.
+JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+GO_OPTIONS = ["-gcflags=all=-N -l -dwarf=false"]
+# These take minutes to compile, so they are installed only with --only.
+ON_REQUEST = {"java", "go"}
 STEP_TIMEOUT_S = 900
 
 
@@ -341,9 +347,49 @@ def make_node(root):
     run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=folder)
 
 
+# --- Java and Go ----------------------------------------------------------------------------------
+# .ci/lint runs these steps at the lowest priority, so they have no time limit.
+
+
+def require_programs(advice: str, *programs: str) -> None:
+    for program in programs:
+        if shutil.which(program) is None:
+            raise Unavailable(f"there is no {program} on this machine: install {advice}")
+
+
+def make_java(root: Path) -> None:
+    """Downloads the jars if their pins have changed, and compiles the suites. A warning is an error."""
+    require_programs("a JDK (17 or later) and Maven", "java", "javac", "mvn")
+    pins, folder = HERE / "java" / "pom.xml", root / "java"
+    installed = folder / "pom.xml"
+    if not installed.is_file() or installed.read_text() != pins.read_text():
+        shutil.rmtree(folder, ignore_errors=True)
+        options = " ".join([*JVM_OPTIONS, os.environ.get("MAVEN_OPTS", "")])
+        command = ["mvn", "--quiet", "--batch-mode", "--file", pins, MAVEN_COPY, f"-DoutputDirectory={folder}"]
+        run(command, env=dict(os.environ, MAVEN_OPTS=options), timeout=None)
+        shutil.copy(pins, installed)
+    # The two excluded categories are about the contents of the jars.
+    run([
+        "javac", *(f"-J{option}" for option in JVM_OPTIONS), "-Xlint:all,-classfile,-path", "-Werror", "-proc:none",
+        "-cp", folder / "*", "-d", folder, *sorted(HERE.glob("java/*.java")),
+    ], timeout=None)  # fmt: skip
+    wrap(root, "java-clients", "java", CLASSPATH=f"{folder}:{folder}/*")
+
+
+def make_go(root: Path) -> None:
+    """Vets and compiles the suites."""
+    require_programs("Go (1.26 or later)", "go")
+    environment = dict(os.environ, CGO_ENABLED="0", GOGC="800")
+    for verb, *options in ["vet"], ["build", "-ldflags=-s", "-o", root / "bin" / "go-clients"]:
+        run(["go", verb, *GO_OPTIONS, "-buildvcs=false", *options], cwd=HERE / "go", env=environment, timeout=None)
+
+
 def parts(root):
     def text(path):
         return (HERE / path).read_text()
+
+    def sources(folder: str) -> list[str]:
+        return [str(root), *(path.read_text() for path in sorted((HERE / folder).glob("*.*")))]
 
     # Where valkey-glide can be had, a failure to install it is one.
     has_wheels = platform.libc_ver()[0] == "glibc" and platform.machine() in ("x86_64", "aarch64")
@@ -362,6 +408,8 @@ def parts(root):
         Part(root, "deploy", [str(root), *DEPLOY_TOOLS], make_deploy_tools, optional=True),
         Part(root, "node", node, make_node),
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
+        Part(root, "java", sources("java"), make_java),
+        Part(root, "go", sources("go"), make_go),
     ]
 
 
@@ -378,7 +426,8 @@ def main():
         unknown = set(chosen.only or []) - {part.name for part in every}
         if unknown:
             arguments.error(f"no such part: {' '.join(sorted(unknown))}")
-        wanted = [part for part in every if not chosen.only or part.name in chosen.only]
+        names = chosen.only or {part.name for part in every} - ON_REQUEST
+        wanted = [part for part in every if part.name in names]
         results = [part.ensure() for part in wanted]
     if not all(results):
         sys.exit(1)

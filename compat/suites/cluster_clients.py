@@ -7,10 +7,11 @@ import importlib.util
 import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import redis
-from drivers import KEYS, TIMEOUT_S, Glide, Ioredis, RedisPy, eventually, verify, write
+from drivers import KEYS, TIMEOUT_S, Glide, Program, RedisPy, eventually, verify, write
 from harness import DIRECTORY, case, equal, main, raises, wait_until
 from redis.cluster import LoadBalancingStrategy, RedisCluster
 
@@ -18,18 +19,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from cluster import Cluster, Member
 from node import free_port
-
-
-class ClusterMember(Member):
-    def __init__(self, name, port, seed):
-        super().__init__(os.environ["COMPAT_BINARY"], "memory", name, port, seed)
-        self.cluster_port = port + 4
-
-    def command(self):
-        return [*super().command(), "--set", f"client.cluster_port={self.cluster_port}"]
-
-    def client(self):
-        return redis.Redis(port=self.cluster_port, socket_timeout=60)
 
 
 def tool(program, *words):
@@ -46,7 +35,7 @@ def check_slots(primaries):
 
 def detours():
     """Commands that the nodes have redirected or forwarded."""
-    infos = [node.client().info("everything") for node in CLUSTER.nodes]
+    infos = [redis.Redis(port=node.cluster_port, socket_timeout=60).info("everything") for node in CLUSTER.nodes]
     return sum(info["forwarded"] + info.get("errorstat_MOVED", {"count": 0})["count"] for info in infos)
 
 
@@ -64,7 +53,7 @@ def redis_cli_finds_all_slots_covered():
 @case
 def libraries_send_each_write_straight_to_its_seat():
     port = CLUSTER.nodes[0].cluster_port
-    DRIVERS.update(redis_py=RedisPy(RedisCluster("127.0.0.1", port)), ioredis=Ioredis("cluster", [port]))
+    DRIVERS.update(redis_py=RedisPy(RedisCluster("127.0.0.1", port)), ioredis=Program("ioredis", "cluster", [port]))
     if importlib.util.find_spec("glide"):
         DRIVERS["glide"] = Glide(port)
     for name, driver in DRIVERS.items():
@@ -106,6 +95,31 @@ def pipelines_scripts_transactions_and_replica_reads_work():
 
 
 @case
+def ioredis_reads_from_replicas():
+    with closing(Program("ioredis", "cluster_replicas", [CLUSTER.nodes[0].cluster_port])) as driver:
+        verify("ioredis", driver, "healthy")
+
+
+@case
+def a_command_for_all_primaries_succeeds_on_each():
+    clients = [redis.Redis(port=node.cluster_port, socket_timeout=60) for node in CLUSTER.nodes]
+    code = "#!lua name=each\nredis.register_function('one', function() return 1 end)"
+
+    def on_each(*words):
+        return [client.execute_command(*words) for client in clients]
+
+    equal(on_each("FUNCTION", "LOAD", code), [b"each"] * 3)
+    raises(redis.ResponseError, "already exists", clients[0].function_load, code + " -- changed")
+    raises(redis.ResponseError, "not found", clients[0].function_delete, "never")
+    payload = clients[0].function_dump()
+    on_each("FUNCTION", "DELETE", "each")
+    on_each("FUNCTION", "RESTORE", payload)
+    wait_until(lambda: all(on_each("FUNCTION", "LIST")), TIMEOUT_S)
+    for line in "FUNCTION FLUSH", "SCRIPT FLUSH", "CONFIG SET cluster.r 2", "ACL SETUSER each", "ACL DELUSER each":
+        on_each(*line.split())
+
+
+@case
 def a_shard_message_reaches_subscribers_on_any_node():
     client = RedisCluster("127.0.0.1", CLUSTER.nodes[0].cluster_port)
     sharded, ordinary = client.pubsub(), redis.Redis(port=CLUSTER.nodes[0].port)
@@ -131,7 +145,7 @@ def redis_benchmark_runs_in_cluster_mode():
 
 @case
 def libraries_follow_a_join():
-    joined = ClusterMember("n4", FIRST_PORT + 3, CLUSTER.nodes[0])
+    joined = Member(os.environ["COMPAT_BINARY"], "memory", "n4", free_port(), CLUSTER.nodes[0], has_cluster_port=True)
     CLUSTER.nodes.append(joined)
     joined.start()
     for name, driver in DRIVERS.items():
@@ -152,11 +166,7 @@ def libraries_survive_a_kill():
 
 
 DRIVERS = {}
-FIRST_PORT = free_port(8)
-CLUSTER = Cluster(os.environ["COMPAT_BINARY"], 0)
-for number in range(3):
-    CLUSTER.nodes.append(ClusterMember(f"n{number + 1}", FIRST_PORT + number, CLUSTER.nodes[0] if number else None))
-with CLUSTER:
+with Cluster(os.environ["COMPAT_BINARY"], 3, "memory", has_cluster_ports=True) as CLUSTER:
     try:
         main()
     finally:

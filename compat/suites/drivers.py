@@ -1,15 +1,22 @@
 """Client libraries behind one interface, so that a suite can take all of them through the same faults."""
 
 import asyncio
-import json
 import subprocess
 import time
 from pathlib import Path
 
-from harness import equal
+from harness import DIRECTORY, equal
 
 KEYS = 60
 TIMEOUT_S = 120
+JAVA = [f"{DIRECTORY}/bin/java-clients", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Harness"]
+GO = [f"{DIRECTORY}/bin/go-clients"]
+PROGRAMS = {"lettuce": JAVA, "redisson": JAVA, "spring_session": JAVA, "go_redis": GO, "rueidis": GO}
+DRIVERS = {
+    "ioredis": ["node", str(Path(__file__).with_name("ioredis_driver.mjs"))],
+    "lettuce": [*JAVA, "driver"],
+    "go_redis": [*GO, "driver"],
+}
 
 
 class RedisPy:
@@ -18,19 +25,19 @@ class RedisPy:
         self.close = client.close
 
 
-class Ioredis:
-    """`mode` is `cluster` or `sentinel`."""
+class Program:
+    """A library in a process of its own. It reads a command per line, and prints `+reply`, `-error` or `_` for nil."""
 
-    def __init__(self, mode, ports):
-        command = ["node", Path(__file__).with_name("ioredis_driver.mjs"), mode, *map(str, ports)]
+    def __init__(self, library: str, mode: str, ports: list[int]) -> None:
+        command = [*DRIVERS[library], mode, *map(str, ports)]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def call(self, *words):
-        print(json.dumps(words), file=self.process.stdin, flush=True)
-        answer = json.loads(self.process.stdout.readline())
-        if "error" in answer:
-            raise ConnectionError(answer["error"])
-        return answer["reply"].encode() if isinstance(answer["reply"], str) else answer["reply"]
+    def call(self, *words: str) -> bytes | None:
+        print(*words, file=self.process.stdin, flush=True)
+        answer = self.process.stdout.readline().strip()
+        if not answer.startswith(("+", "_")):
+            raise ConnectionError(answer)
+        return None if answer == "_" else answer[1:].encode()
 
     def close(self):
         self.process.kill()

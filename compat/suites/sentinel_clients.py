@@ -2,10 +2,11 @@
 
 import os
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import redis
-from drivers import TIMEOUT_S, Ioredis, RedisPy, eventually, verify, write
+from drivers import TIMEOUT_S, Program, RedisPy, eventually, verify, write
 from harness import case, equal, main, raises, wait_until
 from redis.sentinel import MasterNotFoundError, Sentinel
 
@@ -30,9 +31,39 @@ def all_nodes_name_the_same_master():
 
 
 @case
+def the_other_nodes_serve_as_replicas():
+    sentinel = Sentinel([("127.0.0.1", port) for port in CLUSTER.ports])
+
+    def listed_ports():
+        return sorted(port for _, port in [sentinel.discover_master("mymaster"), *sentinel.discover_slaves("mymaster")])
+
+    eventually(lambda: equal(listed_ports(), CLUSTER.ports))
+    write("replicas", RedisPy(sentinel.master_for("mymaster")), "healthy")
+    verify("replicas", RedisPy(sentinel.slave_for("mymaster")), "healthy")
+    with closing(Program("ioredis", "sentinel_replicas", CLUSTER.ports)) as driver:
+        verify("replicas", driver, "healthy")
+
+
+@case
+def a_node_that_is_cut_off_disconnects_its_subscribers():
+    subscriber = redis.Connection(port=CLUSTER.ports[0], protocol=2, socket_timeout=TIMEOUT_S)
+    subscriber.send_command("SUBSCRIBE", "news")
+    subscriber.read_response()
+    CLUSTER.partition(1)
+    try:
+        raises(redis.ConnectionError, "", subscriber.read_response)
+    finally:
+        CLUSTER.heal()
+        CLUSTER.settle()
+
+
+@case
 def libraries_fail_over_and_subscribers_hear_of_it():
     sentinel = Sentinel([("127.0.0.1", port) for port in CLUSTER.ports])
-    drivers = {"redis_py": RedisPy(sentinel.master_for("mymaster")), "ioredis": Ioredis("sentinel", CLUSTER.ports)}
+    drivers = {
+        "redis_py": RedisPy(sentinel.master_for("mymaster")),
+        "ioredis": Program("ioredis", "sentinel", CLUSTER.ports),
+    }
     try:
         for name, driver in drivers.items():
             write(name, driver, "before")

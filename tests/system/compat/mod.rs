@@ -87,6 +87,14 @@ fn applications_and_transactions_are_correct_on_clusters() {
     run_suites("run_cluster.py", "--nodes 3");
 }
 
+/// A short run of `compat/run_clients.py`, without Java.
+#[test]
+fn cluster_and_sentinel_clients_survive_a_cut_and_a_kill() {
+    require!(Part("go"), Part("node"));
+    let options = "--suite failover --library go_redis --library ioredis";
+    run_suites("run_clients.py", options);
+}
+
 #[test]
 fn transactions_are_correct_on_five_nodes() {
     require!(Part("python"));
