@@ -15,6 +15,8 @@ pub(crate) struct Catalog {
     /// By command number. A container comes before its subcommands.
     pub(crate) commands: Vec<Listed>,
     pub(crate) categories: Vec<&'static str>,
+    /// Whether a name that is not listed here is one of Redis or Valkey.
+    pub(crate) is_foreign: fn(&str) -> bool,
 }
 
 impl Catalog {
@@ -39,7 +41,7 @@ impl Catalog {
 }
 
 /// Whether `name` is `target`, or one of its subcommands or first arguments.
-pub(super) fn is_within(name: &str, target: &str) -> bool {
+pub(crate) fn is_within(name: &str, target: &str) -> bool {
     name.strip_prefix(target)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
 }

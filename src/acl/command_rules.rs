@@ -56,6 +56,9 @@ impl CommandRules {
             };
         } else if catalog.knows(&target) {
             self.set(catalog, allow, &target);
+        } else if (catalog.is_foreign)(&target) {
+            // No client can run it. The rule is kept for ACL SAVE, and for a release that has the command.
+            self.record(allow, &target);
         } else {
             let (name, arg) = target.rsplit_once('|').ok_or(RuleError::UnknownName)?;
             let number = catalog.number(name).filter(|_| allow);

@@ -13,7 +13,7 @@ mod patterns;
 mod selector;
 mod user;
 
-pub(crate) use catalog::{Catalog, Listed};
+pub(crate) use catalog::{Catalog, Listed, is_within};
 pub(crate) use history::{History, Version};
 pub(crate) use passwords::Passwords;
 pub(crate) use patterns::Access;
@@ -49,6 +49,10 @@ pub(crate) enum RuleError {
     BadLimit,
     #[error("The default user has no connection limit of its own. Set maxclients")]
     DefaultConnections,
+    #[error(
+        "dynamo cannot restrict a user to databases. Remove the rule, and restrict the user's keys with a pattern"
+    )]
+    Databases,
 }
 
 /// Why a command or a login was denied. Among selectors, the greatest reason is reported.

@@ -42,6 +42,9 @@ impl Selector {
             b"resetchannels" => self.channels = Patterns::default(),
             b"allcommands" => self.commands = CommandRules::all(),
             b"nocommands" => self.commands = CommandRules::default(),
+            // Valkey's rules about databases. It saves `alldbs` for every user without such a restriction.
+            b"alldbs" => {}
+            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
             _ => return self.apply_signed(editor, rule),
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 mod check;
 mod file;
+mod foreign;
 mod login;
 mod manage;
 mod report;
@@ -37,6 +38,7 @@ pub(crate) fn catalog() -> &'static Catalog {
         Catalog {
             commands: commands.collect(),
             categories: names.collect(),
+            is_foreign: foreign::is_foreign,
         }
     });
     &CATALOG

@@ -349,3 +349,24 @@ fn the_file_seeds_a_new_node_and_is_loaded_whole_or_not_at_all() {
         ("ACL LIST", &saved),
     ]);
 }
+
+#[test]
+fn rules_about_absent_commands_are_kept_and_rules_about_databases_are_refused() {
+    let rules = "+psync -replicaof -module|load +@array +json.get +get";
+    let mut bench = as_user(&format!("~* alldbs {rules}"));
+    let listed = bench.run("ACL LIST");
+    assert!(listed.contains(rules), "{listed}");
+    assert!(bench.run("SET a 1").starts_with("-NOPERM"));
+    for (rule, reason) in [
+        ("-flushal", "Unknown command"),
+        ("-module|lod", "Unknown command"),
+        ("-config.set", "Unknown command"),
+        ("+json.get +@all", "Unknown command"),
+        ("db=0,1", "dynamo cannot restrict"),
+        ("resetdbs", "dynamo cannot restrict"),
+        ("(+get DB=1)", "dynamo cannot restrict"),
+    ] {
+        let reply = bench.run_words(&["ACL", "SETUSER", "u", rule]);
+        assert!(reply.contains(&format!("'{rule}': {reason}")), "{reply}");
+    }
+}
