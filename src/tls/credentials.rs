@@ -6,15 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::danger::ServerCertVerifier as _;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 
 use super::files::{Identity, read_roots};
-use super::{Failure, date, provider, server_name};
+use super::{Failure, Trust, date, provider, server_name};
 
 /// The doctor and the metrics warn this long before a certificate expires.
 const WARNING_SECONDS: u64 = 30 * 24 * 3_600;
@@ -104,14 +103,13 @@ impl Credentials {
             setting: "tls.cert_file",
             at: ends().min().unwrap_or_default(),
         }];
-        let mut roots = RootCertStore::empty();
+        let mut roots = Trust::empty();
         if let Some(ca_file) = sources.ca_file {
             let (found, at) = read_roots(ca_file)?;
             let setting = "tls.ca_file";
             expiries.push(Expiry { setting, at });
             roots = found;
         }
-        let roots = Arc::new(roots);
         let peers = match sources.peer_tls {
             PeerTls::No => None,
             PeerTls::Optional | PeerTls::Yes => Some(
@@ -120,7 +118,9 @@ impl Credentials {
             ),
         };
         let for_clients = |auth| {
-            let config = client_verifier(&roots, auth).and_then(|it| server(&identity, it));
+            let config = roots
+                .client_verifier(auth)
+                .and_then(|it| server(&identity, it));
             config.map_err(|error| failed(&error))
         };
         Ok(Self {
@@ -130,19 +130,6 @@ impl Credentials {
             expiries,
         })
     }
-}
-
-fn client_verifier(
-    roots: &Arc<RootCertStore>,
-    auth: ClientAuth,
-) -> Result<Arc<dyn ClientCertVerifier>, Failure> {
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider());
-    let built = match auth {
-        ClientAuth::No => return Ok(WebPkiClientVerifier::no_client_auth()),
-        ClientAuth::Optional => builder.allow_unauthenticated().build(),
-        ClientAuth::Yes => builder.build(),
-    };
-    built.map_err(|error| Failure::new(error.to_string()))
 }
 
 /// Sessions are not resumed: connections are long-lived, and a resumed one would skip the check of the certificate.
@@ -161,15 +148,9 @@ fn server(
 
 /// Also verifies this node's own certificate as another node would, so that a wrong one fails here and not on the
 /// network.
-fn peers(
-    identity: &Identity,
-    roots: &Arc<RootCertStore>,
-    sources: Sources<'_>,
-) -> Result<Peers, Failure> {
-    let of_dialer = client_verifier(roots, ClientAuth::Yes)?;
-    let of_acceptor = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
-        .build()
-        .map_err(|error| Failure::new(error.to_string()))?;
+fn peers(identity: &Identity, roots: &Trust, sources: Sources<'_>) -> Result<Peers, Failure> {
+    let of_dialer = roots.client_verifier(ClientAuth::Yes)?;
+    let of_acceptor = roots.server_verifier()?;
     let own = identity.key.end_entity_cert()?;
     let intermediates = identity.key.cert.get(1..).unwrap_or_default();
     // A certificate that was just issued can be ahead of this node's clock.
@@ -182,7 +163,8 @@ fn peers(
 
     let mut client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_webpki_verifier(of_acceptor)
+        .dangerous()
+        .with_custom_certificate_verifier(of_acceptor)
         .with_client_cert_resolver(identity.resolver());
     client.resumption = Resumption::disabled();
     Ok(Peers {

@@ -13,6 +13,11 @@ const TEXT_BYTES_MAX: usize = 512;
 const UNTRUSTED: &str =
     "the certificate is not signed by a trusted CA, or its chain lacks an intermediate certificate";
 
+/// `openssl x509 -req` makes version 1 before OpenSSL 3.2, unless it is given an extension.
+const VERSION_1: &str = "the certificate is X.509 version 1: issue it again for the same key with `echo \
+    subjectAltName=DNS:NAME >ext; openssl x509 -x509toreq -in OLD.crt -signkey OLD.key | openssl x509 -req \
+    -CA CA.crt -CAkey CA.key -CAcreateserial -days 365 -extfile ext -out NEW.crt`";
+
 /// The cause of a TLS failure, as one sentence for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -84,12 +89,9 @@ fn of_certificate(error: &CertificateError) -> String {
         // rustls has no variants for these errors of its certificate parser.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "CaUsedAsEndEntity" => {
-                "the certificate is a CA's (CA:TRUE): use one that the CA has signed".to_owned()
+                "the certificate is a CA's (CA:TRUE): use one that the CA has signed, or add it to the CA file".to_owned()
             }
-            "UnsupportedCertVersion" => {
-                "the certificate is X.509 version 1: issue it again with a subjectAltName"
-                    .to_owned()
-            }
+            "UnsupportedCertVersion" => VERSION_1.to_owned(),
             reason => format!("the certificate is invalid: {reason}"),
         },
         other => format!("the certificate is invalid: {other}"),

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 
 use super::x509::Summary;
-use super::{Failure, provider};
+use super::{Failure, Trust, provider};
 
 /// Several times the size of a system's whole CA bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -62,15 +62,15 @@ fn read_key(path: &Path) -> Result<Arc<dyn SigningKey>, String> {
 }
 
 /// Reads CA certificates. Also returns when the last of them expires: a bundle may keep a retired CA.
-pub(crate) fn read_roots(path: &Path) -> Result<(RootCertStore, u64), String> {
-    let (certificates, summaries) = read_certificates(path)?;
+pub(crate) fn read_roots(path: &Path) -> Result<(Trust, u64), String> {
+    let (listed, summaries) = read_certificates(path)?;
     let mut roots = RootCertStore::empty();
-    for certificate in certificates {
+    for certificate in &listed {
         let failed = |error| format!("{}: {}", path.display(), Failure::from(error));
-        roots.add(certificate).map_err(failed)?;
+        roots.add(certificate.clone()).map_err(failed)?;
     }
     let last = summaries.iter().map(|summary| summary.not_after).max();
-    Ok((roots, last.unwrap_or_default()))
+    Ok((Trust { roots, listed }, last.unwrap_or_default()))
 }
 
 /// A certificate chain and the private key of its first certificate.

@@ -3,6 +3,7 @@
 //!
 //! - `credentials`: a node's configuration for each port, checked when it is loaded.
 //! - `files`, `x509`: read PEM files and certificates.
+//! - `trust`: verifies the other side's certificate against the CA file.
 //! - `failure`: turns an error of rustls into one sentence that names the cause.
 //! - `generate`: makes the certificates of the demo.
 
@@ -10,6 +11,7 @@ mod credentials;
 mod failure;
 mod files;
 mod generate;
+mod trust;
 mod x509;
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ pub(crate) use credentials::{Credentials, Expiry, Peers, Sources};
 pub(crate) use failure::Failure;
 pub(crate) use files::{Identity, read_roots, read_small_file};
 pub(crate) use generate::Generated;
+pub(crate) use trust::Trust;
 pub(crate) use x509::date;
 
 /// The error reply to a Redis client that sends plain text to the TLS port.

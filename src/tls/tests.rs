@@ -151,3 +151,43 @@ fn a_certificate_that_is_ahead_of_the_clock_loads() {
     let (cert, key) = issue(&root, |it| it.not_before = date_time_ymd(3000, 1, 1));
     load(&cert, &key, &certificate(root.der())).unwrap();
 }
+
+#[test]
+fn a_certificate_in_the_ca_file_is_trusted_while_it_is_valid() {
+    let mut params = authority_params("localhost");
+    (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2030, 1, 1));
+    let key = KeyPair::generate().unwrap();
+    let own_ca = params.self_signed(&key).unwrap();
+    let namesake = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    params.is_ca = IsCa::NoCa;
+    let self_signed = params.self_signed(&key).unwrap();
+    let issued = params.signed_by(&key, &authority("unlisted")).unwrap();
+    for listed in [own_ca, self_signed, issued] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), certificate(listed.der())).unwrap();
+        let trust = read_roots(file.path()).unwrap().0;
+        let clients = trust.client_verifier(ClientAuth::Yes).unwrap();
+        let (servers, name) = (trust.server_verifier().unwrap(), server_name("n1").unwrap());
+        for (shown, year, is_trusted) in [
+            (&listed, 2025, true),
+            (&listed, 2019, false),
+            (&listed, 2031, false),
+            (&namesake, 2025, false),
+        ] {
+            let seconds = date_time_ymd(year, 1, 1).unix_timestamp() as u64;
+            let now = rustls::pki_types::UnixTime::since_unix_epoch(
+                std::time::Duration::from_secs(seconds),
+            );
+            let verdicts = [
+                clients.verify_client_cert(shown.der(), &[], now).err(),
+                servers
+                    .verify_server_cert(shown.der(), &[], &name, &[], now)
+                    .err(),
+            ];
+            assert!(
+                verdicts.iter().all(|error| error.is_none() == is_trusted),
+                "{year}: {verdicts:?}"
+            );
+        }
+    }
+}

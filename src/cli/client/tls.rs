@@ -10,11 +10,9 @@ use clap::Args;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
 
-use crate::tls::{Failure, Identity, host_of, provider, read_roots, server_name};
+use crate::tls::{Failure, Identity, Trust, host_of, provider, read_roots, server_name};
 
 /// The TLS flags of `dynamo admin`. Each of them implies `--tls`.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
@@ -56,7 +54,10 @@ impl TlsArgs {
             let builder = builder.dangerous();
             builder.with_custom_certificate_verifier(Arc::new(verifier))
         } else {
-            builder.with_root_certificates(self.roots()?)
+            let verifier = self.trust()?.server_verifier()?;
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(verifier)
         };
         let config = match &self.cert {
             Some(cert) => {
@@ -71,19 +72,22 @@ impl TlsArgs {
         }))
     }
 
-    fn roots(&self) -> anyhow::Result<RootCertStore> {
-        let mut roots = match &self.cacert {
+    fn trust(&self) -> anyhow::Result<Trust> {
+        let mut trust = match &self.cacert {
             Some(file) => read_roots(file).map_err(Error::msg)?.0,
-            None => RootCertStore::empty(),
+            None => Trust::empty(),
         };
         let found = match &self.cacertdir {
             Some(directory) => rustls_native_certs::load_certs_from_paths(None, Some(directory)),
-            None if roots.is_empty() => rustls_native_certs::load_native_certs(),
-            None => return Ok(roots),
+            None if trust.roots.is_empty() => rustls_native_certs::load_native_certs(),
+            None => return Ok(trust),
         };
-        roots.add_parsable_certificates(found.certs);
-        ensure!(!roots.is_empty(), "found no CA certificate: use --cacert");
-        Ok(roots)
+        trust.roots.add_parsable_certificates(found.certs);
+        ensure!(
+            !trust.roots.is_empty(),
+            "found no CA certificate: use --cacert"
+        );
+        Ok(trust)
     }
 }
 
