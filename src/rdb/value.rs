@@ -11,6 +11,9 @@ const FIRST_VALKEY_VERSION: u16 = 80;
 const LAST_SHARED_VERSION: u16 = 11;
 pub(super) const LAST_SHARED_TYPE: u8 = 21;
 
+/// A collection is cut into pieces of about this [size](Texts::size).
+pub(super) const PIECE_SIZE: usize = 1 << 20;
+
 /// Whose numbers the types above [`LAST_SHARED_TYPE`] and the opcodes have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -76,6 +79,37 @@ pub(super) fn read<'a>(
 impl Value {
     /// Reads a DUMP payload of any version. As in Redis, bytes between the value and the footer are ignored.
     pub(crate) fn of_payload(payload: &[u8]) -> Result<Self, PayloadError> {
+        let mut whole = Pieces {
+            size: usize::MAX,
+            emit: &mut |_| None,
+        };
+        let value = Self::decode(payload, &mut whole)?;
+        if value.is_empty() {
+            return Err(RestoreError::Format.into());
+        }
+        Ok(value)
+    }
+
+    /// Like [`Self::of_payload`], but cuts a large collection as the reader of files does.
+    pub(crate) fn pieces_of_payload(payload: &[u8]) -> Result<Vec<Self>, PayloadError> {
+        let mut all = Vec::new();
+        let mut emit = |piece: Self| {
+            all.push(piece);
+            Some(())
+        };
+        let last = Self::decode(
+            payload,
+            &mut Pieces {
+                size: PIECE_SIZE,
+                emit: &mut emit,
+            },
+        )?;
+        all.push(last);
+        Ok(all)
+    }
+
+    /// Returns the last piece.
+    fn decode(payload: &[u8], pieces: &mut Pieces<'_>) -> Result<Self, PayloadError> {
         let (body, version) = split_footer(payload).ok_or(RestoreError::Footer)?;
         let (&kind, mut body) = body.split_first().ok_or(RestoreError::Format)?;
         let dialect = if version >= FIRST_VALKEY_VERSION {
@@ -83,12 +117,8 @@ impl Value {
         } else {
             Dialect::Redis
         };
-        let mut whole = Pieces {
-            size: usize::MAX,
-            emit: &mut |_| None,
-        };
-        match read((kind, dialect), &mut body, &mut whole) {
-            Some(Decoded::Value(value)) if !value.is_empty() => Ok(value),
+        match read((kind, dialect), &mut body, pieces) {
+            Some(Decoded::Value(value)) => Ok(value),
             Some(Decoded::Skipped(what)) => Err(PayloadError::Unsupported(what)),
             // In an earlier version, an unknown type can only be damage.
             Some(Decoded::Unknown(what)) if version > LAST_SHARED_VERSION => {

@@ -1,11 +1,14 @@
-//! `dynamo admin import`: loads an RDB file or a running Redis into a cluster. `docs/internals/import.md` has the
-//! design.
+//! `dynamo admin import`: loads an RDB file, an AOF or a running Redis into a cluster. `docs/internals/import.md` has
+//! the design.
 //!
 //! - `translate`: turns keys and replicated commands into commands for the cluster.
 //! - `load`: sends a snapshot. Each batch can be sent twice.
-//! - `follow`: applies the changes after a snapshot, each exactly once (`journal`), with postponed `deadlines`.
-//! - `source`, `replica`: the Redis side. `cluster`, `batch`: the other.
+//! - `apply`: applies the changes after a snapshot, each exactly once (`journal`), with postponed `deadlines`.
+//! - `follow`, `aof`: read those changes from a server or from files.
+//! - `source`, `replica`, `scan`, `shards`: the Redis side. `cluster`, `batch`: the other.
 
+mod aof;
+mod apply;
 mod batch;
 mod cluster;
 mod deadlines;
@@ -13,6 +16,8 @@ mod follow;
 pub(super) mod journal;
 mod load;
 pub(super) mod replica;
+mod scan;
+mod shards;
 mod source;
 mod translate;
 
@@ -22,7 +27,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
+use self::aof::Aof;
 use self::cluster::{Cluster, Link};
+use self::load::Loader;
 use self::source::Source;
 use self::translate::Translator;
 use super::Access;
@@ -31,17 +38,19 @@ use crate::rdb::check_file;
 use crate::rdb::file::END_MARK_BYTES;
 use crate::resp::Value;
 
-/// Load an RDB file, or copy a running Redis or Valkey, into the cluster.
+/// Load an RDB file or an AOF, or copy a running Redis, Valkey or Redis Cluster, into the cluster.
 ///
 /// All databases, TTLs and function libraries are copied. A key replaces a key of the same name. Whatever is skipped is
 /// named on standard error, and makes the exit code 2. After an interruption, run the command again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin import dump.rdb
+  dynamo admin import /var/lib/redis/appendonlydir
   dynamo admin import redis://:PASSWORD@old-host:6379
   dynamo admin import --follow --source-cacert ca.crt rediss://old-host:6380")]
 pub(in crate::cli) struct ImportArgs {
-    /// An RDB file, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
+    /// An RDB file, an AOF or its directory, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in
+    /// `SOURCE_REDISCLI_AUTH`.
     #[arg(value_name = "FILE|URL", required_unless_present = "finish")]
     source: Option<String>,
     /// Keep applying the server's changes. Stop its writers and press Ctrl-C to finish. Needs an empty cluster.
@@ -50,6 +59,12 @@ pub(in crate::cli) struct ImportArgs {
     /// Delete all keys and function libraries of the cluster first.
     #[arg(long)]
     flush: bool,
+    /// Read the server with SCAN and DUMP. This is the default if it forbids SYNC.
+    #[arg(long, conflicts_with_all = ["follow", "finish"])]
+    scan: bool,
+    /// Of a Redis Cluster, copy only the node that the URL names.
+    #[arg(long, conflicts_with = "finish")]
+    one_shard: bool,
     /// Finish a `--follow` that was killed, without its server: restore the TTLs and remove its bookkeeping keys.
     #[arg(long, conflicts_with_all = ["source", "follow", "flush"])]
     finish: bool,
@@ -114,28 +129,28 @@ pub(super) fn import(
             if args.follow {
                 follow::follow(source, &cluster, &mut translator, args.flush)?;
             } else {
-                source.snapshot()?.read_snapshot(|snapshot, length| {
-                    if args.flush {
-                        Link::new(&cluster, 0).flush()?;
-                    }
-                    load::load(snapshot, length, &cluster, &mut translator)
-                })?;
+                let mut loader = Loader::new(&cluster, &mut translator, args.flush);
+                source.copy(args.scan, &mut loader)?;
+                loader.finish()?;
             }
         }
         Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
+        Some(_) if args.scan || args.one_shard => {
+            bail!("--scan and --one-shard need a running server: redis://HOST:PORT")
+        }
         Some(path) => {
-            let (file, length) = open(Path::new(path))?;
-            if args.flush {
-                ensure!(
-                    length.is_some(),
-                    "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
-                );
-                Link::new(&cluster, 0).flush()?;
+            let aof = Aof::open(Path::new(path));
+            if let Some(aof) = aof.with_context(|| format!("nothing was imported from {path}"))? {
+                if args.flush {
+                    Link::new(&cluster, 0).flush()?;
+                } else {
+                    Link::new(&cluster, 0).ensure_empty("an AOF")?;
+                }
+                translator = Translator::new(cluster.abilities.clone(), true);
+                aof.replay(&cluster, &mut translator)?;
+            } else {
+                import_rdb(Path::new(path), &cluster, &mut translator, args.flush)?;
             }
-            let mut file = BufReader::new(file);
-            load::load(&mut file, length, &cluster, &mut translator)?;
-            let extra = io::copy(&mut file, &mut io::sink())?;
-            check_end(translator.report.bytes, extra).context("only the snapshot was imported")?;
         }
     }
     let report = &translator.report;
@@ -154,16 +169,33 @@ pub(super) fn import(
     })
 }
 
+fn import_rdb(
+    path: &Path,
+    cluster: &Cluster<'_>,
+    translator: &mut Translator,
+    must_flush: bool,
+) -> anyhow::Result<()> {
+    let (file, length) = open(path)?;
+    ensure!(
+        !must_flush || length.is_some(),
+        "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
+    );
+    let (mut file, mut loader) = (
+        BufReader::new(file),
+        Loader::new(cluster, translator, must_flush),
+    );
+    loader.snapshot(&mut file, length)?;
+    loader.finish()?;
+    let extra = io::copy(&mut file, &mut io::sink())?;
+    check_end(translator.report.bytes, extra).context("only the snapshot was imported")
+}
+
 /// Opens a file, and checks all of it before anything is imported. A pipe can be read only once, and has no length.
 fn open(path: &Path) -> anyhow::Result<(File, Option<u64>)> {
     let shown = path.display();
     let hint = || format!("cannot open {shown} (for a server, write redis://HOST:PORT)");
     let mut file = File::open(path).with_context(hint)?;
     let metadata = file.metadata()?;
-    ensure!(
-        !metadata.is_dir(),
-        "{shown} is a directory, not an RDB file"
-    );
     if !metadata.is_file() {
         return Ok((file, None));
     }
@@ -186,8 +218,8 @@ fn check_end(end: u64, extra: u64) -> anyhow::Result<()> {
     // `redis-cli --rdb -` leaves the mark behind the file.
     ensure!(
         extra == 0 || extra == END_MARK_BYTES as u64,
-        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, start Redis on it and \
-         import that server"
+        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, give the path of the \
+         unchanged file or of its directory"
     );
     Ok(())
 }

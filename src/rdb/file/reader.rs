@@ -10,12 +10,9 @@ use super::{
 use crate::rdb::crc64::Running;
 use crate::rdb::input::Input;
 use crate::rdb::length::read_number;
-use crate::rdb::value::{self, Decoded, Dialect, Pieces};
+use crate::rdb::value::{self, Decoded, Dialect, PIECE_SIZE, Pieces};
 use crate::rdb::{LIBRARY, Value, foreign, string};
 use crate::types::{Printable, WallMs};
-
-/// A collection is cut into pieces of about this [size](crate::rdb::Texts::size).
-const PIECE_SIZE: usize = 1 << 20;
 
 /// Memory that is reserved for a string before its bytes have arrived.
 const RESERVED_BYTES: usize = 64 << 10;

@@ -263,6 +263,17 @@ impl<'a> Link<'a> {
         }
     }
 
+    /// Fails if the cluster has keys. `what` names the kind of import that cannot have them.
+    pub(super) fn ensure_empty(&mut self, what: &str) -> anyhow::Result<()> {
+        for database in 0..self.cluster.abilities.databases {
+            ensure!(
+                self.ask(database, &[b"DBSIZE"])? == Value::Integer(0),
+                "{what} needs an empty cluster, but database {database} has keys; add --flush to delete them all"
+            );
+        }
+        Ok(())
+    }
+
     /// Deletes all keys and libraries.
     pub(super) fn flush(&mut self) -> anyhow::Result<()> {
         self.ask(0, &[b"FLUSHALL"])?;

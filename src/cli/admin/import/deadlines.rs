@@ -77,7 +77,7 @@ pub(super) fn restore(
 }
 
 /// The cursor and the elements of a reply to SCAN or HSCAN.
-fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+pub(super) fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
     if let Value::Array(both) = reply
         && let Ok([Value::Bulk(cursor), Value::Array(elements)]) = <[Value; 2]>::try_from(both)
     {

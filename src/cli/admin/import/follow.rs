@@ -4,23 +4,24 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 
+use super::Report;
+use super::apply::{Applier, Tail, finish};
 use super::batch::Batch;
 use super::cluster::{Cluster, Link};
-use super::deadlines::{self, Postponed};
+use super::deadlines::Postponed;
 use super::journal::{Journal, Position};
+use super::load::Loader;
 use super::replica::{Replica, Start};
 use super::source::Source;
-use super::translate::{Step, Translator};
-use super::{Report, load};
+use super::translate::Translator;
 use crate::cli::admin::progress::{Progress, note, size};
 use crate::cli::signals::Signals;
 use crate::env::{Clock, task};
 use crate::rdb::file::FileError;
-use crate::resp::Value;
 
 const POLL: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
@@ -30,9 +31,6 @@ const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// The import finishes only after the server has had no write for this long.
 const QUIET: Duration = Duration::from_secs(1);
-
-/// A transaction of the source is applied as one, up to this size.
-const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
 /// Why a connection to the source has ended.
 enum End {
@@ -54,12 +52,8 @@ enum Contents {
 
 struct Follower<'a> {
     source: Source,
-    cluster: &'a Cluster<'a>,
-    translator: &'a mut Translator,
-    journal: Journal<'a>,
+    applier: Applier<'a>,
     contents: Contents,
-    /// Everything up to here has been applied. `None`: a snapshot is needed.
-    applied: Option<Position>,
     is_finishing: Arc<AtomicBool>,
 }
 
@@ -82,34 +76,27 @@ pub(super) fn follow<'a>(
     } else if may_flush {
         Contents::Disposable
     } else {
-        for database in 0..cluster.abilities.databases {
-            ensure!(
-                journal.link.ask(database, &[b"DBSIZE"])? == Value::Integer(0),
-                "--follow needs an empty cluster, but database {database} has keys; add --flush to delete them all"
-            );
-        }
+        journal.link.ensure_empty("--follow")?;
         Contents::Empty
     };
     let mut follower = Follower {
         source,
-        cluster,
-        translator,
-        applied: journal.last.as_ref().map(|last| last.position.clone()),
-        journal,
+        applier: Applier {
+            cluster,
+            translator,
+            applied: journal.last.as_ref().map(|last| last.position.clone()),
+            journal,
+        },
         contents,
         is_finishing: watch_signals()?,
     };
     follower.run()?;
-    follower.journal.verify()?;
-    note(match follower.translator.report.skipped {
+    follower.applier.journal.verify()?;
+    note(match follower.applier.translator.report.skipped {
         0 => "caught up: the cluster has every write of the source",
         _ => "caught up, but the cluster lacks what was skipped",
     });
-    finish(
-        &mut follower.journal,
-        cluster,
-        follower.translator.postponed,
-    )
+    follower.applier.finish()
 }
 
 /// `--finish`.
@@ -122,17 +109,6 @@ pub(super) fn finish_killed(cluster: &Cluster<'_>, report: &mut Report) -> anyho
     )?;
     report.skipped = entry.skipped;
     finish(&mut journal, cluster, entry.postponed)
-}
-
-fn finish(
-    journal: &mut Journal<'_>,
-    cluster: &Cluster<'_>,
-    postponed: Postponed,
-) -> anyhow::Result<()> {
-    journal.close()?;
-    let restored = deadlines::restore(&mut journal.link, cluster.abilities.databases, postponed);
-    restored.context("some TTLs are not restored yet; run `dynamo admin import --finish`")?;
-    journal.remove()
 }
 
 /// The first SIGINT or SIGTERM sets the flag, and the second ends the process.
@@ -173,7 +149,7 @@ fn is_lost(error: &anyhow::Error) -> bool {
 impl Follower<'_> {
     fn run(&mut self) -> anyhow::Result<()> {
         // If the first attempt fails, the address or the permissions are probably wrong.
-        let mut connected = Ok(self.source.changes(self.applied.as_ref())?);
+        let mut connected = Ok(self.source.changes(self.applier.applied.as_ref())?);
         let mut last_reason = String::new();
         loop {
             let end = match connected {
@@ -185,7 +161,7 @@ impl Follower<'_> {
             };
             match end {
                 End::CaughtUp => return Ok(()),
-                End::CopyAgain => self.applied = None,
+                End::CopyAgain => self.applier.applied = None,
                 End::Lost(error) => {
                     let reason = format!("reconnecting to the source: {error:#}");
                     if reason != last_reason {
@@ -195,14 +171,14 @@ impl Follower<'_> {
                     sleep(RECONNECT_PAUSE);
                 }
             }
-            connected = self.source.changes(self.applied.as_ref());
+            connected = self.source.changes(self.applier.applied.as_ref());
         }
     }
 
     fn serve(&mut self, mut replica: Replica, start: Start) -> anyhow::Result<End> {
         let position = match start {
             Start::Continue(id) => {
-                let applied = self.applied.clone();
+                let applied = self.applier.applied.clone();
                 let applied = applied.context("the source has sent no snapshot")?;
                 note(&format!("continuing at offset {}", applied.offset));
                 Position {
@@ -221,7 +197,7 @@ impl Follower<'_> {
             },
         };
         self.contents = Contents::Disposable;
-        self.commit(&mut Batch::default(), &position)?;
+        self.applier.commit(&mut Batch::default(), &position)?;
         note("following: to switch over, stop the writes to the source and press Ctrl-C");
         self.tail(&mut replica, position)
     }
@@ -229,7 +205,7 @@ impl Follower<'_> {
     /// Replaces the contents of the cluster with the snapshot of the replication stream `id`.
     fn copy(&mut self, replica: &mut Replica, id: &str) -> anyhow::Result<u64> {
         // A source that has restarted may be empty, and the cluster may hold the only copy.
-        let last = self.journal.last.as_ref();
+        let last = self.applier.journal.last.as_ref();
         let has_restarted = last.is_some_and(|last| last.position.id != id);
         ensure!(
             self.contents != Contents::Inherited && !has_restarted,
@@ -239,40 +215,31 @@ impl Follower<'_> {
         replica.read_snapshot(|snapshot, length| {
             if self.contents == Contents::Disposable {
                 note("emptying the cluster for a full copy");
-                self.journal.link.flush()?;
+                self.applier.journal.link.flush()?;
             }
-            (self.contents, self.applied, self.journal.last) = (Contents::Disposable, None, None);
-            self.translator.postponed = Postponed::default();
-            self.translator.report = Report::default();
-            load::load(snapshot, length, self.cluster, self.translator)
+            (
+                self.contents,
+                self.applier.applied,
+                self.applier.journal.last,
+            ) = (Contents::Disposable, None, None);
+            self.applier.translator.postponed = Postponed::default();
+            self.applier.translator.report = Report::default();
+            let mut loader = Loader::new(self.applier.cluster, self.applier.translator, false);
+            let database = loader.snapshot(snapshot, length)?;
+            loader.finish().map(|()| database)
         })
-    }
-
-    /// Applies the changes that lead to `position`, and clears them.
-    fn commit(&mut self, changes: &mut Batch, position: &Position) -> anyhow::Result<()> {
-        // Without changes, the stored position is as good as this one.
-        if !changes.is_empty() || self.journal.last.is_none() {
-            let (changes, translator) = (std::mem::take(changes), &mut *self.translator);
-            let reached = (position, translator.postponed);
-            self.journal
-                .commit(&changes, reached, &mut translator.report)?;
-        }
-        self.applied = Some(position.clone());
-        Ok(())
     }
 
     fn tail(&mut self, replica: &mut Replica, position: Position) -> anyhow::Result<End> {
         let now = Clock::System.now();
-        let mut tail = Tail {
-            position,
-            changes: Batch::default(),
-            is_in_transaction: false,
-            last_write: now,
-            goal: None,
-        };
+        let mut tail = Tail::at(position);
         let (mut progress, mut last_heard) = (Progress::start(), now);
         loop {
-            let applied = self.applied.as_ref().map_or(0, |applied| applied.offset);
+            let applied = self
+                .applier
+                .applied
+                .as_ref()
+                .map_or(0, |applied| applied.offset);
             progress.show(|| self.status(applied));
             let arrived = replica
                 .acknowledge(applied)
@@ -284,14 +251,14 @@ impl Follower<'_> {
                 Err(error) => return Ok(End::Lost(error)),
             }
             while let Some((words, length)) = replica.next_command()? {
-                if !self.take(&words, length, &mut tail)? {
+                if !self.applier.take(&words, length, &mut tail)? {
                     return Ok(End::CopyAgain);
                 }
             }
             if tail.is_in_transaction {
                 continue;
             }
-            self.commit(&mut tail.changes, &tail.position)?;
+            self.applier.commit(&mut tail.changes, &tail.position)?;
             if self.is_finishing.load(Ordering::Relaxed) && tail.last_write.elapsed() >= QUIET {
                 match tail.goal.map_or_else(|| self.source.offset(), Ok) {
                     Ok(goal) if goal <= tail.position.offset => return Ok(End::CaughtUp),
@@ -300,47 +267,6 @@ impl Follower<'_> {
                 }
             }
         }
-    }
-
-    /// Handles one command of the stream. False: it needs a new snapshot.
-    fn take(&mut self, words: &[&[u8]], length: u64, tail: &mut Tail) -> anyhow::Result<bool> {
-        let database = tail.position.database;
-        let step = self.translator.change(words, database, &mut tail.changes);
-        if matches!(step, Step::Wrote | Step::Flush(_) | Step::Code(_)) {
-            (tail.last_write, tail.goal) = (Clock::System.now(), None);
-        }
-        match step {
-            Step::Nothing | Step::Wrote | Step::Deleted => {}
-            Step::Select(database) => tail.position.database = database,
-            Step::Multi => tail.is_in_transaction = true,
-            Step::Exec => tail.is_in_transaction = false,
-            Step::CopyAgain => return Ok(false),
-            Step::Flush(words) => {
-                self.commit(&mut tail.changes, &tail.position)?;
-                self.journal.verify()?;
-                // FLUSHALL can come while the stream is in a database that the cluster lacks.
-                let database = database.min(self.cluster.abilities.databases - 1);
-                self.journal.link.ask(database, &words)?;
-                // The flush may have deleted the stored position.
-                self.journal.last = None;
-                tail.position.offset += length;
-                self.commit(&mut tail.changes, &tail.position)?;
-                return Ok(true);
-            }
-            Step::Code(words) => {
-                self.commit(&mut tail.changes, &tail.position)?;
-                self.journal
-                    .link
-                    .change_code(&words, &mut self.translator.report)?;
-            }
-        }
-        tail.position.offset += length;
-        let may_cut =
-            !tail.is_in_transaction || tail.changes.bytes().len() >= TRANSACTION_BYTES_MAX;
-        if may_cut && tail.changes.is_full() {
-            self.commit(&mut tail.changes, &tail.position)?;
-        }
-        Ok(true)
     }
 
     fn status(&mut self, applied: u64) -> String {
@@ -356,19 +282,7 @@ impl Follower<'_> {
         };
         format!(
             "{state}: lag {lag}, {} changes",
-            self.translator.report.changes
+            self.applier.translator.report.changes
         )
     }
-}
-
-/// What has been read on one connection to the source.
-struct Tail {
-    /// Where `changes` end.
-    position: Position,
-    changes: Batch,
-    is_in_transaction: bool,
-    /// Deletes that expiry may have caused do not count, because an idle server keeps expiring keys.
-    last_write: Instant,
-    /// The offset at which the import finishes, unless a write comes first.
-    goal: Option<u64>,
 }

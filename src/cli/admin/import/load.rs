@@ -3,34 +3,96 @@
 //! A batch that fails is sent again from its start, before the next one. That keeps the order of a key's commands.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use anyhow::bail;
 
-use super::Report;
 use super::batch::{Batch, quoted};
 use super::cluster::{Cluster, Link};
 use super::translate::Translator;
+use super::{Report, aof};
 use crate::cli::admin::progress::{Observed, Progress, note, size};
 use crate::rdb::file::{ERROR_FIELD, Item, read_file};
 use crate::types::Printable;
 
-/// Loads all of a snapshot. Returns the database in which the changes after it begin.
-pub(super) fn load(
-    snapshot: &mut dyn Read,
-    length: Option<u64>,
-    cluster: &Cluster<'_>,
-    translator: &mut Translator,
-) -> anyhow::Result<u64> {
-    let lanes = (0..cluster.node_count()).map(|node| Lane::new(Link::new(cluster, node)));
-    let (mut lanes, mut link): (Vec<_>, _) = (lanes.collect(), Link::new(cluster, 0));
-    let (mut progress, done, mut stream_database) = (Progress::start(), Cell::new(0), 0);
-    let total = length.map_or_else(String::new, |length| format!(" of {}", size(length)));
-    let count = |part: &[u8]| {
-        done.set(done.get() + part.len() as u64);
+/// Sends the items of one or more snapshots to the cluster.
+pub(super) struct Loader<'a, 't> {
+    cluster: &'a Cluster<'a>,
+    translator: &'t mut Translator,
+    lanes: Vec<Lane<'a>>,
+    link: Link<'a>,
+    /// The cluster is emptied only once the source has begun to deliver.
+    must_flush: bool,
+    /// Every shard of a Redis Cluster has the same libraries.
+    libraries: BTreeSet<Vec<u8>>,
+    progress: Progress,
+    /// The bytes that will have been read after the current snapshot, if its length is known.
+    total: Option<u64>,
+}
+
+impl<'a, 't> Loader<'a, 't> {
+    pub(super) fn new(
+        cluster: &'a Cluster<'a>,
+        translator: &'t mut Translator,
+        must_flush: bool,
+    ) -> Self {
+        let lanes = (0..cluster.node_count()).map(|node| Lane::new(Link::new(cluster, node)));
+        Self {
+            cluster,
+            translator,
+            lanes: lanes.collect(),
+            link: Link::new(cluster, 0),
+            must_flush,
+            libraries: BTreeSet::new(),
+            progress: Progress::start(),
+            total: None,
+        }
+    }
+
+    pub(super) fn report(&mut self) -> &mut Report {
+        &mut self.translator.report
+    }
+
+    /// Takes all of a snapshot. Returns the database in which the changes after it begin.
+    pub(super) fn snapshot(
+        &mut self,
+        snapshot: &mut dyn Read,
+        length: Option<u64>,
+    ) -> anyhow::Result<u64> {
+        let (done, mut stream_database) = (Cell::new(self.report().bytes), 0);
+        self.total = length.map(|length| done.get() + length);
+        let count = |part: &[u8]| {
+            done.set(done.get() + part.len() as u64);
+            Ok(())
+        };
+        read_file(Observed(snapshot, count), |item| {
+            if let Item::Aux(b"repl-stream-db", number) = item {
+                stream_database = String::from_utf8_lossy(number).parse().unwrap_or(0);
+            }
+            self.report().bytes = done.get();
+            self.take(item)
+        })?;
+        (self.translator.report.bytes, self.total) = (done.get(), None);
+        Ok(stream_database)
+    }
+
+    fn flush_once(&mut self) -> anyhow::Result<()> {
+        if std::mem::take(&mut self.must_flush) {
+            self.link.flush()?;
+        }
         Ok(())
-    };
-    let read = read_file(Observed(snapshot, count), |item| -> anyhow::Result<()> {
+    }
+
+    pub(super) fn take(&mut self, item: Item<'_>) -> anyhow::Result<()> {
+        self.flush_once()?;
+        let Self {
+            cluster,
+            translator,
+            lanes,
+            link,
+            ..
+        } = self;
         let report = &mut translator.report;
         match item {
             Item::Piece(piece) => {
@@ -53,40 +115,52 @@ pub(super) fn load(
                 &format!("dynamo does not support {what}"),
             ),
             Item::Skipped(what) => note(&format!("ignored {what}")),
-            Item::Library(code) => {
+            Item::Library(code) if !self.libraries.contains(code) => {
+                self.libraries.insert(code.to_vec());
                 let is_loaded =
                     link.change_code(&[b"FUNCTION", b"LOAD", b"REPLACE", code], report)?;
                 report.libraries += u64::from(is_loaded);
             }
             // Before Redis 7.0, the changes can include EVALSHA.
             Item::Aux(b"lua", code) => drop(link.change_code(&[b"SCRIPT", b"LOAD", code], report)?),
-            Item::Aux(b"repl-stream-db", number) => {
-                stream_database = String::from_utf8_lossy(number).parse().unwrap_or(0);
-            }
+            _ if aof::is_mark(&item) => report.skip(
+                "the writes since this snapshot",
+                "it is the base of an AOF; import the directory with its manifest",
+            ),
             Item::Aux(name, reason) if name == ERROR_FIELD.as_bytes() => {
                 bail!(
                     "the export of the source has failed: {}",
                     Printable::new(reason)
                 )
             }
-            Item::Aux(..) => {}
+            Item::Aux(..) | Item::Library(_) => {}
         }
-        let keys = translator.report.keys;
-        progress.show(|| format!("importing: {keys} keys, {}{total}", size(done.get())));
+        let (Report { keys, bytes, .. }, total) = (&self.translator.report, self.total);
+        self.progress.show(|| {
+            let total = total.map_or_else(String::new, |total| format!(" of {}", size(total)));
+            format!("importing: {keys} keys, {}{total}", size(*bytes))
+        });
         Ok(())
-    });
-    if read.is_err() {
-        // A copy that starts over must not race with this one's last batches.
-        lanes.iter_mut().for_each(Lane::drain);
     }
-    translator.report.bytes = read?;
-    // The first round sends what is left, and the second waits for it.
-    for _ in 0..2 {
-        for lane in &mut lanes {
-            lane.advance(&mut translator.report)?;
+
+    /// Waits until the cluster has everything.
+    pub(super) fn finish(mut self) -> anyhow::Result<()> {
+        self.flush_once()?;
+        // The first round sends what is left, and the second waits for it.
+        for _ in 0..2 {
+            for lane in &mut self.lanes {
+                lane.advance(&mut self.translator.report)?;
+            }
         }
+        Ok(())
     }
-    Ok(stream_database)
+}
+
+/// A copy that starts over after an error must not race with this one's last batches.
+impl Drop for Loader<'_, '_> {
+    fn drop(&mut self) {
+        self.lanes.iter_mut().for_each(Lane::drain);
+    }
 }
 
 /// The batches of one node.

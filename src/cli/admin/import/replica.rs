@@ -22,6 +22,18 @@ const LINE_BYTES_MAX: u64 = 4_096;
 /// Without this, Valkey sends the format of Redis 7.2, and fails on a hash with field TTLs.
 const VALKEY_VERSION: &str = "9.1.0";
 
+/// The error with which a server has answered SYNC or PSYNC.
+#[derive(Debug, thiserror::Error)]
+#[error("the server has refused to send its data: {0}")]
+pub(super) struct Refused(String);
+
+impl Refused {
+    /// Whether the command is disabled or denied. A server that is loading or has lost its primary uses other prefixes.
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.0.starts_with("ERR") || self.0.starts_with("NOPERM")
+    }
+}
+
 /// How a server has answered PSYNC.
 pub(super) enum Start {
     /// A snapshot comes first. It has this replication ID and offset.
@@ -92,7 +104,7 @@ impl Replica {
             }
             let line = Printable::new(line.trim_ascii()).to_string();
             match line.strip_prefix('-') {
-                Some(error) => bail!("the server has refused to send its data: {error}"),
+                Some(error) => bail!(Refused(error.to_owned())),
                 None if line.is_empty() => {}
                 None => return Ok(line),
             }

@@ -2,10 +2,12 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::ImportArgs;
 use super::cluster::Cluster;
 use super::journal::Position;
-use super::replica::{Replica, Start};
+use super::load::Loader;
+use super::replica::{Refused, Replica, Start};
+use super::shards::{Shards, ensure_settled};
+use super::{ImportArgs, scan};
 use crate::cli::admin::Access;
 use crate::cli::admin::progress::note;
 use crate::cli::admin::url::Url;
@@ -21,6 +23,10 @@ pub(super) struct Source {
     access: Access,
     /// The connection for INFO.
     client: Option<Client>,
+    /// `None`: only the server at `address` is copied.
+    shards: Option<Shards>,
+    /// Another dynamo cluster. Each of its nodes exports all keys, but its INFO counts only its own.
+    is_dynamo: bool,
 }
 
 impl Source {
@@ -44,9 +50,11 @@ impl Source {
             address: url.address,
             access,
             client: None,
+            shards: None,
+            is_dynamo: false,
         };
-        let client = source.connect()?;
-        let status = source.client.insert(client).call(&["RING", "STATUS"])?;
+        let mut client = source.connect()?;
+        let status = client.call(&["RING", "STATUS"])?;
         ensure!(
             target.id.is_none() || status.field("cluster") != target.id.as_ref(),
             "the source is the cluster itself"
@@ -54,24 +62,108 @@ impl Source {
         if url.database.is_some_and(|database| database != 0) {
             note("the database in the URL is ignored: all databases are copied");
         }
-        if source
-            .info("cluster", "cluster_enabled")
-            .is_ok_and(|it| it == 1)
-        {
-            note(
-                "the source is a node of a Redis Cluster: only the keys of its own slots are copied",
+        // Every user may send HELLO, but Redis has it only since 6.0.
+        let hello = client.call(&["HELLO", "3"])?;
+        let says =
+            |field: &str, value: &str| hello.field(field).is_some_and(|it| it.plain() == value);
+        source.is_dynamo = status.field("cluster").is_some() || says("server", "dynamo");
+        ensure!(
+            !(source.is_dynamo && args.scan),
+            "a dynamo cluster is copied without --scan"
+        );
+        let is_sharded = says("mode", "cluster")
+            || source
+                .info("cluster", "cluster_enabled")
+                .is_ok_and(|it| it == 1);
+        if is_sharded && !source.is_dynamo && !args.one_shard {
+            let shards = Shards::of(&mut client, &source.address)?;
+            ensure!(
+                !args.follow || shards.primaries().len() == 1,
+                "--follow takes one server, and the source is a Redis Cluster; stop its writers and import it without \
+                 --follow, or add --one-shard to follow only this node"
             );
+            source.shards = Some(shards);
         }
         Ok(source)
     }
 
     fn connect(&self) -> anyhow::Result<Client> {
-        let failed = || format!("cannot connect to the source {}", self.address);
-        self.access.connect(&self.address).with_context(failed)
+        self.connect_to(&self.address)
     }
 
-    pub(super) fn snapshot(&self) -> anyhow::Result<Replica> {
-        Replica::request_snapshot(self.connect()?)
+    fn connect_to(&self, address: &str) -> anyhow::Result<Client> {
+        let failed = || format!("cannot connect to the source {address}");
+        self.access.connect(address).with_context(failed)
+    }
+
+    /// Copies the server, or each shard of its cluster.
+    pub(super) fn copy(&self, must_scan: bool, loader: &mut Loader<'_, '_>) -> anyhow::Result<()> {
+        let Some(shards) = &self.shards else {
+            return self.copy_server(&self.address, must_scan, loader);
+        };
+        let primaries = shards.primaries();
+        ensure!(
+            !primaries.is_empty(),
+            "the source is a Redis Cluster without slots"
+        );
+        self.ensure_unchanged(shards)?;
+        for (index, address) in primaries.iter().enumerate() {
+            note(&format!(
+                "copying shard {} of {}: {address}",
+                index + 1,
+                primaries.len()
+            ));
+            let copied = self.copy_server(address, must_scan, loader);
+            copied.with_context(|| format!("the shard {address}"))?;
+        }
+        if let count @ 1.. = shards.slots_without_primary() {
+            loader.report().skip(
+                &format!("{count} slots"),
+                "the source has no primary for them",
+            );
+        }
+        self.ensure_unchanged(shards)
+    }
+
+    /// Fails unless every primary answers, and no slot has moved or is moving.
+    fn ensure_unchanged(&self, shards: &Shards) -> anyhow::Result<()> {
+        for address in shards.primaries() {
+            ensure_settled(&mut self.connect_to(address)?)
+                .with_context(|| format!("the shard {address}"))?;
+        }
+        ensure!(
+            Shards::of(&mut self.connect()?, &self.address)? == *shards,
+            "slots of the source have moved, so keys may be missing; run the import again"
+        );
+        Ok(())
+    }
+
+    fn copy_server(
+        &self,
+        address: &str,
+        must_scan: bool,
+        loader: &mut Loader<'_, '_>,
+    ) -> anyhow::Result<()> {
+        if !must_scan {
+            let mut replica = Replica::request_snapshot(self.connect_to(address)?)?;
+            let Err(error) =
+                replica.read_snapshot(|snapshot, length| loader.snapshot(snapshot, length))
+            else {
+                return Ok(());
+            };
+            if self.is_dynamo
+                || !error
+                    .downcast_ref::<Refused>()
+                    .is_some_and(Refused::is_forbidden)
+            {
+                return Err(error);
+            }
+            note(&error.to_string());
+        }
+        note(
+            "copying with SCAN and DUMP, which can miss the writes that the source takes meanwhile",
+        );
+        scan::copy(self.connect_to(address)?, loader)
     }
 
     pub(super) fn changes(&self, after: Option<&Position>) -> anyhow::Result<(Replica, Start)> {

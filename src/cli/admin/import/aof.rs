@@ -1,0 +1,212 @@
+//! Imports an append-only file (AOF): a snapshot or none, and then commands.
+//!
+//! All files are checked before the cluster is changed. The commands are then applied as those of a followed server
+//! are: each exactly once, and with postponed deadlines, because a later command can extend a TTL that has long ended.
+
+mod commands;
+mod manifest;
+mod swaps;
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+
+use self::commands::Commands;
+use self::swaps::Swaps;
+use super::apply::{Applier, Tail};
+use super::cluster::{Cluster, Link};
+use super::journal::{Journal, Position};
+use super::load::Loader;
+use super::translate::Translator;
+use crate::cli::admin::progress::{Progress, size};
+use crate::rdb::check_file;
+use crate::rdb::file::{Item, read_file};
+
+/// The auxiliary fields of a snapshot end within this many bytes.
+const HEADER_BYTES: u64 = 4_096;
+
+/// Whether an item marks its snapshot as the start of an AOF.
+pub(super) fn is_mark(item: &Item<'_>) -> bool {
+    matches!(item, Item::Aux(b"aof-base" | b"aof-preamble", b"1"))
+}
+
+fn starts_with_command(bytes: &[u8]) -> bool {
+    matches!(bytes, [b'*', ..] | [b'#', b'T', b'S', ..])
+}
+
+/// One file. It stays open, so a rewrite by a running server cannot remove it.
+struct Part {
+    path: PathBuf,
+    file: File,
+    /// Where the commands start, and where the last complete command or transaction ends.
+    start: u64,
+    end: u64,
+}
+
+impl Part {
+    fn open(path: PathBuf) -> anyhow::Result<Self> {
+        let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+        Ok(Self {
+            path,
+            file,
+            start: 0,
+            end: 0,
+        })
+    }
+
+    /// Reads the whole file. Returns the number of bytes after its last complete command or transaction.
+    fn check(&mut self, swaps: &mut Swaps) -> anyhow::Result<u64> {
+        let length = self.file.metadata()?.len();
+        let mut input = BufReader::new((&self.file).take(length));
+        if length > 0 && !starts_with_command(input.fill_buf()?) {
+            self.start = check_file(&mut input).map_err(anyhow::Error::from_boxed)?;
+        }
+        self.end = self.start;
+        let (mut commands, mut progress) = (Commands::new(input, self.start), Progress::start());
+        let (mut is_in_transaction, mut uncommitted) = (false, Vec::new());
+        while let Some(words) = commands.read()? {
+            let is = |name: &[u8]| {
+                words
+                    .first()
+                    .is_some_and(|it| it.eq_ignore_ascii_case(name))
+            };
+            is_in_transaction = (is_in_transaction || is(b"MULTI")) && !is(b"EXEC");
+            uncommitted.extend(swaps::swapped(&words));
+            if !is_in_transaction {
+                self.end = commands.offset;
+                uncommitted.drain(..).for_each(|pair| swaps.exchange(pair));
+            }
+            progress.show(|| format!("checking: {} of {}", size(commands.offset), size(length)));
+        }
+        Ok(length - self.end)
+    }
+}
+
+/// A checked AOF.
+pub(super) struct Aof {
+    parts: Vec<Part>,
+    swaps: Swaps,
+    /// What the files lack, and why.
+    gaps: Vec<(String, &'static str)>,
+}
+
+impl Aof {
+    /// Opens a directory, a manifest or a single AOF. `None`: the path is something else.
+    pub(super) fn open(path: &Path) -> anyhow::Result<Option<Self>> {
+        let mut gaps = Vec::new();
+        let paths = if let Some(paths) = manifest::files_of(path)? {
+            paths
+        } else if path.is_file() && is_single(path)? {
+            if manifest::has_name_of_part(path) {
+                gaps.push((
+                    "the other files of this AOF".to_owned(),
+                    "import the directory with its manifest",
+                ));
+            }
+            vec![path.to_owned()]
+        } else {
+            return Ok(None);
+        };
+        let mut parts = paths
+            .into_iter()
+            .map(Part::open)
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let (mut swaps, count) = (Swaps::default(), parts.len());
+        for (index, part) in parts.iter_mut().enumerate() {
+            let shown = part.path.display().to_string();
+            let extra = part.check(&mut swaps).with_context(|| shown.clone())?;
+            ensure!(
+                index == 0 || part.start == 0,
+                "{shown} is a snapshot, but not the base file"
+            );
+            if extra > 0 {
+                // A crash can cut only the file that was being written.
+                ensure!(
+                    index + 1 == count,
+                    "{shown} ends early, after offset {}",
+                    part.end
+                );
+                let why = "the file ends inside a command or transaction";
+                gaps.push((format!("the last {extra} bytes of {shown}"), why));
+            }
+        }
+        Ok(Some(Self {
+            parts,
+            swaps: swaps.inverse(),
+            gaps,
+        }))
+    }
+
+    /// Loads it into an empty cluster. `translator` must postpone deadlines.
+    pub(super) fn replay<'a>(
+        mut self,
+        cluster: &'a Cluster<'a>,
+        translator: &'a mut Translator,
+    ) -> anyhow::Result<()> {
+        let mut applier = Applier {
+            cluster,
+            translator,
+            journal: Journal::new(Link::new(cluster, 0)),
+            applied: None,
+        };
+        let mut tail = Tail::at(Position {
+            id: "aof".to_owned(),
+            offset: 0,
+            database: 0,
+        });
+        let mut progress = Progress::start();
+        for part in &mut self.parts {
+            part.file.rewind()?;
+            let mut input = BufReader::new((&part.file).take(part.end));
+            if part.start > 0 {
+                let mut loader = Loader::new(cluster, applier.translator, false);
+                read_file(&mut input, |mut item| {
+                    if let Item::Piece(piece) = &mut item {
+                        piece.database = self.swaps.get(piece.database);
+                    }
+                    if is_mark(&item) {
+                        Ok(())
+                    } else {
+                        loader.take(item)
+                    }
+                })?;
+                loader.finish()?;
+            }
+            let (mut commands, mut selected) = (Commands::new(input, part.start), 0);
+            while let Some(mut words) = commands.read()? {
+                if self.swaps.redirect(&mut words, &mut selected) {
+                    tail.position.database = self.swaps.get(selected);
+                    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+                    // The position counts commands here.
+                    ensure!(applier.take(&words, 1, &mut tail)?, "a SWAPDB is malformed");
+                }
+                progress
+                    .show(|| format!("replaying: {} of {}", size(commands.offset), size(part.end)));
+            }
+            applier.translator.report.bytes += part.end;
+        }
+        applier.commit(&mut tail.changes, &tail.position)?;
+        applier.journal.verify()?;
+        for (what, why) in &self.gaps {
+            applier.translator.report.skip(what, why);
+        }
+        applier.finish()
+    }
+}
+
+/// Whether a file starts with a command, or with the snapshot that precedes the commands before Redis 7.0.
+fn is_single(path: &Path) -> anyhow::Result<bool> {
+    let mut header = Vec::new();
+    File::open(path)?
+        .take(HEADER_BYTES)
+        .read_to_end(&mut header)?;
+    let mut has_preamble = false;
+    // The header alone is no valid file. The full check reports any damage.
+    let _ = read_file(header.as_slice(), |item| -> anyhow::Result<()> {
+        has_preamble |= matches!(item, Item::Aux(b"aof-preamble", b"1"));
+        Ok(())
+    });
+    Ok(has_preamble || starts_with_command(&header))
+}

@@ -1,0 +1,66 @@
+//! Replays SWAPDB without running it, which a cluster cannot do exactly once. All swaps of a file are known in advance,
+//! so each key is written to the database in which it ends up.
+
+use std::collections::BTreeMap;
+
+/// A permutation of the databases.
+#[derive(Debug, Default)]
+pub(super) struct Swaps(BTreeMap<u64, u64>);
+
+fn number(word: &[u8]) -> Option<u64> {
+    str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// The databases of a SWAPDB.
+pub(super) fn swapped(words: &[Vec<u8>]) -> Option<(u64, u64)> {
+    match words {
+        [name, a, b] if name.eq_ignore_ascii_case(b"SWAPDB") => number(a).zip(number(b)),
+        _ => None,
+    }
+}
+
+impl Swaps {
+    pub(super) fn get(&self, database: u64) -> u64 {
+        self.0.get(&database).copied().unwrap_or(database)
+    }
+
+    pub(super) fn exchange(&mut self, (a, b): (u64, u64)) {
+        let exchanged = [(a, self.get(b)), (b, self.get(a))];
+        self.0.extend(exchanged);
+    }
+
+    /// After all exchanges, this gives the origin of each database. The inverse gives the destination.
+    pub(super) fn inverse(self) -> Self {
+        Self(self.0.into_iter().map(|(to, from)| (from, to)).collect())
+    }
+
+    /// Replaces the databases that a command names with their destinations. False: it is SELECT or SWAPDB, and is done.
+    pub(super) fn redirect(&mut self, words: &mut [Vec<u8>], selected: &mut u64) -> bool {
+        if let Some(pair) = swapped(words) {
+            self.exchange(pair);
+            return false;
+        }
+        match words {
+            [name, database] if name.eq_ignore_ascii_case(b"SELECT") => {
+                *selected = number(database).unwrap_or(u64::MAX);
+                return false;
+            }
+            [name, _, options @ ..] if name.eq_ignore_ascii_case(b"MOVE") => {
+                self.replace_numbers(options);
+            }
+            [name, _, _, options @ ..] if name.eq_ignore_ascii_case(b"COPY") => {
+                self.replace_numbers(options);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn replace_numbers(&self, words: &mut [Vec<u8>]) {
+        for word in words {
+            if let Some(database) = number(word) {
+                *word = self.get(database).to_string().into_bytes();
+            }
+        }
+    }
+}
