@@ -33,6 +33,7 @@ use super::spec::{KeySpec, Trait};
 use super::transaction;
 use super::unread::{NO_OWNER, must_refuse};
 use super::{blocking, cluster, notifications, scripting, sort};
+use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, Stage};
 use crate::resp::{Argv, REPLY_TOO_LONG, Reply};
@@ -147,6 +148,11 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             && let Err(moved) = cluster::redirect(self.node, session, (command, argv))
         {
             return Err(self.refuse(session, Some(command), &moved, out));
+        }
+        if command.is(Trait::NeedsRedis8)
+            && let Err(error) = self.node.view.load().require(Capability::Redis8Commands)
+        {
+            return Err(self.refuse(session, Some(command), &error.into(), out));
         }
         if session.queue.is_some() && !command.is(Trait::NotQueued) {
             // In a cluster, EXEC checks memory on the nodes that hold the keys.

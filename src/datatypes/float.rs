@@ -5,8 +5,10 @@
 //! so this module emulates that arithmetic with big integers. Parsing, adding and printing each compute exactly and
 //! then round once, with ties to even.
 
+mod long_double;
 mod natural;
 
+pub(crate) use long_double::LongDouble;
 use natural::Natural;
 
 /// The longest number that Redis parses, in bytes.

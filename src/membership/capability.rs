@@ -46,6 +46,8 @@ pub(crate) enum Capability {
     SeatEviction = 17,
     /// Wait queues that know the consumer group of a blocked client.
     ConsumerTurns = 20,
+    /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
+    Redis8Commands = 27,
 }
 
 impl Capability {
@@ -64,6 +66,7 @@ impl Capability {
         Self::LocalCopies,
         Self::SeatEviction,
         Self::ConsumerTurns,
+        Self::Redis8Commands,
     ];
 
     /// The name that operators see.
@@ -82,6 +85,7 @@ impl Capability {
             Self::LocalCopies => "local-copies",
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
+            Self::Redis8Commands => "redis-8-commands",
         }
     }
 

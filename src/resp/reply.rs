@@ -222,6 +222,11 @@ impl<'a> Reply<'a> {
         self.number(b',', text.as_bytes());
     }
 
+    /// A double that is formatted already.
+    pub(crate) fn double_text(&mut self, text: &[u8]) {
+        self.number(b',', text);
+    }
+
     /// A text for people; `kind` has three letters: `txt`, or `mkd` for Markdown.
     pub fn verbatim(&mut self, kind: &str, bytes: &[u8]) {
         debug_assert_eq!(kind.len(), 3, "a verbatim string's kind has three letters");

@@ -19,7 +19,7 @@ impl Dependence {
     pub(in crate::commands) fn of_set(options: Argv<'_>) -> Self {
         if options
             .iter()
-            .any(|word| is_among(word, &["NX", "XX", "IFEQ"]))
+            .any(|word| is_among(word, &["NX", "XX", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]))
         {
             Self::Conditional
         } else if options
@@ -86,6 +86,7 @@ mod tests {
             ("SET nx nx EX 5", Blind),
             ("SET k v EX 5 nx", Conditional),
             ("SET k v KEEPTTL", Reads),
+            ("SET k v IFNE w", Conditional),
             ("MSETEX 1 nx nx", Blind),
             ("MSETEX 1 k v NX", Conditional),
             ("MSETEX 18446744073709551615 k v", Blind),

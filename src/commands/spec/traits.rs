@@ -66,4 +66,6 @@ pub enum Trait {
     Report,
     /// Is a report about all users' keys or connections, so RING OTHERS needs a user who may read all keys.
     CrossesTenants,
+    /// Is unknown to release 0.2.0, whose seats would drop it from a forwarded EXEC. So it needs a capability.
+    NeedsRedis8,
 }

@@ -1,6 +1,8 @@
 //! Strings.
 
+mod bounded;
 mod change;
+mod compare;
 mod expiry;
 mod read;
 mod set;

@@ -1,5 +1,6 @@
-//! SET and what became of its variants: SETEX PSETEX SETNX GETSET GETEX GETDEL DELIFEQ.
+//! SET and what became of its variants: SETEX PSETEX SETNX GETSET GETEX GETDEL.
 
+use super::compare::Comparison;
 use super::expiry::{Until, until};
 use crate::commands::args::Args;
 use crate::commands::collection::looked_up;
@@ -13,8 +14,7 @@ use crate::types::WallMs;
 pub(super) struct Options<'a> {
     pub(super) only_new: bool,
     pub(super) only_existing: bool,
-    /// IFEQ.
-    pub(super) expected: Option<&'a [u8]>,
+    pub(super) expected: Option<Comparison<'a>>,
     pub(super) get: bool,
     keep: bool,
     until: Option<(Until, &'a [u8])>,
@@ -38,8 +38,11 @@ pub(super) fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
             options.only_new = true;
         } else if !options.only_new && options.expected.is_none() && args.take("XX") {
             options.only_existing = true;
-        } else if !is_conditional && options.expected.is_none() && args.take("IFEQ") {
-            options.expected = Some(args.bytes()?);
+        } else if !is_conditional
+            && options.expected.is_none()
+            && let Some(comparison) = Comparison::take(&mut args)?
+        {
+            options.expected = Some(comparison);
         } else if args.take("GET") {
             options.get = true;
         } else if options.until.is_none() && args.take("KEEPTTL") {
@@ -77,7 +80,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
     }
     let is_refused = if let Some(expected) = options.expected {
-        !holds(context, key, expected)?
+        !expected.holds(context.keys.get(key)?.map(|shown| shown.value))?
     } else if options.only_new || options.only_existing {
         context.keys.check(key)?;
         context.keys.exists(key)? == options.only_new
@@ -94,21 +97,6 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if context.reply.len() == replied {
         context.reply.ok();
     }
-    Ok(Flow::Done)
-}
-
-fn holds(context: &mut Context<'_>, key: &[u8], expected: &[u8]) -> Result<bool, CommandError> {
-    Ok(context
-        .keys
-        .get(key)?
-        .is_some_and(|it| it.value == expected))
-}
-
-pub(super) fn delifeq(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut args = Args::new(argv, 1);
-    let (key, expected) = (args.bytes()?, args.bytes()?);
-    let is_deleted = holds(context, key, expected)? && context.keys.delete(key)?;
-    context.reply.integer(is_deleted.into());
     Ok(Flow::Done)
 }
 

@@ -1,11 +1,16 @@
 //! Command table for strings.
 
-use super::{change, read, set, several};
+use super::{bounded, change, compare, read, set, several};
 use crate::commands::args::has_word;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Semantics,
     Trait,
 };
+
+const IFEQ: Arg = Arg::new("comparison-value", ArgKind::String).with("IFEQ");
+const IFNE: Arg = Arg::new("comparison-value", ArgKind::String).with("IFNE");
+const IFDEQ: Arg = Arg::new("comparison-digest", ArgKind::String).with("IFDEQ");
+const IFDNE: Arg = Arg::new("comparison-digest", ArgKind::String).with("IFDNE");
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -24,9 +29,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 &[
                     Arg::word("nx", "NX"),
                     Arg::word("xx", "XX"),
-                    Arg::new("comparison-value", ArgKind::String)
-                        .with("IFEQ")
-                        .since("8.1.0"),
+                    IFEQ.since("8.1.0"),
+                    IFNE.since("8.4.0"),
+                    IFDEQ.since("8.4.0"),
+                    IFDNE.since("8.4.0"),
                 ],
             )
             .maybe()
@@ -417,7 +423,88 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         semantics: Semantics::ReadModifyWrite,
         dependence: |_| Dependence::Conditional,
-        run: set::delifeq,
+        run: compare::delifeq,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "delex",
+        group: Group::String,
+        since: "8.4.0",
+        arity: -2,
+        flags: &[Flag::Write, Flag::Fast],
+        keys: KeySpec::one(1, &["RW", "delete", "variable_flags"]),
+        cells: Cells::None,
+        acl: &[Acl::String],
+        summary: "Deletes a key if its value or digest meets a condition.",
+        args: &[
+            Arg::key("key"),
+            Arg::one_of("condition", &[IFEQ, IFNE, IFDEQ, IFDNE]).maybe(),
+        ],
+        semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::NeedsRedis8],
+        narrower_usage: |argv| (argv.len() == 2).then_some(&["RM", "delete"]),
+        dependence: |_| Dependence::Conditional,
+        run: compare::delex,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "digest",
+        group: Group::String,
+        since: "8.4.0",
+        arity: 2,
+        flags: &[Flag::Readonly, Flag::Fast],
+        keys: KeySpec::one(1, &["RO", "access"]),
+        acl: &[Acl::String],
+        summary: "Returns the XXH3 hash of a string.",
+        complexity: "O(N) where N is the length of the string.",
+        args: &[Arg::key("key")],
+        semantics: Semantics::QuorumRead,
+        traits: &[Trait::LooksUp, Trait::NeedsRedis8],
+        run: compare::digest,
+        ..CommandSpec::DEFAULT
+    },
+    CommandSpec {
+        name: "increx",
+        group: Group::String,
+        since: "8.8.0",
+        arity: -2,
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
+        keys: KeySpec::one(1, &["RW", "access", "update"]),
+        acl: &[Acl::String],
+        summary: "Increments a number within bounds, and may set its TTL.",
+        args: &[
+            Arg::key("key"),
+            Arg::one_of(
+                "increment",
+                &[
+                    Arg::new("float", ArgKind::Double).with("BYFLOAT"),
+                    Arg::new("integer", ArgKind::Integer).with("BYINT"),
+                ],
+            )
+            .maybe(),
+            Arg::word("saturate", "SATURATE").maybe(),
+            Arg::new("lower", ArgKind::String).with("LBOUND").maybe(),
+            Arg::new("upper", ArgKind::String).with("UBOUND").maybe(),
+            Arg::one_of(
+                "expiration",
+                &[
+                    Arg::new("seconds", ArgKind::Integer).with("EX"),
+                    Arg::new("milliseconds", ArgKind::Integer).with("PX"),
+                    Arg::new("unix-time-seconds", ArgKind::UnixTime).with("EXAT"),
+                    Arg::new("unix-time-milliseconds", ArgKind::UnixTime).with("PXAT"),
+                    Arg::word("persist", "PERSIST"),
+                ],
+            )
+            .maybe(),
+            Arg::word("enx", "ENX").maybe(),
+        ],
+        divergence: Some(
+            "Increments on both sides of a network partition can add up beyond a bound.",
+        ),
+        semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::NeedsRedis8],
+        dependence: |_| Dependence::Conditional,
+        run: bounded::increx,
         ..CommandSpec::DEFAULT
     },
     CommandSpec {

@@ -56,6 +56,13 @@ fn run_unit<E: Elsewhere>(
         .iter()
         .filter_map(|argv| Some((resolve(argv.argv())?, argv.argv())))
         .collect();
+    if planned.len() < queue.commands.len() {
+        // A node of a later release has forwarded the transaction.
+        session.watched.clear();
+        Reply::new(out, session.protocol)
+            .error("EXECABORT Transaction discarded because its seat lacks one of its commands.");
+        return Ended::Replied;
+    }
     // The writes are committed together, so the first one checks that there is room for all.
     let mut length: usize = planned.iter().map(|(_, argv)| argv.span()).sum();
     let mut writes = planned.iter().filter(|(command, _)| command.write);

@@ -266,3 +266,14 @@ fn an_exec_inside_another_does_not_end_it() {
     bench.check(&[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("EXEC", "[nil]")]);
     assert!(bench.session.in_exec);
 }
+
+/// Regression: a seat skipped the commands that only the forwarding node knew, and ran the others.
+#[test]
+fn a_queue_with_an_unknown_command_is_aborted() {
+    let mut bench = Bench::new();
+    bench.check(&[("MULTI", "+OK"), ("SET a 1", "+QUEUED")]);
+    let unknown = crate::resp::OwnedArgv::from_words([b"LATER".as_slice()]);
+    bench.session.queue.as_mut().unwrap().commands.push(unknown);
+    assert!(bench.run("EXEC").starts_with("-EXECABORT"));
+    bench.check(&[("GET a", "nil")]);
+}

@@ -15,6 +15,11 @@ fn no_stream_is_written_until_every_node_is_upgraded() {
         for key in (0..10).filter(|_| node > 0) {
             until(cluster.port(0), &format!("XADD s{key} * f v"), "upgrade n");
             until(cluster.port(0), &format!("EXISTS s{key}"), "(0)");
+            until(
+                cluster.port(0),
+                &format!("DELEX s{key}"),
+                "redis-8-commands",
+            );
         }
         cluster.stop(node);
         cluster.restart(node, &binary());
@@ -22,4 +27,5 @@ fn no_stream_is_written_until_every_node_is_upgraded() {
     }
     until(cluster.port(0), "XGROUP CREATE s g $ MKSTREAM", "OK");
     until(cluster.port(2), "TYPE s", "stream");
+    until(cluster.port(1), "DELEX s", "(1)");
 }
