@@ -141,7 +141,7 @@ class SortedSets:
             args += [b"WEIGHTS"] + [self.mostly(weights, [b"abc", b"nan", b""], 0.03)
                                     for _ in range(self.choice([1, 2, 2, 3]))]
         if self.random.random() < 0.4:
-            args += [b"AGGREGATE", self.mostly([b"SUM", b"MIN", b"MAX", b"min"], [b"AVG", b"COUNT"], 0.05)]
+            args += [b"AGGREGATE", self.mostly([b"SUM", b"MIN", b"MAX", b"min"], [b"AVG", b"MEAN"], 0.05)]
         return args
 
     def draw_gk(self):

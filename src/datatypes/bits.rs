@@ -67,16 +67,28 @@ pub enum Operator {
     Xor,
     /// Set where the only source is clear.
     Not,
+    /// Set where only the first source is set.
+    Diff,
+    /// Set where the first source is clear and another is set.
+    Diff1,
+    /// Set where the first source and another are set.
+    AndOr,
+    /// Set where exactly one source is set.
+    One,
 }
 
 impl Operator {
-    /// `AND`, `OR`, `XOR` or `NOT`, in either case.
+    /// Parses the name of an operator, in either case.
     pub fn parse(argument: &[u8]) -> Option<Operator> {
         match argument.to_ascii_lowercase().as_slice() {
             b"and" => Some(Operator::And),
             b"or" => Some(Operator::Or),
             b"xor" => Some(Operator::Xor),
             b"not" => Some(Operator::Not),
+            b"diff" => Some(Operator::Diff),
+            b"diff1" => Some(Operator::Diff1),
+            b"andor" => Some(Operator::AndOr),
+            b"one" => Some(Operator::One),
             _ => None,
         }
     }
@@ -171,32 +183,43 @@ pub fn combine(operator: Operator, sources: &[&[u8]]) -> Result<Vec<u8>, BitErro
     let Some((first, others)) = sources.split_first() else {
         return Ok(Vec::new());
     };
-    let mut result = first.to_vec();
-    if operator == Operator::Not {
-        if !others.is_empty() {
-            return Err(BitError::NotOfMany);
-        }
-        for byte in &mut result {
-            *byte = !*byte;
-        }
-        return Ok(result);
-    }
     let longest = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    let mut result = first.to_vec();
     result.resize(longest, 0);
-    for source in others {
-        let pairs = result.iter_mut().zip(*source);
-        match operator {
-            Operator::And => {
-                pairs.for_each(|(byte, other)| *byte &= other);
-                if let Some(behind) = result.get_mut(source.len()..) {
-                    behind.fill(0);
+    let union = || combine(Operator::Or, others);
+    match operator {
+        Operator::Not if !others.is_empty() => return Err(BitError::NotOfMany),
+        Operator::Not => fold(&mut result, &[first], |byte, _| !byte),
+        Operator::And => fold(&mut result, others, |byte, other| byte & other),
+        Operator::Or => fold(&mut result, others, |byte, other| byte | other),
+        Operator::Xor => fold(&mut result, others, |byte, other| byte ^ other),
+        Operator::Diff => fold(&mut result, others, |byte, other| byte & !other),
+        Operator::Diff1 => fold(&mut result, &[union()?.as_slice()], |byte, any| !byte & any),
+        Operator::AndOr => fold(&mut result, &[union()?.as_slice()], |byte, any| byte & any),
+        Operator::One => {
+            let mut seen = result.clone();
+            for source in others {
+                for ((once, seen), other) in result.iter_mut().zip(&mut seen).zip(*source) {
+                    *once = (*once & !other) | (other & !*seen);
+                    *seen |= other;
                 }
             }
-            Operator::Or => pairs.for_each(|(byte, other)| *byte |= other),
-            Operator::Xor | Operator::Not => pairs.for_each(|(byte, other)| *byte ^= other),
         }
     }
     Ok(result)
+}
+
+/// Combines each source into `result`, which is at least as long. A shorter source is padded with zeros.
+fn fold(result: &mut [u8], sources: &[&[u8]], operation: impl Fn(u8, u8) -> u8) {
+    for source in sources {
+        let (covered, padded) = result.split_at_mut(source.len());
+        for (byte, other) in covered.iter_mut().zip(*source) {
+            *byte = operation(*byte, *other);
+        }
+        for byte in padded {
+            *byte = operation(*byte, 0);
+        }
+    }
 }
 
 /// The mask that selects a bit within its byte.

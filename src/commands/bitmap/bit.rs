@@ -113,6 +113,12 @@ pub(super) fn bitop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             "ERR BITOP NOT must be called with a single source key.",
         ));
     }
+    if matches!(operator, Operator::Diff | Operator::Diff1 | Operator::AndOr) && argv.len() < 5 {
+        let name = String::from_utf8_lossy(argv.get(1).unwrap_or_default()).to_uppercase();
+        return Err(
+            format!("ERR BITOP {name} must be called with at least two source keys.").into(),
+        );
+    }
     let mut sources: Vec<Vec<u8>> = Vec::new();
     for key in argv.from(3).iter() {
         sources.push(

@@ -127,7 +127,19 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Combines strings bit by bit.",
         complexity: "O(N)",
         args: &[
-            Arg::new("operation", ArgKind::String),
+            Arg::one_of(
+                "operation",
+                &[
+                    Arg::word("and", "AND"),
+                    Arg::word("or", "OR"),
+                    Arg::word("xor", "XOR"),
+                    Arg::word("not", "NOT"),
+                    Arg::word("diff", "DIFF"),
+                    Arg::word("diff1", "DIFF1"),
+                    Arg::word("andor", "ANDOR"),
+                    Arg::word("one", "ONE"),
+                ],
+            ),
             Arg::key("destkey"),
             Arg::key("key").many(),
         ],

@@ -141,13 +141,16 @@ pub(super) fn hsetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         fields,
         ttl,
         must_exist,
+        key_must_exist,
     } = Options::read(argv, true, now)?;
     if matches!(ttl, Ttl::Until(_)) {
         check_capability(context.node)?;
     }
     let mut change = context.keys.change(key, Kind::Hash)?;
     let exists = |field| change.hash().get(field).is_some();
-    if must_exist.is_some_and(|wanted| fields.names().any(|field| exists(field) != wanted)) {
+    if key_must_exist.is_some_and(|wanted| change.hash().is_empty() == wanted)
+        || must_exist.is_some_and(|wanted| fields.names().any(|field| exists(field) != wanted))
+    {
         context.reply.integer(0);
         return Ok(Flow::Done);
     }

@@ -220,6 +220,8 @@ pub(super) struct Options<'a> {
     pub(super) ttl: Ttl,
     /// FXX or FNX.
     pub(super) must_exist: Option<bool>,
+    /// Valkey's XX or NX.
+    pub(super) key_must_exist: Option<bool>,
 }
 
 impl<'a> Options<'a> {
@@ -235,12 +237,16 @@ impl<'a> Options<'a> {
         } else {
             (&GET, Ttl::Keep, "PERSIST", Ttl::Clear)
         };
-        let (mut ttl, mut must_exist) = (None, None);
+        let (mut ttl, mut must_exist, mut key_must_exist) = (None, None, None);
         let fields = Fields::among((argv, 2), syntax, |args| {
             if is_set && let Some(wanted) = one_of(args, [("FXX", true), ("FNX", false)]) {
                 let twice =
                     CommandError::text("ERR Only one of FXX or FNX arguments can be specified");
                 return must_exist.replace(wanted).map_or(Ok(true), |_| Err(twice));
+            }
+            if is_set && let Some(wanted) = one_of(args, [("XX", true), ("NX", false)]) {
+                let is_consistent = key_must_exist.replace(wanted) != Some(!wanted);
+                return is_consistent.then_some(true).ok_or(CommandError::Syntax);
             }
             let unit = one_of(args, UNITS);
             if unit.is_none() && !args.take(word) {
@@ -264,6 +270,7 @@ impl<'a> Options<'a> {
             fields,
             ttl,
             must_exist,
+            key_must_exist,
         })
     }
 }

@@ -148,6 +148,11 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             KEY,
             Arg::one_of(
+                "key-condition",
+                &[Arg::word("nx", "NX"), Arg::word("xx", "XX")],
+            )
+            .maybe(),
+            Arg::one_of(
                 "condition",
                 &[Arg::word("fnx", "FNX"), Arg::word("fxx", "FXX")],
             )

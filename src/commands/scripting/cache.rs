@@ -1,4 +1,4 @@
-//! SCRIPT LOAD, EXISTS, FLUSH and KILL.
+//! SCRIPT LOAD, EXISTS, SHOW, FLUSH and KILL.
 
 use super::{engine, header, library, name_of, not_compiled};
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -24,6 +24,14 @@ pub(super) fn exists(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let found = name_of(name).and_then(|name| context.node.scripts.get(&name));
         context.reply.integer(i64::from(found.is_some()));
     }
+    Ok(Flow::Done)
+}
+
+pub(super) fn show(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let name = name_of(argv.get(2).unwrap_or_default());
+    let text = name.and_then(|name| context.node.scripts.get(&name));
+    let text = text.ok_or(CommandError::text("NOSCRIPT No matching script."))?;
+    context.reply.bulk(&text);
     Ok(Flow::Done)
 }
 

@@ -1,6 +1,6 @@
 //! Command table for scripts.
 
-use super::cache::{exists, flush, help, kill, load};
+use super::cache::{exists, flush, help, kill, load, show};
 use super::{eval, eval_ro, evalsha, evalsha_ro, fcall, fcall_ro, functions};
 use crate::commands::spec::Run;
 use crate::commands::{
@@ -267,6 +267,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "response_policy:agg_logical_and",
                 ],
                 ..about("exists", -3, "Checks which scripts are cached.", exists)
+            },
+            CommandSpec {
+                since: "8.0.0",
+                flags: &[Flag::Noscript, Flag::Stale],
+                args: &[Arg::new("sha1", ArgKind::String)],
+                ..about("show", 3, "Returns the text of a cached script.", show)
             },
             CommandSpec {
                 complexity: "O(N), N scripts known",

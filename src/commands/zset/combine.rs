@@ -36,13 +36,15 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sources that have the member.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, so_far: f64, score: f64) -> f64 {
         match self {
             // The sum of +inf and -inf counts as 0.
-            Self::Sum => number(so_far + score),
+            Self::Sum | Self::Count => number(so_far + score),
             Self::Min if score < so_far => score,
             Self::Max if score > so_far => score,
             Self::Min | Self::Max => so_far,
@@ -62,6 +64,8 @@ struct Source<'a> {
     kind: Option<Kind>,
     len: usize,
     weight: f64,
+    /// Every member scores 1, as in a set.
+    ignores_scores: bool,
 }
 
 impl<'a> Source<'a> {
@@ -81,7 +85,16 @@ impl<'a> Source<'a> {
             kind,
             len,
             weight: 1.0,
+            ignores_scores: false,
         })
+    }
+
+    fn weighted(&self, score: f64) -> f64 {
+        if self.ignores_scores {
+            self.weight
+        } else {
+            self.weight * score
+        }
     }
 
     /// Members and scores of these ranks, weighted.
@@ -96,7 +109,7 @@ impl<'a> Source<'a> {
                 // Use hash order: the loaded part of a large set is a prefix in that order.
                 let members = set.scanned(ranks);
                 members
-                    .map(|(member, score)| (member.into(), number(self.weight * score)))
+                    .map(|(member, score)| (member.into(), number(self.weighted(score))))
                     .collect()
             }),
         })
@@ -182,6 +195,8 @@ impl<'a> Query<'a> {
                     Aggregate::Min
                 } else if args.take("MAX") {
                     Aggregate::Max
+                } else if args.take("COUNT") {
+                    Aggregate::Count
                 } else {
                     return Err(CommandError::Syntax);
                 };
@@ -190,6 +205,9 @@ impl<'a> Query<'a> {
             } else {
                 return Err(CommandError::Syntax);
             }
+        }
+        for source in &mut query.sources {
+            source.ignores_scores = query.aggregate == Aggregate::Count;
         }
         if combines {
             // Use Redis's order, because it affects floating-point sums.
@@ -210,7 +228,7 @@ impl<'a> Query<'a> {
                 for other in others {
                     other.retain(keys, &mut found, |so_far, score| {
                         let Some(score) = score else { return false };
-                        *so_far = self.aggregate.of(*so_far, other.weight * score);
+                        *so_far = self.aggregate.of(*so_far, other.weighted(score));
                         true
                     })?;
                 }

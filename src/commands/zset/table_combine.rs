@@ -33,6 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::word("sum", "SUM"),
                     Arg::word("min", "MIN"),
                     Arg::word("max", "MAX"),
+                    Arg::word("count", "COUNT").since("8.8.0"),
                 ],
             )
             .with("AGGREGATE")
@@ -72,6 +73,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::word("sum", "SUM"),
                     Arg::word("min", "MIN"),
                     Arg::word("max", "MAX"),
+                    Arg::word("count", "COUNT").since("8.8.0"),
                 ],
             )
             .with("AGGREGATE")
@@ -110,6 +112,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::word("sum", "SUM"),
                     Arg::word("min", "MIN"),
                     Arg::word("max", "MAX"),
+                    Arg::word("count", "COUNT").since("8.8.0"),
                 ],
             )
             .with("AGGREGATE")
@@ -150,6 +153,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::word("sum", "SUM"),
                     Arg::word("min", "MIN"),
                     Arg::word("max", "MAX"),
+                    Arg::word("count", "COUNT").since("8.8.0"),
                 ],
             )
             .with("AGGREGATE")
