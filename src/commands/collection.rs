@@ -59,12 +59,19 @@ pub struct ScanOptions<'a> {
     pub pattern: Option<&'a [u8]>,
     /// COUNT: the approximate number of elements to examine.
     pub count: usize,
+    /// NOVALUES or NOSCORES.
+    pub(crate) only_names: bool,
 }
 
 impl<'a> ScanOptions<'a> {
     /// Parses the remaining arguments.
-    pub fn read(mut args: Args<'a>) -> Result<Self, CommandError> {
-        let (mut pattern, mut count) = (None, SCAN_COUNT);
+    pub fn read(args: Args<'a>) -> Result<Self, CommandError> {
+        Self::of_kind(args, Kind::Set)
+    }
+
+    /// Also accepts the options that only this type has.
+    pub(crate) fn of_kind(mut args: Args<'a>, kind: Kind) -> Result<Self, CommandError> {
+        let (mut pattern, mut count, mut only_names) = (None, SCAN_COUNT, false);
         while !args.is_done() {
             if args.take("MATCH") {
                 pattern = Some(args.bytes()?);
@@ -72,11 +79,23 @@ impl<'a> ScanOptions<'a> {
                 let wanted = usize::try_from(args.integer()?).ok();
                 let wanted = wanted.filter(|wanted| *wanted > 0);
                 count = wanted.ok_or(CommandError::Syntax)?;
+            } else if kind == Kind::Hash && args.take("NOVALUES")
+                || kind == Kind::SortedSet && args.take("NOSCORES")
+            {
+                only_names = true;
+            } else if args.take("NOVALUES") {
+                return Err(CommandError::text(
+                    "ERR NOVALUES option can only be used in HSCAN",
+                ));
             } else {
                 return Err(CommandError::Syntax);
             }
         }
-        Ok(Self { pattern, count })
+        Ok(Self {
+            pattern,
+            count,
+            only_names,
+        })
     }
 
     /// Whether the name passes MATCH. `*` also matches the empty name.
@@ -97,7 +116,7 @@ fn kind_of(asking: Asking<'_>) -> Kind {
 pub fn reach_of_step(asking: Asking<'_>) -> Result<Reach, CommandError> {
     let mut args = Args::new(asking.argv, 2);
     let cursor = cursor(args.bytes()?)?;
-    let count = ScanOptions::read(args)?.count;
+    let count = ScanOptions::of_kind(args, kind_of(asking))?.count;
     Ok(scan_reach(kind_of(asking), cursor, count))
 }
 

@@ -53,7 +53,7 @@ pub(super) fn hscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.array(0);
         return Ok(Flow::Done);
     };
-    let options = ScanOptions::read(args)?;
+    let options = ScanOptions::of_kind(args, Kind::Hash)?;
     if cursor == 0 && hash.is_small() {
         scanned(&mut context.reply, 0, hash.iter(), &options);
     } else {
@@ -77,10 +77,12 @@ fn scanned<'v>(
 ) {
     let fields = fields.filter(|(field, _)| options.shows(field));
     reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
-    reply.array(fields.clone().count() * 2);
+    reply.array(fields.clone().count() * if options.only_names { 1 } else { 2 });
     for (field, value) in fields {
         reply.bulk(field);
-        reply.bulk(value);
+        if !options.only_names {
+            reply.bulk(value);
+        }
     }
 }
 

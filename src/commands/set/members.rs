@@ -6,6 +6,7 @@ use crate::commands::{Context, Flow, Outcome};
 use crate::node::SetView;
 use crate::record::Kind;
 use crate::resp::Argv;
+use crate::resp::number::parse_i64;
 
 pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
@@ -96,15 +97,23 @@ pub(super) fn sscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     };
     let options = ScanOptions::read(args)?;
-    let step = set.scan(cursor, options.count);
-    let fits = || {
-        let members = set.range(step.ranks.clone());
-        members.filter(|member| options.shows(member))
+    let (next, mut shown): (u64, Vec<_>) = if cursor == 0 && set.is_small() {
+        let mut all: Vec<_> = set.iter().collect();
+        // Redis keeps a set of integers sorted.
+        all.sort_by_cached_key(|member| parse_i64(member));
+        (0, all)
+    } else {
+        let step = set.scan(cursor, options.count);
+        (step.cursor, set.range(step.ranks).collect())
     };
-    let mut digits = itoa::Buffer::new();
-    context.reply.bulk(digits.format(step.cursor).as_bytes());
-    context.reply.array(fits().count());
-    fits().for_each(|member| context.reply.bulk(member));
+    shown.retain(|member| options.shows(member));
+    context
+        .reply
+        .bulk(itoa::Buffer::new().format(next).as_bytes());
+    context.reply.array(shown.len());
+    for member in shown {
+        context.reply.bulk(member);
+    }
     Ok(Flow::Done)
 }
 

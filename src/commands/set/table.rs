@@ -191,6 +191,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,
+        divergence: Some("A small set of texts is not returned in insertion order."),
         run: members::sscan,
         ..CommandSpec::DEFAULT
     },

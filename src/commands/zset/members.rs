@@ -174,19 +174,27 @@ pub(super) fn zscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.array(0);
         return Ok(Flow::Done);
     };
-    let options = ScanOptions::read(args)?;
-    let step = set.scan(from, options.count);
-    let shown = set.scanned(step.ranks);
-    let shown: Vec<_> = shown.filter(|(member, _)| options.shows(member)).collect();
+    let options = ScanOptions::of_kind(args, Kind::SortedSet)?;
+    let (next, mut shown): (u64, Vec<_>) = if from == 0 && set.0.is_small() {
+        (0, set.range(0..set.len()).collect())
+    } else {
+        let step = set.scan(from, options.count);
+        (step.cursor, set.scanned(step.ranks).collect())
+    };
+    shown.retain(|(member, _)| options.shows(member));
     context.reply.array(2);
     context
         .reply
-        .bulk(itoa::Buffer::new().format(step.cursor).as_bytes());
-    context.reply.array(shown.len() * 2);
+        .bulk(itoa::Buffer::new().format(next).as_bytes());
+    context
+        .reply
+        .array(shown.len() * if options.only_names { 1 } else { 2 });
     for (member, score) in shown {
         context.reply.bulk(member);
         // The score is a string even in RESP3.
-        context.reply.bulk(format_double(score).as_bytes());
+        if !options.only_names {
+            context.reply.bulk(format_double(score).as_bytes());
+        }
     }
     Ok(Flow::Done)
 }

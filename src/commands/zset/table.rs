@@ -224,6 +224,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::new("cursor", ArgKind::Integer),
             Arg::new("pattern", ArgKind::Pattern).with("MATCH").maybe(),
             Arg::new("count", ArgKind::Integer).with("COUNT").maybe(),
+            Arg::word("noscores", "NOSCORES").maybe(),
         ],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,

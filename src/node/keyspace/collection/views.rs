@@ -236,6 +236,11 @@ impl<'v> SetView<'v> {
         self.0.is_partial()
     }
 
+    /// Whether it is small enough to be packed. A new SSCAN then returns all of it in one step, as in Redis.
+    pub(crate) fn is_small(self) -> bool {
+        self.0.is_small()
+    }
+
     /// Is it a member?
     pub fn contains(&self, member: &[u8]) -> bool {
         self.0.value(Kind::Set, member).is_some()
