@@ -9,8 +9,12 @@
 //! Results match Redis to the last digit. The code uses the same Earth radius and order of operations. A search visits
 //! the same nine cells in the same order, which is visible in unsorted replies.
 
+mod polygon;
+
 use std::f64::consts::PI;
 use std::ops::Range;
+
+pub(crate) use polygon::Polygon;
 
 /// The greatest latitude on the map (EPSG:900913).
 pub const LATITUDE_MAX: f64 = 85.051_128_78;

@@ -1,11 +1,11 @@
-//! GEOSEARCH and GEOSEARCHSTORE: find the members within a circle or a box.
+//! GEOSEARCH and GEOSEARCHSTORE: find the members within a circle, a box or a polygon.
 
 use super::places::{place, show_distance, show_place, unit};
 use crate::commands::args::{Args, double};
 use crate::commands::zset::members::read;
 use crate::commands::zset::range::store;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
-use crate::datatypes::geo::{Place, Shape};
+use crate::datatypes::geo::{Place, Polygon, Shape};
 use crate::node::{ScoreBound, SortedSetView};
 use crate::record::Kind;
 use crate::record::collection::Reach;
@@ -54,12 +54,13 @@ enum Order {
 }
 
 /// The parsed arguments of a search.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Query {
     member: Option<Centre>,
     location: Option<Place>,
     circle: Option<Shape>,
     rectangle: Option<Shape>,
+    polygon: Option<Polygon>,
     /// The length of the shape's unit in metres.
     metres: f64,
     order: Option<Order>,
@@ -107,14 +108,20 @@ impl Query {
         while !args.is_done() {
             if stores && args.take("STOREDIST") {
                 query.store_distance = true;
-            } else if !query.read_option(args)?
-                && !query.read_centre(args, set)?
-                && !query.read_shape(args)?
+            } else if args.left() > 2 && !query.has_centre_or_shape() && args.take("BYPOLYGON") {
+                (query.polygon, query.metres) = (Some(polygon(args)?), 1.0);
+            } else if !(query.read_option(args)?
+                || query.polygon.is_none()
+                    && (query.read_centre(args, set)? || query.read_shape(args)?))
             {
                 return Err(CommandError::Syntax);
             }
         }
         Ok(query)
+    }
+
+    fn has_centre_or_shape(&self) -> bool {
+        self.member.is_some() || self.location.is_some() || self.circle.or(self.rectangle).is_some()
     }
 
     /// Parses an output, limit or order option. Returns false if the next argument is none of these.
@@ -189,7 +196,7 @@ impl Query {
     }
 
     /// Checks for missing and conflicting options.
-    fn check(&self, argv: Argv<'_>, to: Use) -> Result<(Centre, Shape), CommandError> {
+    fn check(&self, argv: Argv<'_>, to: Use) -> Result<(Centre, Region<'_>), CommandError> {
         if self.with_distance || self.with_hash || self.with_place {
             let text = match to {
                 Use::Show => None,
@@ -210,9 +217,11 @@ impl Query {
             text.extend_from_slice(name);
             CommandError::Quoted(text)
         };
-        let centre = self.member.or(self.location.map(Centre::At));
+        let centre = self.location.or(self.polygon.as_ref().map(Polygon::centre));
+        let centre = self.member.or(centre.map(Centre::At));
         let centre = centre.ok_or_else(|| exactly_one("FROMMEMBER or FROMLONLAT"))?;
-        let shape = self.circle.or(self.rectangle);
+        let shape = self.circle.or(self.rectangle).map(Region::Around);
+        let shape = shape.or(self.polygon.as_ref().map(Region::Within));
         let shape = shape.ok_or_else(|| exactly_one("BYRADIUS and BYBOX"))?;
         if self.any && self.count.is_none() {
             return Err(CommandError::text(
@@ -232,7 +241,7 @@ impl Query {
     }
 
     /// Finds the members within the shape, then sorts and limits them.
-    fn run<'v>(&self, set: SortedSetView<'v>, centre: Place, shape: Shape) -> Vec<Found<'v>> {
+    fn run<'v>(&self, set: SortedSetView<'v>, centre: Place, shape: Region<'_>) -> Vec<Found<'v>> {
         let enough = if self.any { self.count } else { None };
         let mut found = Vec::new();
         let covered =
@@ -325,10 +334,46 @@ impl Query {
     }
 }
 
+/// Where a search looks.
+#[derive(Clone, Copy)]
+enum Region<'q> {
+    Around(Shape),
+    Within(&'q Polygon),
+}
+
+impl Region<'_> {
+    /// The distance from `centre` to `place`, if `place` is inside.
+    fn holds(self, centre: Place, place: Place) -> Option<f64> {
+        match self {
+            Self::Around(shape) => shape.holds(centre, place),
+            Self::Within(polygon) => polygon.contains(place).then(|| centre.distance(place)),
+        }
+    }
+}
+
+/// Parses the arguments of BYPOLYGON.
+fn polygon(args: &mut Args<'_>) -> Result<Polygon, CommandError> {
+    let count = args
+        .integer()
+        .map_err(|_| CommandError::text("ERR invalid number of vertices"))?;
+    if !(3..=args.left() as i64 / 2).contains(&count) {
+        return Err(CommandError::text(
+            "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
+        ));
+    }
+    let vertices: Result<Vec<Place>, CommandError> = (0..count).map(|_| place(args)).collect();
+    vertices.map(Polygon)
+}
+
 /// The score ranges that cover a shape.
-fn covered(centre: Place, shape: Shape) -> impl Iterator<Item = (ScoreBound, ScoreBound)> {
-    let cover = shape.cover(centre).into_iter();
-    cover.map(|of| (ScoreBound::Included(of.start), ScoreBound::Excluded(of.end)))
+fn covered(centre: Place, shape: Region<'_>) -> impl Iterator<Item = (ScoreBound, ScoreBound)> {
+    let cover = match shape {
+        Region::Around(shape) => shape.cover(centre),
+        Region::Within(polygon) => polygon.cover(),
+    };
+    cover
+        .into_iter()
+        .map(|of| (ScoreBound::Included(of.start), ScoreBound::Excluded(of.end)))
 }
 
 /// The first possible centre among `members` that must be loaded before the query can be parsed, if any.

@@ -6,6 +6,19 @@ use crate::commands::{
 };
 use crate::record::Kind;
 
+const VERTEX: &[Arg] = &[
+    Arg::new("longitude", ArgKind::Double),
+    Arg::new("latitude", ArgKind::Double),
+];
+const POLYGON: Arg = Arg::block(
+    "polygon",
+    &[
+        Arg::new("num-vertices", ArgKind::Integer),
+        Arg::block("vertex", VERTEX).many(),
+    ],
+)
+.with("BYPOLYGON");
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "geoadd",
@@ -113,7 +126,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Readonly],
         keys: KeySpec::one(1, &["RO", "access"]),
         acl: &[Acl::Geo],
-        summary: "Returns the locations within a circle or a box.",
+        summary: "Returns the locations within a circle, a box or a polygon.",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
             Arg::key("key"),
@@ -130,10 +143,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     )
                     .with("FROMLONLAT"),
                 ],
-            ),
+            )
+            .maybe(),
             Arg::one_of(
                 "by",
                 &[
+                    POLYGON,
                     Arg::block(
                         "circle",
                         &[
@@ -205,7 +220,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         others: &["RO", "access"],
         acl: &[Acl::Geo],
-        summary: "Stores the locations within a circle or a box in another key.",
+        summary: "Stores the locations within a circle, a box or a polygon in another key.",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         args: &[
             Arg::key("destination"),
@@ -223,10 +238,12 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     )
                     .with("FROMLONLAT"),
                 ],
-            ),
+            )
+            .maybe(),
             Arg::one_of(
                 "by",
                 &[
+                    POLYGON,
                     Arg::block(
                         "circle",
                         &[
