@@ -257,6 +257,9 @@ class Generator(sorted_sets.SortedSets, lists.Lists, hyperloglogs.HyperLogLogs):
             args[self.random.randrange(1, len(args))] = self.choice(JUNK)
         elif draw < 0.11 and len(args) > 1:
             args = args[:1]
+        if args[:2] in ([b"CLIENT", b"KILL"], [b"CLIENT", b"LIST"]):
+            # Redis 7.0 lacks Valkey's longer filters, which newer_commands.py compares.
+            del args[4:]
         if args[0].upper() in (b"CLIENT", b"WAIT", b"SPOP"):
             return tame(args)
         return args

@@ -3,14 +3,15 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::filter::{Filter, Purpose};
 use super::tracking::redirect_of;
-use crate::commands::args::{Args, integer};
+use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Registry};
 use crate::resp::Argv;
 use crate::session::{ClientHandle, ClientKind, NAME_BYTES_SHOWN, TrackingMode};
 use crate::types::{Printable, WallMs};
 
-fn flags(handle: &ClientHandle) -> String {
+pub(super) fn flags(handle: &ClientHandle) -> String {
     let mut flags = String::new();
     let mut flag = |set: bool, letter| {
         if set {
@@ -86,21 +87,9 @@ pub(super) fn client_info(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome
 }
 
 pub(super) fn client_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut args = Args::new(argv, 2);
+    let filter = Filter::parse(context, Args::new(argv, 2), Purpose::List)?;
     let mut clients = context.node.clients.all();
-    if args.left() == 2 && args.take("TYPE") {
-        let kind = kind_of(args.bytes()?)?;
-        clients.retain(|handle| kind == Some(handle.kind()));
-    } else if args.left() > 1 && args.take("ID") {
-        let mut ids = Vec::new();
-        while !args.is_done() {
-            let id = integer(args.bytes()?).ok();
-            ids.push(id.ok_or(CommandError::text("ERR Invalid client ID"))? as u64);
-        }
-        clients.retain(|handle| ids.contains(&handle.id));
-    } else if !args.is_done() {
-        return Err(CommandError::Syntax);
-    }
+    clients.retain(|handle| filter.fits(handle));
     let now = context.keys.now;
     let lines: String = clients
         .iter()
@@ -116,7 +105,7 @@ pub(super) fn kind_of(name: &[u8]) -> Result<Option<ClientKind>, CommandError> {
         Ok(Some(ClientKind::Normal))
     } else if name.eq_ignore_ascii_case(b"pubsub") {
         Ok(Some(ClientKind::Pubsub))
-    } else if [&b"replica"[..], b"slave", b"master"]
+    } else if [&b"replica"[..], b"slave", b"master", b"primary"]
         .iter()
         .any(|n| name.eq_ignore_ascii_case(n))
     {

@@ -1,6 +1,7 @@
 //! Connection commands: handshake, database selection and CLIENT.
 
 mod basic;
+mod filter;
 mod hello;
 mod identity;
 mod kill;

@@ -3,6 +3,51 @@
 use super::{basic, hello, identity, kill, list, tracking};
 use crate::commands::{Acl, Arg, ArgKind, CommandSpec, Flag, Group, Trait, redact};
 
+const CLIENT_TYPES: &[Arg] = &[
+    Arg::word("normal", "NORMAL"),
+    Arg::word("master", "MASTER"),
+    Arg::word("primary", "PRIMARY"),
+    Arg::word("slave", "SLAVE"),
+    Arg::word("replica", "REPLICA"),
+    Arg::word("pubsub", "PUBSUB"),
+];
+
+const FILTERS: Arg = Arg::one_of(
+    "filters",
+    &[
+        Arg::new("client-id", ArgKind::Integer).many().with("ID"),
+        Arg::new("client-id", ArgKind::Integer)
+            .many()
+            .with("NOT-ID"),
+        Arg::one_of("type", CLIENT_TYPES).with("TYPE"),
+        Arg::one_of("type", CLIENT_TYPES).with("NOT-TYPE"),
+        Arg::new("db", ArgKind::Integer).with("DB"),
+        Arg::new("db", ArgKind::Integer).with("NOT-DB"),
+        Arg::new("user", ArgKind::String).with("USER"),
+        Arg::new("user", ArgKind::String).with("NOT-USER"),
+        Arg::new("addr", ArgKind::String).with("ADDR"),
+        Arg::new("addr", ArgKind::String).with("NOT-ADDR"),
+        Arg::new("laddr", ArgKind::String).with("LADDR"),
+        Arg::new("laddr", ArgKind::String).with("NOT-LADDR"),
+        Arg::new("ip", ArgKind::String).with("IP"),
+        Arg::new("ip", ArgKind::String).with("NOT-IP"),
+        Arg::new("name", ArgKind::String).with("NAME"),
+        Arg::new("name", ArgKind::String).with("NOT-NAME"),
+        Arg::new("flags", ArgKind::String).with("FLAGS"),
+        Arg::new("flags", ArgKind::String).with("NOT-FLAGS"),
+        Arg::new("lib-name", ArgKind::String).with("LIB-NAME"),
+        Arg::new("lib-name", ArgKind::String).with("NOT-LIB-NAME"),
+        Arg::new("lib-ver", ArgKind::String).with("LIB-VER"),
+        Arg::new("lib-ver", ArgKind::String).with("NOT-LIB-VER"),
+        Arg::new("seconds", ArgKind::Integer).with("MAXAGE"),
+        Arg::new("seconds", ArgKind::Integer).with("IDLE"),
+        Arg::one_of("skipme", &[Arg::word("yes", "YES"), Arg::word("no", "NO")]).with("SKIPME"),
+    ],
+)
+.many();
+
+const NO_CAPA: &str = "Valkey's filters CAPA and NOT-CAPA are absent.";
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "hello",
@@ -227,24 +272,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 acl: &[Acl::Connection],
                 summary: "Describes the open connections.",
                 complexity: "O(N), N open connections",
-                args: &[
-                    Arg::one_of(
-                        "normal_master_replica_pubsub",
-                        &[
-                            Arg::word("normal", "NORMAL"),
-                            Arg::word("master", "MASTER"),
-                            Arg::word("replica", "REPLICA"),
-                            Arg::word("pubsub", "PUBSUB"),
-                        ],
-                    )
-                    .with("TYPE")
-                    .maybe()
-                    .since("5.0.0"),
-                    Arg::block("id", &[Arg::new("client-id", ArgKind::Integer).many()])
-                        .with("ID")
-                        .maybe()
-                        .since("6.2.0"),
-                ],
+                args: &[FILTERS.maybe()],
+                divergence: Some(NO_CAPA),
                 tips: &["nondeterministic_output"],
                 traits: &[Trait::Report, Trait::CrossesTenants],
                 run: list::client_list,
@@ -261,40 +290,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N open connections",
                 args: &[Arg::one_of(
                     "filter",
-                    &[
-                        Arg::new("ip:port", ArgKind::String),
-                        Arg::one_of(
-                            "new-format",
-                            &[
-                                Arg::new("client-id", ArgKind::Integer)
-                                    .with("ID")
-                                    .maybe()
-                                    .since("2.8.12"),
-                                Arg::one_of(
-                                    "normal_master_slave_pubsub",
-                                    &[
-                                        Arg::word("normal", "NORMAL"),
-                                        Arg::word("master", "MASTER").since("3.2.0"),
-                                        Arg::word("slave", "SLAVE"),
-                                        Arg::word("replica", "REPLICA").since("5.0.0"),
-                                        Arg::word("pubsub", "PUBSUB"),
-                                    ],
-                                )
-                                .with("TYPE")
-                                .maybe()
-                                .since("2.8.12"),
-                                Arg::new("username", ArgKind::String).with("USER").maybe(),
-                                Arg::new("ip:port", ArgKind::String).with("ADDR").maybe(),
-                                Arg::new("ip:port", ArgKind::String)
-                                    .with("LADDR")
-                                    .maybe()
-                                    .since("6.2.0"),
-                                Arg::new("yes/no", ArgKind::String).with("SKIPME").maybe(),
-                            ],
-                        )
-                        .many(),
-                    ],
+                    &[Arg::new("ip:port", ArgKind::String), FILTERS],
                 )],
+                divergence: Some(NO_CAPA),
                 run: kill::client_kill,
                 ..CommandSpec::DEFAULT
             },

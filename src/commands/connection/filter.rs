@@ -1,0 +1,158 @@
+//! The filters of CLIENT LIST and CLIENT KILL. A client must pass all of them. `NOT-` before a name inverts it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::list::{flags, kind_of};
+use crate::commands::args::Args;
+use crate::commands::{CommandError, Context};
+use crate::resp::number::parse_i64;
+use crate::session::ClientHandle;
+
+/// The letters of Valkey's client flags.
+const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
+
+type Test<'a> = Box<dyn Fn(&ClientHandle) -> bool + 'a>;
+
+/// The command that the filters belong to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    List,
+    Kill,
+}
+
+/// The tests by name, each with the result that it must have. A repeated filter replaces the earlier one.
+pub(super) struct Filter<'a>(BTreeMap<String, (Test<'a>, bool)>);
+
+impl<'a> Filter<'a> {
+    pub(super) fn parse(
+        context: &Context<'_>,
+        mut args: Args<'a>,
+        purpose: Purpose,
+    ) -> Result<Self, CommandError> {
+        let mut tests = BTreeMap::new();
+        if purpose == Purpose::Kill {
+            tests.insert(
+                "SKIPME".to_owned(),
+                (test(context, "SKIPME", b"yes")?, true),
+            );
+        }
+        while !args.is_done() {
+            let (name, value) = (
+                String::from_utf8_lossy(args.bytes()?).to_uppercase(),
+                args.bytes()?,
+            );
+            let inverted = name
+                .strip_prefix("NOT-")
+                .filter(|it| !matches!(*it, "SKIPME" | "MAXAGE" | "IDLE"));
+            let wanted = inverted.is_none();
+            let test = match inverted.unwrap_or(&name) {
+                "ID" => ids(value, &mut args, purpose)?,
+                other => test(context, other, value)?,
+            };
+            tests.insert(name, (test, wanted));
+        }
+        Ok(Self(tests))
+    }
+
+    pub(super) fn fits(&self, client: &ClientHandle) -> bool {
+        self.0
+            .values()
+            .all(|(test, wanted)| test(client) == *wanted)
+    }
+}
+
+/// The IDs end at the first argument that is not a number.
+fn ids<'a>(first: &[u8], args: &mut Args<'a>, purpose: Purpose) -> Result<Test<'a>, CommandError> {
+    let checked = |id: Option<i64>| match purpose {
+        Purpose::List => id.ok_or(CommandError::text("ERR Invalid client ID")),
+        Purpose::Kill => id
+            .filter(|id| *id > 0)
+            .ok_or(CommandError::text("ERR client-id should be greater than 0")),
+    };
+    let mut ids = vec![checked(parse_i64(first))?];
+    // A last argument cannot begin another filter.
+    while args.peek().and_then(parse_i64).is_some() || purpose == Purpose::List && args.left() == 1
+    {
+        ids.push(checked(args.integer().ok())?);
+    }
+    Ok(Box::new(move |client| ids.contains(&(client.id as i64))))
+}
+
+fn number(name: &str, text: &[u8]) -> Result<i64, CommandError> {
+    parse_i64(text).ok_or_else(|| format!("ERR {name} is not an integer or out of range").into())
+}
+
+/// The time that lies this many seconds in the past.
+fn ago_ms(context: &Context<'_>, name: &str, seconds: &[u8]) -> Result<u64, CommandError> {
+    match number(name, seconds)? {
+        ..=0 => Err(format!("ERR {name} should be greater than 0").into()),
+        seconds => Ok(context
+            .keys
+            .now
+            .0
+            .saturating_sub((seconds as u64).saturating_mul(1_000))),
+    }
+}
+
+fn test<'a>(
+    context: &Context<'_>,
+    filter: &str,
+    value: &'a [u8],
+) -> Result<Test<'a>, CommandError> {
+    let (text, me) = (
+        String::from_utf8_lossy(value).into_owned(),
+        context.session.handle.id,
+    );
+    let test: Test<'a> = match filter {
+        "ADDR" => Box::new(move |client| client.peer_text() == text),
+        "LADDR" => Box::new(move |client| client.local_text() == text),
+        "IP" => Box::new(move |client| {
+            client.unix_socket.is_none() && client.peer.ip().to_string() == text
+        }),
+        "NAME" => Box::new(move |client| !value.is_empty() && client.names.lock().name == value),
+        "LIB-NAME" => {
+            Box::new(move |client| !value.is_empty() && client.names.lock().lib_name == value)
+        }
+        "LIB-VER" => {
+            Box::new(move |client| !value.is_empty() && client.names.lock().lib_ver == value)
+        }
+        "USER" if context.node.users.account(value).is_none() => {
+            return Err(format!("ERR No such user '{text}'").into());
+        }
+        "USER" => Box::new(move |client| text == client.user_name()),
+        "SKIPME" if text.eq_ignore_ascii_case("yes") => Box::new(move |client| client.id != me),
+        "SKIPME" if text.eq_ignore_ascii_case("no") => Box::new(|_| true),
+        "FLAGS" if !value.iter().all(|flag| FLAGS.contains(flag)) => {
+            return Err(format!("ERR Unknown flags found in the provided filter: {text}").into());
+        }
+        "FLAGS" => Box::new(move |client| {
+            let own = flags(client);
+            text.chars().all(|flag| own.contains(flag))
+        }),
+        "TYPE" => {
+            let kind = kind_of(value)?;
+            Box::new(move |client| kind == Some(client.kind()))
+        }
+        "MAXAGE" => {
+            let latest = ago_ms(context, "maxage", value)?;
+            Box::new(move |client| client.created_ms <= latest)
+        }
+        "IDLE" => {
+            let latest = ago_ms(context, "idle", value)?;
+            Box::new(move |client| client.id != me && client.active_ms.load(Relaxed) <= latest)
+        }
+        "DB" => {
+            let (database, last) = (
+                number("DB", value)?,
+                i64::from(context.node.config.load().client.databases) - 1,
+            );
+            if !(0..=last).contains(&database) {
+                return Err(format!("ERR DB number should be between 0 and {last}").into());
+            }
+            Box::new(move |client| i64::from(client.database.load(Relaxed)) == database)
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    Ok(test)
+}
