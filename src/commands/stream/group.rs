@@ -98,7 +98,9 @@ pub(super) fn create(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             "BUSYGROUP Consumer Group name already exists",
         ));
     }
-    let start = start.unwrap_or(change.stream().totals()?.last);
+    let totals = change.stream().totals()?;
+    let start = start.unwrap_or(totals.last);
+    let entries_read = entries_read.map(|read| read.min(totals.added));
     if change.is_empty() {
         change.put_encoded(&name::header(), Header::default().encode());
     }
@@ -126,6 +128,8 @@ pub(super) fn setid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         b"$" => change.stream().totals()?.last,
         _ => ids::bound(id, 0)?,
     };
+    let added = change.stream().totals()?.added;
+    let entries_read = entries_read.map(|read| read.min(added));
     let group = moved(&mut change, (name, &group), start, entries_read);
     change.put_encoded(&name::group(name), group.encode());
     drop(change);

@@ -81,7 +81,9 @@ impl Group {
                 last: id,
             });
             self.entries_read = match self.entries_read {
-                Some(read) if id <= self.last_delivered || !progress.has_deleted_from(id) => {
+                Some(read)
+                    if id <= self.last_delivered || progress.is_whole_from(self.last_delivered) =>
+                {
                     Some(read.saturating_add(1))
                 }
                 None if id <= self.last_delivered => None,
@@ -152,6 +154,11 @@ impl Group {
     pub(crate) fn lag(&self, stream: Stream<'_>) -> Read<Option<i64>> {
         let progress = Progress::of(stream)?;
         let added = progress.totals.added;
+        if progress.length == 0
+            || self.last_delivered.max(progress.totals.max_deleted) < progress.first
+        {
+            return Ok(Some(progress.length as i64));
+        }
         let counted = self
             .entries_read
             .filter(|_| added > 0 && !progress.has_deleted_from(self.last_delivered));
@@ -179,7 +186,12 @@ impl Progress {
     /// May XDEL have removed an entry with this ID or a greater one?
     fn has_deleted_from(&self, id: Id) -> bool {
         let deleted = self.totals.max_deleted;
-        self.length > 0 && deleted != Id::ZERO && self.first.max(id) <= deleted
+        self.length > 0 && deleted != Id::ZERO && id <= deleted
+    }
+
+    /// Whether no entry from this ID on has been trimmed or deleted.
+    fn is_whole_from(&self, id: Id) -> bool {
+        self.first <= id && !self.has_deleted_from(id)
     }
 
     /// How many entries were added up to this ID, if that is known without counting.
@@ -191,6 +203,9 @@ impl Progress {
         } = self.totals;
         if added == 0 || id == last || self.length == 0 && id < last {
             return Some(added);
+        }
+        if id != Id::ZERO && id < max_deleted {
+            return None;
         }
         let is_whole = max_deleted == Id::ZERO || max_deleted < self.first;
         let trimmed = added.saturating_sub(self.length);
