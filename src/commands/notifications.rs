@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::dispatch::named;
-use super::{Command, Context, Flag, Flow, Group, Outcome, Trait, is_script, pubsub};
+use super::{Command, Context, Flag, Flow, Group, Outcome, Trait, Wait, is_script, pubsub};
 use crate::node::Locked;
 use crate::node::keyspace::events::{DELETED, EXPIRED, Event, EventKind, FIELD_EXPIRED, KEY_MISS};
 use crate::resp::Argv;
@@ -87,10 +87,12 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     context.keys.stage.events = Some(Vec::new());
     let outcome = (spec.run)(context, argv);
     let emitted = context.keys.stage.events.take().unwrap_or_default();
-    if outcome != Ok(Flow::Done) {
-        return outcome;
+    match outcome {
+        Ok(Flow::Done) => note_misses(context, command, &keys),
+        // XREADGROUP creates its consumer before it blocks.
+        Ok(Flow::Wait(Wait::Keys(_))) => {}
+        _ => return outcome,
     }
-    note_misses(context, command, &keys);
     if context.keys.stage.writes == writes {
         return outcome;
     }

@@ -3,7 +3,8 @@
 use super::group::moved;
 use super::pending::{OpenGroup, since};
 use super::{
-    Delivery, change, checked_name, ids, no_key_or_group, quoting, reach, touch, write_entries,
+    Delivery, NEW_CONSUMER, change, checked_name, ids, no_key_or_group, quoting, reach, touch,
+    write_entries,
 };
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
@@ -98,8 +99,12 @@ impl<'a> Claim<'a> {
         change.put_encoded(&name::pending(group, entry.key), pending.encode());
     }
 
-    /// Ends the write.
-    fn finish(&self, mut change: Change<'_, '_>, group: OpenGroup<'_>, claimed: &[Entry]) {
+    /// Ends the write. Returns whether it has created the consumer.
+    fn finish(&self, mut change: Change<'_, '_>, group: OpenGroup<'_>, claimed: &[Entry]) -> bool {
+        let is_new = change
+            .stream()
+            .consumer(group.name, self.consumer)
+            .is_none();
         touch(
             &mut change,
             (group.name, self.consumer),
@@ -107,6 +112,7 @@ impl<'a> Claim<'a> {
             !claimed.is_empty(),
         );
         group.close(&mut change);
+        is_new
     }
 
     fn write(&self, reply: &mut Reply<'_>, claimed: &[Entry]) {
@@ -168,7 +174,8 @@ pub(super) fn xclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             claimed.push(entry);
         }
     }
-    claim.finish(change, group, &claimed);
+    let is_new = claim.finish(change, group, &claimed);
+    context.notify_if(is_new, NEW_CONSUMER, key);
     claim.write(&mut context.reply, &claimed);
     Ok(Flow::Done)
 }
@@ -243,7 +250,8 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             _ => {}
         }
     }
-    claim.finish(change, group, &claimed);
+    let is_new = claim.finish(change, group, &claimed);
+    context.notify_if(is_new, NEW_CONSUMER, key);
     let reply = &mut context.reply;
     reply.array(3);
     reply.bulk(&next.text());

@@ -1,7 +1,7 @@
 //! XGROUP: creates, moves and removes groups and consumers.
 
 use super::pending::OpenGroup;
-use super::{change, check_capability, checked_name, ids, no_group, touch};
+use super::{NEW_CONSUMER, change, check_capability, checked_name, ids, no_group, touch};
 use crate::commands::args::Args;
 use crate::commands::dispatch::wrong_subcommand;
 use crate::commands::{CommandError, Context, Flow, Outcome};
@@ -162,7 +162,7 @@ pub(super) fn create_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
         touch(&mut change, (name, consumer), now_ms, false);
     }
     drop(change);
-    context.notify_if(is_new, ('t', "xgroup-createconsumer"), key);
+    context.notify_if(is_new, NEW_CONSUMER, key);
     context.reply.integer(is_new.into());
     Ok(Flow::Done)
 }
@@ -178,10 +178,11 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     for (key, pending) in &own {
         group.settle(&mut change, *key, pending);
     }
+    let existed = change.stream().consumer(name, consumer).is_some();
     change.remove(&name::consumer(name, consumer));
     group.close(&mut change);
     drop(change);
-    context.notify(('t', "xgroup-delconsumer"), key);
+    context.notify_if(existed, ('t', "xgroup-delconsumer"), key);
     context.reply.integer(own.len() as i64);
     Ok(Flow::Done)
 }

@@ -22,6 +22,7 @@ use super::dispatch::printed;
 use super::{Asking, CommandError, Context};
 use crate::datatypes::stream::NAME_BYTES_MAX;
 use crate::membership::Capability;
+use crate::node::keyspace::events::EventKind;
 use crate::node::{Change, Node};
 use crate::record::Kind;
 use crate::record::collection::{Lack, Reach};
@@ -34,6 +35,8 @@ impl From<Lack> for CommandError {
         Self::text("ERR internal error: a part of the stream was not loaded")
     }
 }
+
+const NEW_CONSUMER: EventKind = ('t', "xgroup-createconsumer");
 
 /// A pending entry, with its entry unless that was deleted.
 type Delivery = ((EntryKey, Pending), Option<Entry>);

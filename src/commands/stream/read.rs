@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use super::{
-    Delivery, check_capability, checked_name, ids, quoting, reach_of, touch, write_entries,
-    write_entry,
+    Delivery, NEW_CONSUMER, check_capability, checked_name, ids, quoting, reach_of, touch,
+    write_entries, write_entry,
 };
 use crate::commands::args::Args;
 use crate::commands::blocking::timeout_ms;
@@ -248,17 +248,21 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
         }
         reply.bulk(key);
         let is_served = if let Some(reader) = request.reader {
-            let change = &mut context.keys.change(key, Kind::Stream)?;
+            let mut change = context.keys.change(key, Kind::Stream)?;
+            let is_new = change.stream().consumer(reader.0, reader.1).is_none();
             let mut read = GroupRead {
-                change,
+                change: &mut change,
                 request: &request,
                 reader,
                 now_ms,
             };
-            match position {
+            let is_served = match position {
                 Position::Behind(id) => read.again(id, &mut reply).map(|()| true)?,
                 _ => read.next(context.session.again, &mut reply)?,
-            }
+            };
+            drop(change);
+            context.notify_if(is_new, NEW_CONSUMER, key);
+            is_served
         } else {
             let stream = context.keys.stream(key)?;
             let entries = stream.map(|stream| behind(stream, Some(position), request.count));
