@@ -101,6 +101,14 @@ pub(crate) fn consumer_group(argv: Argv<'_>) -> Option<&[u8]> {
     Some(Request::parse(argv, true, WallMs(0)).ok()?.reader?.0)
 }
 
+/// How often a blocked XREADGROUP with CLAIM looks for entries that have become idle. No write announces that.
+pub(crate) fn claim_interval(argv: Argv<'_>) -> Option<Duration> {
+    let min_idle_ms = Request::parse(argv, true, WallMs(0)).ok()?.min_idle_ms?;
+    Some(Duration::from_millis(
+        (min_idle_ms as u64 / 10).clamp(50, 1_000),
+    ))
+}
+
 /// Whether the command moves an element from its first key to its second.
 pub fn moves(command: &Command) -> bool {
     matches!(command.spec.keys, KeySpec::Range { last: 2, .. })

@@ -1,37 +1,24 @@
-//! Commands that add and remove entries: XADD, XTRIM, XDEL and XSETID.
+//! XADD, XTRIM and XSETID.
 
+use super::delete::References;
 use super::group::moved;
+use super::idempotent::{self, Idempotent};
 use super::ids::{self, NewId};
+use super::trim::{Threshold, Trim};
 use super::{change, check_capability, reach};
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Dependence, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
-use crate::rdb::stream::NODE_ENTRIES;
 use crate::record::Kind;
 use crate::record::collection::Reach;
-use crate::record::stream::{Entry, EntryKey, Header, Read, Run, Stream, name};
+use crate::record::stream::producers::Producers;
+use crate::record::stream::{Entry, EntryKey, Header, Read, Run, name};
 use crate::resp::Argv;
 
-/// Redis's default LIMIT.
-const APPROXIMATE_LIMIT: usize = 100 * NODE_ENTRIES;
-
-#[derive(Clone, Copy, Debug)]
-enum Threshold {
-    MaxLength(usize),
-    MinId(Id),
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Trim {
-    threshold: Threshold,
-    /// `~`: it removes whole blocks, as many as Redis's nodes hold.
-    is_approximate: bool,
-    limit: usize,
-}
-
 /// The arguments of XADD or XTRIM.
-struct Options {
+struct Options<'a> {
+    idempotent: Option<Idempotent<'a>>,
     trim: Option<Trim>,
     creates: bool,
     id: NewId,
@@ -43,10 +30,11 @@ fn not_negative(number: i64, error: &'static str) -> Result<usize, CommandError>
     usize::try_from(number).map_err(|_| CommandError::text(error))
 }
 
-impl Options {
-    fn parse(argv: Argv<'_>, adds: bool) -> Result<Self, CommandError> {
+impl<'a> Options<'a> {
+    fn parse(argv: Argv<'a>, adds: bool) -> Result<Self, CommandError> {
         let (mut args, mut id) = (Args::new(argv, 2), NewId::Generated);
         let (mut threshold, mut limit, mut is_approximate, mut creates) = (None, None, false, true);
+        let (mut references, mut idempotent) = (None::<References>, None::<Idempotent<'a>>);
         while !args.is_done() {
             let has_value = args.left() > 1;
             let by_length = has_value && args.take("MAXLEN");
@@ -70,31 +58,46 @@ impl Options {
                     args.integer()?,
                     "ERR The LIMIT argument must be >= 0.",
                 )?);
+            } else if references.is_none()
+                && let Some(taken) = References::take(&mut args)
+            {
+                references = Some(taken);
             } else if !adds {
                 return Err(CommandError::Syntax);
             } else if args.take("NOMKSTREAM") {
                 creates = false;
+            } else if let Some(taken) = Idempotent::take(&mut args)? {
+                if idempotent.replace(taken).is_some() {
+                    return Err(CommandError::text(
+                        "ERR syntax error, IDMP/IDMPAUTO specified multiple times",
+                    ));
+                }
             } else {
                 id = NewId::parse(args.bytes()?)?;
                 break;
             }
         }
         let limit = match (threshold, limit) {
+            _ if idempotent.is_some() && id != NewId::Generated => {
+                Err("IDMP/IDMPAUTO can be used only with auto-generated IDs")
+            }
             (None, Some(1..)) => Err("LIMIT cannot be used without specifying a trimming strategy"),
             (None, _) if !adds => Err("XTRIM must be called with a trimming strategy"),
             (_, Some(_)) if !is_approximate => {
                 Err("LIMIT cannot be used without the special ~ option")
             }
-            (_, Some(limit @ 1..)) => Ok(limit),
-            (_, None) if is_approximate => Ok(APPROXIMATE_LIMIT),
-            _ => Ok(usize::MAX),
+            (_, Some(limit @ 1..)) => Ok(Some(limit)),
+            (_, None) if is_approximate => Ok(None),
+            _ => Ok(Some(usize::MAX)),
         };
         let limit = limit.map_err(|reason| format!("ERR syntax error, {reason}"))?;
         Ok(Self {
+            idempotent,
             trim: threshold.map(|threshold| Trim {
                 threshold,
                 is_approximate,
                 limit,
+                references: references.unwrap_or_default(),
             }),
             creates,
             id,
@@ -103,74 +106,22 @@ impl Options {
     }
 }
 
-impl Trim {
-    /// The entries to remove, once `coming` more have been added.
-    fn doomed(self, stream: Stream<'_>, coming: usize) -> Read<Vec<Entry>> {
-        let length = stream.length()? + coming;
-        let rounded = |excess: usize| match excess.min(self.limit) {
-            count if self.is_approximate && count < length => count - count % NODE_ENTRIES,
-            count => count,
-        };
-        match self.threshold {
-            Threshold::MaxLength(most) => stream.entries(
-                (Id::ZERO, Id::MAX),
-                false,
-                rounded(length.saturating_sub(most)),
-            ),
-            Threshold::MinId(least) => {
-                let last = least.previous().unwrap_or_default();
-                let mut entries = stream.entries((Id::ZERO, last), false, self.limit)?;
-                entries.truncate(rounded(entries.len()));
-                Ok(entries)
-            }
-        }
-    }
-
-    /// Returns how many entries it has removed.
-    fn apply(self, change: &mut Change<'_, '_>) -> Read<usize> {
-        let doomed = self.doomed(change.stream(), 0)?;
-        for entry in &doomed {
-            change.remove(&name::entry(entry.key));
-        }
-        if let Some(last) = doomed.last() {
-            drop_runs_before(change, last.key.id)?;
-        }
-        Ok(doomed.len())
-    }
-}
-
-/// Removes the runs that end before an ID up to which the stream was trimmed. The header keeps their counts.
-fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
-    let runs = change.stream().runs()?.filter(|(_, run)| run.last < id);
-    let runs: Vec<(u64, Run)> = runs.collect();
-    // An entry that is still to arrive needs its run, or no group would look for it.
-    if runs.is_empty() || !change.writer().is_gapless {
-        return Ok(());
-    }
-    let mut header = change.stream().header()?;
-    for (number, run) in runs {
-        header.added = header.added.saturating_add(run.added);
-        header.last = header.last.max(run.last);
-        change.remove(&name::run(number));
-    }
-    change.put_encoded(&name::header(), header.encode());
-    Ok(())
-}
-
 /// An explicit ID must be above the stream's last one. A trim removes no entry that it should keep.
 pub(super) fn dependence_of_xadd(argv: Argv<'_>) -> Dependence {
     match Options::parse(argv, true) {
-        Ok(options) if !options.creates => Dependence::Conditional,
+        Ok(options) if !options.creates || options.idempotent.is_some() => Dependence::Conditional,
         Ok(options) if !matches!(options.id, NewId::Generated) => Dependence::Reads,
         _ => Dependence::Blind,
     }
 }
 
 pub(super) fn reach_of_xadd(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    match Options::parse(asking.argv, true)?.trim {
-        Some(trim) => reach(asking, |stream| trim.doomed(stream, 1)),
-        None => reach(asking, Stream::totals),
-    }
+    let options = Options::parse(asking.argv, true)?;
+    reach(asking, |stream| match options.trim {
+        Some(trim) => trim.probe(stream, 1),
+        None if options.idempotent.is_some() => Producers::of(stream).map(drop),
+        None => stream.totals().map(drop),
+    })
 }
 
 pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -189,11 +140,20 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.null();
         return Ok(Flow::Done);
     }
-    let now_ms = context.keys.now.0;
+    let (node, now_ms) = (context.node, context.keys.now.0);
+    let message = options.idempotent.map(|it| it.message(words));
     // Every valid ID fits a new stream, so no error leaves an empty one behind.
     let mut change = context.keys.change(key, Kind::Stream)?;
     if change.is_empty() {
         change.put_encoded(&name::header(), Header::default().encode());
+    }
+    if let Some(message) = message
+        && let Some(id) =
+            idempotent::duplicate(&mut change, message, now_ms, node.view.load().alone)?
+    {
+        drop(change);
+        context.reply.bulk(&id.text());
+        return Ok(Flow::Done);
     }
     let id = options.id.behind(change.stream().totals()?.last, now_ms)?;
     let writer = change.writer();
@@ -215,7 +175,12 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     change.put_encoded(&name::entry(EntryKey { id, run }), value);
     (state.last, state.added) = (id, state.added.saturating_add(1));
     change.put_encoded(&name::run(run), state.encode());
-    let trimmed = options.trim.map_or(Ok(0), |trim| trim.apply(&mut change))?;
+    if let Some(message) = message {
+        idempotent::record(&mut change, (message, id), now_ms)?;
+    }
+    let trimmed = options
+        .trim
+        .map_or(Ok(0), |trim| trim.apply(node, &mut change))?;
     drop(change);
     context.notify(('t', "xadd"), key);
     context.notify_if(trimmed > 0, ('t', "xtrim"), key);
@@ -227,7 +192,7 @@ pub(super) fn reach_of_xtrim(asking: Asking<'_>) -> Result<Reach, CommandError> 
     let trim = Options::parse(asking.argv, false)?
         .trim
         .ok_or(CommandError::Syntax)?;
-    reach(asking, |stream| trim.doomed(stream, 0))
+    reach(asking, |stream| trim.probe(stream, 0))
 }
 
 pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -235,51 +200,13 @@ pub(super) fn xtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let trim = Options::parse(argv, false)?
         .trim
         .ok_or(CommandError::Syntax)?;
+    let node = context.node;
     let removed = match change(context, key)? {
-        Some(mut change) => trim.apply(&mut change)?,
+        Some(mut change) => trim.apply(node, &mut change)?,
         None => 0,
     };
     context.notify_if(removed > 0, ('t', "xtrim"), key);
     context.reply.integer(removed as i64);
-    Ok(Flow::Done)
-}
-
-pub(super) fn reach_of_xdel(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    let mut ids = asking
-        .argv
-        .from(2)
-        .iter()
-        .filter_map(|id| ids::exact(id).ok());
-    reach(asking, |stream| {
-        stream.header()?;
-        ids.try_for_each(|id| stream.with_id(id).map(drop))
-    })
-}
-
-pub(super) fn xdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let key = Args::new(argv, 1).bytes()?;
-    let mut removed = 0;
-    if let Some(mut change) = change(context, key)? {
-        let ids: Vec<Id> = argv
-            .from(2)
-            .iter()
-            .map(ids::exact)
-            .collect::<Result<_, _>>()?;
-        let mut header = change.stream().header()?;
-        for id in ids {
-            let entries = change.stream().with_id(id)?;
-            for entry in &entries {
-                change.remove(&name::entry(entry.key));
-                header.max_deleted = header.max_deleted.max(id);
-            }
-            removed += i64::from(!entries.is_empty());
-        }
-        if removed > 0 {
-            change.put_encoded(&name::header(), header.encode());
-        }
-    }
-    context.notify_if(removed > 0, ('t', "xdel"), key);
-    context.reply.integer(removed);
     Ok(Flow::Done)
 }
 

@@ -1,7 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: a consumer takes over pending entries.
 
 use super::group::moved;
-use super::pending::{OpenGroup, since};
+use super::pending::OpenGroup;
 use super::{
     Delivery, NEW_CONSUMER, change, checked_name, ids, no_key_or_group, quoting, reach, touch,
     write_entries,
@@ -84,7 +84,7 @@ impl<'a> Claim<'a> {
     }
 
     fn is_idle(&self, pending: &Pending) -> bool {
-        since(self.now_ms, pending.delivered_ms) >= self.min_idle_ms
+        pending.is_idle(self.now_ms, self.min_idle_ms)
     }
 
     /// Gives the consumer an entry that has been delivered so often.
@@ -92,7 +92,9 @@ impl<'a> Claim<'a> {
         let counted = deliveries.saturating_add((!self.only_ids).into());
         let pending = Pending {
             delivered_ms: self.delivered_ms,
-            deliveries: self.deliveries.unwrap_or(counted),
+            deliveries: self
+                .deliveries
+                .unwrap_or(counted.min(Pending::DELIVERIES_MAX)),
             previous: entry.previous(),
             consumer: self.consumer.into(),
         };

@@ -173,7 +173,7 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
     let pending = change.stream().pending((name, &group.state), Id::ZERO);
     let own: Vec<_> = pending
-        .filter(|(_, one)| *one.consumer == *consumer)
+        .filter(|(_, one)| one.belongs_to(consumer))
         .collect();
     for (key, pending) in &own {
         group.settle(&mut change, *key, pending);

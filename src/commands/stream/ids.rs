@@ -1,7 +1,9 @@
 //! Entry IDs as arguments, with Redis's errors.
 
 use crate::commands::CommandError;
+use crate::commands::args::Args;
 use crate::datatypes::stream::Id;
+use crate::resp::Argv;
 
 const INVALID: CommandError =
     CommandError::text("ERR Invalid stream ID specified as stream command argument");
@@ -9,6 +11,27 @@ const INVALID: CommandError =
 /// `ms` or `ms-sequence`.
 pub(super) fn exact(text: &[u8]) -> Result<Id, CommandError> {
     Id::parse(text, 0).ok_or(INVALID)
+}
+
+/// Parses each argument as an exact ID.
+pub(super) fn all(words: Argv<'_>) -> Result<Vec<Id>, CommandError> {
+    words.iter().map(exact).collect()
+}
+
+/// Takes the count that follows IDS, and that many arguments.
+pub(super) fn counted<'a>(
+    argv: Argv<'a>,
+    args: &mut Args<'a>,
+    [bad_count, too_few]: [&'static str; 2],
+) -> Result<Argv<'a>, CommandError> {
+    let count = args.integer().ok().filter(|count| *count > 0);
+    let count = count.ok_or(CommandError::text(bad_count))? as usize;
+    if count > args.left() {
+        return Err(CommandError::text(too_few));
+    }
+    let first = argv.len() - args.left();
+    *args = Args::new(argv, first + count);
+    Ok(argv.from(first).first(count))
 }
 
 /// Parses `ms`, `ms-sequence`, `-` or `+`.

@@ -10,6 +10,7 @@ use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::rdb::stream::NODE_ENTRIES;
 use crate::record::collection::Reach;
+use crate::record::stream::producers::Producers;
 use crate::record::stream::{Consumer, EntryKey, Group, Pending, Read, Stream};
 use crate::resp::{Argv, Reply};
 
@@ -25,7 +26,9 @@ fn consumers<'c>(stream: Stream<'c>, group: (&[u8], &Group)) -> Consumers<'c> {
         .map(|(name, consumer)| (name, (consumer, Vec::new())));
     let mut all: Consumers<'c> = all.collect();
     for (key, pending) in stream.pending(group, Id::ZERO) {
-        if let Some((_, own)) = all.get_mut(&*pending.consumer) {
+        if let Some((_, own)) = all.get_mut(&*pending.consumer)
+            && !pending.is_released()
+        {
             own.push((key, pending));
         }
     }
@@ -134,12 +137,33 @@ pub(super) fn reach_of_stream(asking: Asking<'_>) -> Result<Reach, CommandError>
     })
 }
 
+/// The fields about idempotent producers. Other streams omit them, because some clients reject unknown fields.
+fn producer_fields(producers: Producers<'_>, now_ms: u64) -> Vec<(&'static str, usize)> {
+    if !producers.are_used() {
+        return Vec::new();
+    }
+    let (window, counts, mut messages) =
+        (producers.window(), producers.counts(), producers.messages());
+    messages.retain(|(_, id)| window.covers(*id, now_ms));
+    let by_producer = messages.chunk_by(|one, next| one.0.producer == next.0.producer);
+    vec![
+        ("idmp-duration", window.seconds as usize),
+        ("idmp-maxsize", window.messages as usize),
+        ("pids-tracked", by_producer.count()),
+        ("iids-tracked", messages.len()),
+        ("iids-added", counts.added as usize),
+        ("iids-duplicates", counts.duplicates as usize),
+    ]
+}
+
 pub(super) fn xinfo_stream(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let now_ms = context.keys.now.0;
     let stream = context.keys.stream(Args::new(argv, 2).bytes()?)?;
     let (stream, reply) = (stream.ok_or(CommandError::NoSuchKey)?, &mut context.reply);
     let full = parse_full(argv)?;
     let (length, totals, groups) = (stream.length()?, stream.totals()?, stream.groups()?);
-    reply.map(if full.is_some() { 9 } else { 10 });
+    let producers = producer_fields(Producers::of(stream)?, now_ms);
+    reply.map(producers.len() + if full.is_some() { 9 } else { 10 });
     count(reply, "length", length);
     // There is no radix tree. These are about what Redis would have.
     count(reply, "radix-tree-keys", length.div_ceil(NODE_ENTRIES));
@@ -148,6 +172,9 @@ pub(super) fn xinfo_stream(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     text(reply, "max-deleted-entry-id", &totals.max_deleted.text());
     count(reply, "entries-added", totals.added as usize);
     text(reply, "recorded-first-entry-id", &stream.first_id()?.text());
+    for (name, value) in producers {
+        count(reply, name, value);
+    }
     let Some(most) = full else {
         count(reply, "groups", groups.len());
         for (name, is_last) in [("first-entry", false), ("last-entry", true)] {
@@ -175,9 +202,14 @@ fn write_full_group(
     group: (&[u8], &Group),
     most: usize,
 ) -> Read<()> {
+    let pending: Vec<_> = stream.pending(group, Id::ZERO).collect();
+    let released = pending.iter().filter(|(_, it)| it.is_released()).count();
     let write_pending =
         |reply: &mut Reply<'_>, all: &[(EntryKey, Pending)], names_consumer: bool| {
             count(reply, "pel-count", all.len());
+            if names_consumer && released > 0 {
+                count(reply, "nacked-count", released);
+            }
             reply.bulk(b"pending");
             reply.array(all.len().min(most));
             for (key, pending) in all.iter().take(most) {
@@ -186,18 +218,14 @@ fn write_full_group(
                 if names_consumer {
                     reply.bulk(&pending.consumer);
                 }
-                reply.integer(pending.delivered_ms as i64);
+                reply.integer(pending.shown_ms() as i64);
                 reply.integer(pending.deliveries as i64);
             }
         };
-    reply.map(7);
+    reply.map(7 + usize::from(released > 0));
     text(reply, "name", group.0);
     write_position(reply, stream, group.1)?;
-    write_pending(
-        reply,
-        &stream.pending(group, Id::ZERO).collect::<Vec<_>>(),
-        true,
-    );
+    write_pending(reply, &pending, true);
     let consumers = consumers(stream, group);
     reply.bulk(b"consumers");
     reply.array(consumers.len());

@@ -5,15 +5,19 @@
 
 mod add;
 mod claim;
+mod delete;
 mod group;
+mod idempotent;
 mod ids;
 mod info;
 pub(super) mod payload;
 mod pending;
 mod range;
 pub(super) mod read;
+mod release;
 mod table;
 mod table_groups;
+mod trim;
 
 pub(super) use table::COMMANDS;
 pub(super) use table_groups::GROUPS;
@@ -127,6 +131,10 @@ fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 
 fn write_entry(reply: &mut Reply<'_>, entry: &Entry) {
     reply.array(2);
+    write_id_and_fields(reply, entry);
+}
+
+fn write_id_and_fields(reply: &mut Reply<'_>, entry: &Entry) {
     reply.bulk(&entry.key.id.text());
     reply.array(entry.words().count());
     entry.words().for_each(|word| reply.bulk(word));

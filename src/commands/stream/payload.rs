@@ -99,10 +99,13 @@ pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::St
 fn restore_group(change: &mut Change<'_, '_>, name: &[u8], group: &rdb::Group) {
     for (consumer, saved) in &group.consumers {
         let (seen_ms, active_ms) = (saved.seen_ms, saved.active_ms);
-        change.put_encoded(
-            &name::consumer(name, consumer),
-            Consumer { seen_ms, active_ms }.encode(),
-        );
+        // A payload lists released entries under a nameless consumer that was never seen.
+        if !consumer.is_empty() || seen_ms > 0 {
+            change.put_encoded(
+                &name::consumer(name, consumer),
+                Consumer { seen_ms, active_ms }.encode(),
+            );
+        }
         for &id in &saved.pending {
             let (delivered_ms, deliveries) = group.pending.get(&id).copied().unwrap_or_default();
             let pending = Pending {

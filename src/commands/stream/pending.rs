@@ -76,6 +76,15 @@ impl<'n> OpenGroup<'n> {
             .acknowledge(key, pending.previous, self.is_gapless.then_some(beside));
     }
 
+    /// Removes the pending entries with this ID. False: there are none.
+    pub(super) fn acknowledge(&mut self, change: &mut Change<'_, '_>, id: Id) -> bool {
+        let found = self.with_id(change, id);
+        for (key, pending) in &found {
+            self.settle(change, *key, pending);
+        }
+        !found.is_empty()
+    }
+
     /// Stores the group if it has changed.
     pub(super) fn close(self, change: &mut Change<'_, '_>) {
         if self.state != self.stored {
@@ -95,11 +104,7 @@ pub(super) fn xack(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             .map(ids::exact)
             .collect::<Result<_, _>>()?;
         for id in ids {
-            let found = group.with_id(&change, id);
-            for (key, pending) in &found {
-                group.settle(&mut change, *key, pending);
-            }
-            acknowledged += i64::from(!found.is_empty());
+            acknowledged += i64::from(group.acknowledge(&mut change, id));
         }
         group.close(&mut change);
     }
@@ -156,10 +161,10 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let wanted = all
         .take_while(|(key, _)| key.id <= filter.range.1)
         .filter(|(_, one)| {
-            since(now_ms, one.delivered_ms) >= filter.idle_ms
+            one.is_idle(now_ms, filter.idle_ms)
                 && filter
                     .consumer
-                    .is_none_or(|consumer| *one.consumer == *consumer)
+                    .is_none_or(|consumer| one.belongs_to(consumer))
         });
     let wanted: Vec<_> = wanted.take(filter.count).collect();
     reply.array(wanted.len());
@@ -167,7 +172,11 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         reply.array(4);
         reply.bulk(&key.id.text());
         reply.bulk(&one.consumer);
-        reply.integer(since(now_ms, one.delivered_ms));
+        reply.integer(if one.is_released() {
+            -1
+        } else {
+            since(now_ms, one.delivered_ms)
+        });
         reply.integer(one.deliveries as i64);
     }
     Ok(Flow::Done)
@@ -175,19 +184,23 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 fn write_summary(reply: &mut Reply<'_>, pending: impl Iterator<Item = (EntryKey, Pending)>) {
     let (mut counts, mut ends) = (BTreeMap::<Brief, i64>::new(), [None, None]);
+    let mut total = 0;
     for (key, one) in pending {
-        *counts.entry(one.consumer).or_default() += 1;
+        total += 1;
+        if !one.is_released() {
+            *counts.entry(one.consumer).or_default() += 1;
+        }
         ends = [ends[0].or(Some(key.id)), Some(key.id)];
     }
     reply.array(4);
-    reply.integer(counts.values().sum());
+    reply.integer(total);
     for end in ends {
         match end {
             Some(id) => reply.bulk(&id.text()),
             None => reply.null(),
         }
     }
-    if counts.is_empty() {
+    if total == 0 {
         return reply.null_array();
     }
     reply.array(counts.len());

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{
     Delivery, NEW_CONSUMER, check_capability, checked_name, ids, quoting, reach_of, touch,
-    write_entries, write_entry,
+    write_entries, write_entry, write_id_and_fields,
 };
 use crate::commands::args::Args;
 use crate::commands::blocking::timeout_ms;
@@ -14,6 +14,7 @@ use crate::datatypes::stream::Id;
 use crate::node::{Change, Locked};
 use crate::record::Kind;
 use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
+use crate::resp::number::parse_i64;
 use crate::resp::{Argv, MAX_REPLY_BYTES, Protocol, REPLY_TOO_LONG, Reply};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
@@ -34,7 +35,7 @@ pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
         at += match word {
             _ if is("STREAMS") && left.is_multiple_of(2) => return at + 1..at + 1 + left / 2,
             _ if is("GROUP") => 3,
-            _ if is("COUNT") || is("BLOCK") => 2,
+            _ if is("COUNT") || is("BLOCK") || is("CLAIM") => 2,
             _ if is("NOACK") => 1,
             _ => break,
         };
@@ -49,6 +50,9 @@ pub(in crate::commands) struct Request<'a> {
     count: usize,
     /// 0: for ever.
     pub(in crate::commands) block_ms: Option<u64>,
+    /// CLAIM: pending entries that have been idle for this long come first.
+    pub(in crate::commands) min_idle_ms: Option<i64>,
+    now_ms: u64,
     is_acknowledged: bool,
     /// The keys, and then as many IDs.
     streams: Argv<'a>,
@@ -59,6 +63,8 @@ pub(in crate::commands) struct Request<'a> {
 enum Position {
     /// `$`.
     End,
+    /// `+`.
+    Last,
     /// `>`.
     Undelivered,
     Behind(Id),
@@ -79,6 +85,7 @@ impl<'a> Request<'a> {
         let mut args = Args::new(argv, 1);
         let (mut reader, mut count, mut block_ms, mut is_acknowledged) =
             (None, usize::MAX, None, true);
+        let mut min_idle_ms = None;
         while !(args.left() > 1 && args.take("STREAMS")) {
             if args.left() > 1 && args.take("BLOCK") {
                 block_ms = Some(timeout_ms(args.bytes()?, now)?);
@@ -90,6 +97,11 @@ impl<'a> Request<'a> {
                     return group_only("GROUP");
                 }
                 reader = Some((args.bytes()?, checked_name(args.bytes()?)?));
+            } else if args.left() > 1 && args.take("CLAIM") {
+                if !is_group {
+                    return group_only("CLAIM");
+                }
+                min_idle_ms = Some(min_idle(args.bytes()?)?);
             } else if args.take("NOACK") {
                 if !is_group {
                     return group_only("NOACK");
@@ -120,6 +132,8 @@ impl<'a> Request<'a> {
             reader,
             count,
             block_ms,
+            min_idle_ms,
+            now_ms: now.0,
             is_acknowledged,
             streams,
         })
@@ -135,11 +149,14 @@ impl<'a> Request<'a> {
     fn position(&self, id: &[u8]) -> Result<Position, CommandError> {
         match (id, self.reader) {
             (b"$", None) => Ok(Position::End),
-            (b"$", Some(_)) => Err(CommandError::text(
-                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
-                 consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return \
-                 an empty result set.",
-            )),
+            (b"+", None) => Ok(Position::Last),
+            (b"$" | b"+", Some(_)) => Err(format!(
+                "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this \
+                 consumer by specifying a proper ID, or use the > ID to get new messages. The {0} ID would just \
+                 return an empty result set.",
+                id.escape_ascii()
+            )
+            .into()),
             (b">", None) => Err(CommandError::text(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
             )),
@@ -168,6 +185,34 @@ impl<'a> Request<'a> {
         self.position(id).map(drop)
     }
 
+    /// What CLAIM takes, the longest idle first. It skips the pending entries of deleted entries.
+    fn claimable(
+        &self,
+        stream: Stream<'_>,
+        group: (&[u8], &Group),
+        count: usize,
+    ) -> Read<Vec<(Entry, Pending)>> {
+        let Some(min_idle_ms) = self.min_idle_ms else {
+            return Ok(Vec::new());
+        };
+        let all = stream.pending(group, Id::ZERO);
+        let mut idle: Vec<_> = all
+            .filter(|(_, it)| it.is_idle(self.now_ms, min_idle_ms))
+            .collect();
+        idle.sort_by_key(|(_, it)| (!it.is_released(), it.delivered_ms));
+        let mut found = Vec::new();
+        for chunk in idle.chunks(count) {
+            let entries = stream.find(chunk.iter().map(|(key, _)| *key))?;
+            let both = entries.into_iter().zip(chunk);
+            found.extend(both.filter_map(|(entry, (_, pending))| Some((entry?, pending.clone()))));
+            if found.len() >= count {
+                break;
+            }
+        }
+        found.truncate(count);
+        Ok(found)
+    }
+
     /// Makes the reads for one stream, with this count.
     fn probe(&self, stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<()> {
         let Some((name, consumer)) = self.reader else {
@@ -176,6 +221,7 @@ impl<'a> Request<'a> {
         match (stream.group(name)?, position) {
             (Some(group), Some(Position::Undelivered)) => {
                 stream.first_id()?;
+                self.claimable(stream, (name, &group), count)?;
                 group.undelivered(stream, count).map(drop)
             }
             (Some(group), Some(Position::Behind(id))) => {
@@ -186,12 +232,25 @@ impl<'a> Request<'a> {
     }
 }
 
+fn min_idle(text: &[u8]) -> Result<i64, CommandError> {
+    match parse_i64(text) {
+        None => Err(CommandError::text(
+            "ERR min-idle-time is not an integer or out of range",
+        )),
+        Some(..0) => Err(CommandError::text(
+            "ERR min-idle-time must be a positive integer",
+        )),
+        Some(ms) => Ok(ms),
+    }
+}
+
 /// What XREAD returns.
 fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<Vec<Entry>> {
     match position {
         Some(Position::Behind(id)) if id < Id::MAX => {
             stream.entries((Id(id.0 + 1), Id::MAX), false, count)
         }
+        Some(Position::Last) => stream.entries((Id::ZERO, Id::MAX), true, 1),
         _ => Ok(Vec::new()),
     }
 }
@@ -205,7 +264,7 @@ fn history(
 ) -> Read<Vec<Delivery>> {
     let all = stream.pending(group, id.next().unwrap_or(id));
     let own: Vec<_> = all
-        .filter(|(_, one)| *one.consumer == *consumer)
+        .filter(|(_, one)| one.belongs_to(consumer))
         .take(count)
         .collect();
     let entries = stream.find(own.iter().map(|(key, _)| *key))?;
@@ -292,7 +351,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
 }
 
 /// The number of entries that begin within this many bytes of a reply.
-fn fitting(entries: &[Entry], room: usize) -> usize {
+fn fitting<'e>(entries: impl Iterator<Item = &'e Entry>, room: usize) -> usize {
     /// More than the framing of an entry, or of a word.
     const FRAMING: usize = 64;
     let mut bytes = 0;
@@ -305,7 +364,7 @@ fn fitting(entries: &[Entry], room: usize) -> usize {
                 .sum::<usize>();
         start < room
     };
-    entries.iter().take_while(begins_within).count()
+    entries.take_while(begins_within).count()
 }
 
 /// XREADGROUP on one stream, whose group exists.
@@ -317,7 +376,7 @@ struct GroupRead<'r, 'c, 'a> {
 }
 
 impl GroupRead<'_, '_, '_> {
-    /// Delivers new entries. False: there are none. `is_retry`: a blocked client runs the command again.
+    /// Delivers idle and new entries. False: there are none. `is_retry`: a blocked client runs the command again.
     fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
         let ((name, consumer), mut count) = (self.reader, self.request.count);
         if reply.len() >= DELIVERY_BYTES {
@@ -326,22 +385,37 @@ impl GroupRead<'_, '_, '_> {
         let is_gapless = self.change.writer().is_gapless;
         let stream = self.change.stream();
         let before = stream.group(name)?.unwrap_or_default();
+        let mut claimed = self.request.claimable(stream, (name, &before), count)?;
+        count -= claimed.len();
         let (mut entries, mut group) = (before.undelivered(stream, count)?, before.clone());
-        let fitting = fitting(&entries, DELIVERY_BYTES - reply.len());
-        if fitting < entries.len() {
-            entries.truncate(fitting);
-            count = fitting;
+        let all = claimed.iter().map(|(entry, _)| entry).chain(&entries);
+        let fitting = fitting(all, DELIVERY_BYTES - reply.len());
+        claimed.truncate(fitting);
+        if fitting < claimed.len() + entries.len() {
+            count = fitting - claimed.len();
+            entries.truncate(count);
         }
-        group.deliver(stream, (&entries, count), is_gapless)?;
+        // Without room for an entry, the read has not shown that the group's holes are empty.
+        if count > 0 {
+            group.deliver(stream, (&entries, count), is_gapless)?;
+        }
         let is_fresh = |seen_ms: u64| self.now_ms < seen_ms.saturating_add(SEEN_INTERVAL_MS);
         let is_quiet = is_retry
-            && entries.is_empty()
+            && fitting == 0
             && stream
                 .consumer(name, consumer)
                 .is_some_and(|it| is_fresh(it.seen_ms));
         let is_active = self.request.is_acknowledged && !entries.is_empty();
         if !is_quiet {
-            touch(self.change, self.reader, self.now_ms, is_active);
+            touch(
+                self.change,
+                self.reader,
+                self.now_ms,
+                is_active || !claimed.is_empty(),
+            );
+        }
+        for (entry, pending) in &claimed {
+            self.redeliver(entry, pending);
         }
         for entry in entries.iter().filter(|_| is_active) {
             let pending = Pending {
@@ -360,8 +434,50 @@ impl GroupRead<'_, '_, '_> {
         if group != before {
             self.change.put_encoded(&name::group(name), group.encode());
         }
-        write_entries(reply, &entries);
-        Ok(!entries.is_empty())
+        if self.request.min_idle_ms.is_some() {
+            self.write_with_history(reply, &claimed, &entries);
+        } else {
+            write_entries(reply, &entries);
+        }
+        Ok(fitting > 0)
+    }
+
+    /// With CLAIM, each entry also shows its idle time and its earlier deliveries.
+    fn write_with_history(
+        &self,
+        reply: &mut Reply<'_>,
+        claimed: &[(Entry, Pending)],
+        new: &[Entry],
+    ) {
+        reply.array(claimed.len() + new.len());
+        let claimed = claimed.iter().map(|(entry, it)| {
+            (
+                entry,
+                self.now_ms.saturating_sub(it.shown_ms()),
+                it.deliveries,
+            )
+        });
+        for (entry, idle_ms, deliveries) in claimed.chain(new.iter().map(|entry| (entry, 0, 0))) {
+            reply.array(4);
+            write_id_and_fields(reply, entry);
+            reply.integer(idle_ms as i64);
+            reply.integer(deliveries as i64);
+        }
+    }
+
+    fn redeliver(&mut self, entry: &Entry, before: &Pending) {
+        let (group, consumer) = self.reader;
+        let pending = Pending {
+            delivered_ms: self.now_ms,
+            deliveries: before
+                .deliveries
+                .saturating_add(1)
+                .min(Pending::DELIVERIES_MAX),
+            previous: before.previous,
+            consumer: consumer.into(),
+        };
+        self.change
+            .put_encoded(&name::pending(group, entry.key), pending.encode());
     }
 
     /// Delivers the consumer's pending entries again.
@@ -371,7 +487,7 @@ impl GroupRead<'_, '_, '_> {
         let history = history(stream, (name, &group), (consumer, id), self.request.count)?;
         touch(self.change, self.reader, self.now_ms, false);
         reply.array(history.len());
-        for ((key, mut pending), entry) in history {
+        for ((key, pending), entry) in history {
             let Some(entry) = entry else {
                 reply.array(2);
                 reply.bulk(&key.id.text());
@@ -379,10 +495,7 @@ impl GroupRead<'_, '_, '_> {
                 continue;
             };
             write_entry(reply, &entry);
-            (pending.delivered_ms, pending.deliveries) =
-                (self.now_ms, pending.deliveries.saturating_add(1));
-            self.change
-                .put_encoded(&name::pending(name, key), pending.encode());
+            self.redeliver(&entry, &pending);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Streams: the table of the commands on entries.
 
-use super::{add, range, reach_of_state, read};
+use super::{add, delete, idempotent, range, reach_of_state, read};
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Flag, Group, KeySpec, Semantics, Trait,
 };
@@ -37,7 +37,27 @@ const DATA: &[Arg] = &[
     Arg::new("value", ArgKind::String),
 ];
 
-const BLOCKS: &str = "`~` removes entries in blocks of 100, whatever their size.";
+const PRODUCER: Arg = Arg::new("producer-id", ArgKind::String);
+const MESSAGE: Arg = Arg::new("idempotent-id", ArgKind::String);
+const IDEMPOTENT: &[Arg] = &[
+    PRODUCER.with("IDMPAUTO"),
+    Arg::block("idmp", &[PRODUCER, MESSAGE]).with("IDMP"),
+];
+
+pub(super) const REFERENCES: Arg = Arg::one_of(
+    "references",
+    &[
+        Arg::word("keepref", "KEEPREF"),
+        Arg::word("delref", "DELREF"),
+        Arg::word("acked", "ACKED"),
+    ],
+)
+.maybe();
+pub(super) const IDS: Arg =
+    Arg::block("ids", &[Arg::new("numids", ArgKind::Integer), ID.many()]).with("IDS");
+
+const BLOCKS: &str =
+    "`~` counts blocks from the first entry, so after XDEL or an exact trim they end elsewhere.";
 
 pub(super) const VARIES: &[&str] = &["nondeterministic_output"];
 
@@ -72,6 +92,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[
             KEY,
             Arg::word("nomkstream", "NOMKSTREAM").maybe().since("6.2.0"),
+            REFERENCES.since("8.2.0"),
+            Arg::one_of("idempotent", IDEMPOTENT).maybe().since("8.6.0"),
             TRIM.maybe(),
             Arg::one_of("id-selector", &[Arg::word("auto-id", "*"), ID]),
             Arg::block("data", DATA).many(),
@@ -86,11 +108,59 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "xdel",
         arity: -3,
         keys: KeySpec::one(1, &["RW", "delete"]),
-        cells: Cells::Reach(add::reach_of_xdel),
+        cells: Cells::Reach(delete::reach_of_xdel),
         summary: "Removes entries from a stream, and returns how many there were.",
         complexity: "O(log(N)) for each ID.",
         args: &[KEY, ID.many()],
-        run: add::xdel,
+        run: delete::xdel,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xdelex",
+        since: "8.2.0",
+        arity: -5,
+        keys: KeySpec::one(1, &["RW", "delete"]),
+        cells: Cells::Reach(delete::reach_of_listed::<false>),
+        summary: "Removes entries, with a choice of how to treat the groups that refer to them.",
+        complexity: "O(log(N)) for each ID and group.",
+        args: &[KEY, REFERENCES, IDS],
+        traits: &[Trait::NeedsRedis8],
+        run: delete::xdelex,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xcfgset",
+        since: "8.6.0",
+        arity: -2,
+        summary: "Sets how long a stream remembers the messages of idempotent producers.",
+        complexity: "O(N) where N is the number of remembered messages.",
+        args: &[
+            KEY,
+            Arg::new("seconds", ArgKind::Integer)
+                .with("IDMP-DURATION")
+                .maybe(),
+            Arg::new("count", ArgKind::Integer)
+                .with("IDMP-MAXSIZE")
+                .maybe(),
+        ],
+        divergence: Some(
+            "DUMP payloads and RDB files carry neither these settings nor the messages.",
+        ),
+        traits: &[Trait::NeedsRedis8],
+        run: idempotent::xcfgset,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xidmprecord",
+        since: "8.6.2",
+        arity: 5,
+        flags: &[Flag::Write, Flag::Denyoom, Flag::Fast],
+        cells: Cells::Reach(idempotent::reach_of_xidmprecord),
+        summary: "Records an existing entry as the message of an idempotent producer.",
+        complexity: "O(log(N))",
+        args: &[KEY, PRODUCER, MESSAGE, ID],
+        traits: &[Trait::NeedsRedis8],
+        run: idempotent::xidmprecord,
         ..WRITE
     },
     CommandSpec {
@@ -171,7 +241,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::Reach(add::reach_of_xtrim),
         summary: "Removes the oldest entries of a stream, and returns how many.",
         complexity: "O(log(N)) for each entry that is removed.",
-        args: &[KEY, TRIM],
+        args: &[KEY, TRIM, REFERENCES.since("8.2.0")],
         tips: VARIES,
         divergence: Some(BLOCKS),
         run: add::xtrim,

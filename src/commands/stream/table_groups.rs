@@ -1,7 +1,9 @@
 //! Streams: the table of the commands on consumer groups, and of XINFO.
 
-use super::table::{BLOCK, COUNT, END, ID, KEY, READ, START, STREAMS, VARIES, WRITE};
-use super::{claim, group, info, pending, read};
+use super::table::{
+    BLOCK, COUNT, END, ID, IDS, KEY, READ, REFERENCES, START, STREAMS, VARIES, WRITE,
+};
+use super::{claim, delete, group, info, pending, read, release};
 use crate::commands::{Arg, ArgKind, Cells, CommandSpec, Flag, KeySpec, Semantics, Trait};
 
 const GROUP: Arg = Arg::new("group", ArgKind::String);
@@ -152,7 +154,10 @@ const XINFO: &[CommandSpec] = &[
             KEY,
             Arg::block("full-block", &[Arg::word("full", "FULL"), COUNT]).maybe(),
         ],
-        divergence: Some("`radix-tree-keys` and `radix-tree-nodes` are estimated from the length."),
+        divergence: Some(
+            "`radix-tree-keys` and `radix-tree-nodes` are estimated from the length. The fields of XNACK and of \
+             idempotent producers appear only when in use. A cluster does not count `iids-duplicates`.",
+        ),
         traits: &[Trait::LooksUp],
         run: info::xinfo_stream,
         ..INFO
@@ -167,6 +172,47 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         complexity: "O(log(N)) for each ID.",
         args: &[KEY, GROUP, ID.many()],
         run: pending::xack,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xackdel",
+        since: "8.2.0",
+        arity: -6,
+        keys: KeySpec::one(1, &["RW", "update", "delete"]),
+        cells: Cells::Reach(delete::reach_of_listed::<true>),
+        summary: "Acknowledges entries in a group, and removes them from the stream.",
+        complexity: "O(log(N)) for each ID and group.",
+        args: &[KEY, GROUP, REFERENCES, IDS],
+        traits: &[Trait::NeedsRedis8],
+        run: delete::xackdel,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "xnack",
+        since: "8.8.0",
+        arity: -7,
+        cells: Cells::Reach(release::reach_of_xnack),
+        summary: "Releases pending entries, so that any consumer can claim them at once.",
+        complexity: ALL_PENDING,
+        args: &[
+            KEY,
+            GROUP,
+            Arg::one_of(
+                "mode",
+                &[
+                    Arg::word("silent", "SILENT"),
+                    Arg::word("fail", "FAIL"),
+                    Arg::word("fatal", "FATAL"),
+                ],
+            ),
+            IDS,
+            Arg::new("count", ArgKind::Integer)
+                .with("RETRYCOUNT")
+                .maybe(),
+            Arg::word("force", "FORCE").maybe(),
+        ],
+        traits: &[Trait::NeedsRedis8],
+        run: release::xnack,
         ..WRITE
     },
     CommandSpec {
@@ -244,12 +290,14 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
             Arg::block("group-block", &[GROUP, CONSUMER]).with("GROUP"),
             COUNT,
             BLOCK,
+            MIN_IDLE.with("CLAIM").maybe().since("8.4.0"),
             Arg::word("noack", "NOACK").maybe(),
             STREAMS,
         ],
         divergence: Some(
             "A new call can take an entry before the blocked consumer that was woken for it. \
-             Like every write to a group, it fails a WATCH on the key.",
+             Like every write to a group, it fails a WATCH on the key. \
+             A blocked CLAIM notices an idle entry up to 1 s late.",
         ),
         run: read::read::<true>,
         ..WRITE

@@ -33,6 +33,9 @@ pub(in crate::commands) fn by_chance(length: usize, chance: &mut Sampler) -> Str
          XREADGROUP GROUP g d COUNT {near}1 NOACK STREAMS x x > >|XREADGROUP GROUP g c COUNT {few} STREAMS x 0|\
          XACK x g {read}-1|XPENDING x g|XPENDING x g - + {few} c|XCLAIM x g d 0 {any}-1 {read}-1 FORCE|\
          XAUTOCLAIM x g c 0 {any} COUNT {few}|XINFO STREAM x|XINFO STREAM x FULL|XINFO GROUPS x|XINFO CONSUMERS x g|\
+         XDELEX x DELREF IDS 2 {any}-1 {read}-1|XACKDEL x g ACKED IDS 1 {read}-1|XTRIM x MINID {near} ACKED|\
+         XNACK x g FAIL IDS 2 {any}-1 {read}-1 FORCE|XREADGROUP GROUP g d COUNT {few} CLAIM 0 STREAMS x >|\
+         XADD x IDMP p {any} * f v|XCFGSET x IDMP-MAXSIZE {few}|XREAD STREAMS x +|\
          XGROUP SETID x g {read}|XGROUP DELCONSUMER x g d|TYPE x",
         length - near,
         length - near,
@@ -129,4 +132,31 @@ fn a_damaged_payload_is_refused_or_gives_a_stream_that_dumps_again() {
         }
     }
     assert!((1..payload.len() * 3 / 2).contains(&restored), "{restored}");
+}
+
+#[test]
+fn a_message_is_a_duplicate_until_it_leaves_the_window() {
+    let (mut bench, add) = (Bench::new(), "XADD x IDMP p m * f v");
+    bench.check(&[(add, "1700000000000-0")]);
+    bench.pass(99_999);
+    bench.check(&[(add, "1700000000000-0")]);
+    bench.pass(1);
+    bench.check(&[
+        (add, "1700000100000-0"),
+        (add, "1700000100000-0"),
+        ("XLEN x", ":2"),
+    ]);
+}
+
+#[test]
+fn the_messages_of_producers_that_have_gone_are_removed() {
+    let mut bench = Bench::new();
+    let [early, late] = [0..200, 200..2_000].map(|producers| {
+        for producer in producers {
+            bench.run(&format!("XADD x IDMP {producer} m MAXLEN 1 * f v"));
+            bench.pass(1_000);
+        }
+        bench.run("MEMORY USAGE x")[1..].parse::<usize>().unwrap()
+    });
+    assert!(late < 2 * early, "{early} bytes grew to {late}");
 }

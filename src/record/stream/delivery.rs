@@ -41,6 +41,19 @@ impl Group {
         self.acknowledged.around(key).is_some() && !is_planted(Wrong::ClaimOutlivesAck)
     }
 
+    /// Whether the group has skipped this entry, or has delivered it and got its acknowledgement.
+    pub(crate) fn is_done_with(
+        &self,
+        (stream, name): (Stream<'_>, &[u8]),
+        key: EntryKey,
+        is_gapless: bool,
+    ) -> bool {
+        // A copy with a gap may lack the pending entry of a delivery.
+        let has_passed = key.id <= self.start || is_gapless && self.delivered.around(key).is_some();
+        self.has_acknowledged(key)
+            || has_passed && stream.value(&super::name::pending(name, key)).is_none()
+    }
+
     /// The next `count` entries to deliver, in order. Those that have merged in late come first.
     pub(crate) fn undelivered(&self, stream: Stream<'_>, count: usize) -> Read<Vec<Entry>> {
         let mut entries = Vec::new();

@@ -4,6 +4,7 @@
 //! - `value`: the value of each element, and how concurrent values are joined.
 //! - `spans`: the sets of entries that a group has delivered, or that its consumers have acknowledged.
 //! - `view`: reads, which say what to load if the collection is in memory only in part.
+//! - `producers`: the recent messages of idempotent producers.
 //! - `delivery`: which entries a group delivers next, and what it remembers of them.
 //!
 //! An entry is written once and never changed, so a concurrent write cannot bring back one that was removed.
@@ -11,6 +12,7 @@
 
 mod delivery;
 pub(crate) mod name;
+pub(crate) mod producers;
 mod spans;
 mod value;
 mod view;

@@ -215,6 +215,16 @@ impl Group {
     }
 }
 
+/// Encodes two numbers as a consumer does, so concurrent values join to the greater of each.
+pub(super) fn encode_pair(first: u64, second: u64) -> Brief {
+    Encoder::new().number(first).number(second).finish()
+}
+
+pub(super) fn decode_pair(bytes: &[u8]) -> (u64, u64) {
+    let mut input = Decoder::new(bytes);
+    (input.number(), input.number())
+}
+
 /// When a consumer was last seen, and when it last got an entry (0: never).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Consumer {
@@ -255,6 +265,35 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
+    /// A count of deliveries stops here.
+    pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
+    /// Every real delivery is later than this. Below it, a released entry stores its turn instead of a time.
+    const TURNS: u64 = 1 << 39;
+
+    /// Whether XNACK has released it. It then has no consumer, and is idle enough for any claim.
+    pub(crate) fn is_released(&self) -> bool {
+        self.consumer.is_empty() && self.delivered_ms < Self::TURNS
+    }
+
+    pub(crate) fn belongs_to(&self, consumer: &[u8]) -> bool {
+        *self.consumer == *consumer && !self.is_released()
+    }
+
+    /// The time of the last delivery, or 0 for a released entry.
+    pub(crate) fn shown_ms(&self) -> u64 {
+        if self.is_released() {
+            0
+        } else {
+            self.delivered_ms
+        }
+    }
+
+    /// Whether it has been idle for at least this long.
+    pub(crate) fn is_idle(&self, now_ms: u64, least_ms: i64) -> bool {
+        self.is_released() || now_ms.saturating_sub(self.delivered_ms) as i64 >= least_ms
+    }
+
     pub(super) fn decode(bytes: &[u8]) -> Self {
         let mut input = Decoder::new(bytes);
         Self {

@@ -48,7 +48,7 @@ fn entry_of(element: &Element) -> Entry {
 
 impl<'c> Stream<'c> {
     /// Checks that all elements up to those with this tag are in memory.
-    fn require(self, tag: u8) -> Read<()> {
+    pub(super) fn require(self, tag: u8) -> Read<()> {
         match self.0.known_around(KIND, 0) {
             Some((_, last)) if last >= name::place_of_tag(tag) => Ok(()),
             known => Err(stretch(known.map_or(0, |(_, last)| last + 1), false, 0)),
@@ -56,14 +56,18 @@ impl<'c> Stream<'c> {
     }
 
     /// How many elements in memory have a smaller name.
-    fn rank(self, name: &[u8]) -> usize {
+    pub(super) fn rank(self, name: &[u8]) -> usize {
         let bound = (name::place(name), name);
         self.0
             .elements_before(KIND, |at, other| (at, other) < bound)
     }
 
     /// The elements from `first` on whose names begin with its first `shared` bytes.
-    fn starting(self, first: name::Name, shared: usize) -> impl Iterator<Item = &'c Element> {
+    pub(super) fn starting(
+        self,
+        first: name::Name,
+        shared: usize,
+    ) -> impl Iterator<Item = &'c Element> {
         let all = self.0.elements(KIND, self.rank(&first)..usize::MAX);
         all.take_while(move |element| element.element().get(..shared) == first.get(..shared))
     }
@@ -72,7 +76,7 @@ impl<'c> Stream<'c> {
         self.starting(name::Name::from_slice(&[tag]), 1)
     }
 
-    fn value(self, name: &[u8]) -> Option<&'c [u8]> {
+    pub(super) fn value(self, name: &[u8]) -> Option<&'c [u8]> {
         Some(self.0.element(KIND, name)?.value().bytes())
     }
 

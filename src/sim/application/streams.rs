@@ -14,11 +14,22 @@ struct Turn {
     added: Ended,
     delivered: Vec<Entry>,
     acknowledged: Vec<Entry>,
+    task: Option<Task>,
+}
+
+/// One turn on a second stream, a work queue from which finished entries are removed.
+struct Task {
+    /// The ID from an acknowledged XADD.
+    added: Option<String>,
+    /// The IDs that the client has tried to acknowledge.
+    finished: Vec<String>,
 }
 
 pub(super) async fn check(run: &Rc<Run>) {
     run.must("XGROUP CREATE events group 0 MKSTREAM").await;
+    run.must("XGROUP CREATE tasks group 0 MKSTREAM").await;
     let turns = run.drive(4, step).await;
+    check_tasks(run, &turns).await;
     let stored = entries(&run.must("XRANGE events - +").await);
     run.must("XREADGROUP GROUP group last STREAMS events >")
         .await;
@@ -87,10 +98,59 @@ async fn step(run: &Run, node: Host) -> Turn {
             acknowledged.push(entry.clone());
         }
     }
+    let task = if run.below(3) == 0 {
+        Some(work(run, node, &payload).await)
+    } else {
+        None
+    };
     Turn {
         payload,
         added: added.ended(),
         delivered,
         acknowledged,
+        task,
+    }
+}
+
+async fn work(run: &Run, node: Host, payload: &str) -> Task {
+    let add =
+        format!("XADD tasks IDMP producer{node} {payload} ACKED MAXLEN 0 * payload {payload}");
+    let (first, retry) = (run.send(node, &add).await, run.send(node, &add).await);
+    run.require(
+        !run.is_healthy || first.text() == retry.text(),
+        "a repeated message is added once",
+        payload,
+    );
+    let read = format!("XREADGROUP GROUP group consumer{node} COUNT 2 CLAIM 60000 STREAMS tasks >");
+    let mut finished = Vec::new();
+    for (id, _) in entries(&run.send(node, &read).await) {
+        if run.below(3) == 0 {
+            run.send(node, &format!("XNACK tasks group FAIL IDS 1 {id}"))
+                .await;
+            continue;
+        }
+        let finish = if run.below(2) == 0 {
+            format!("XACK tasks group {id}")
+        } else {
+            format!("XACKDEL tasks group ACKED IDS 1 {id}")
+        };
+        run.send(node, &finish).await;
+        finished.push(id);
+    }
+    Task {
+        added: (retry.ended() == Ended::Acknowledged).then(|| retry.text()),
+        finished,
+    }
+}
+
+async fn check_tasks(run: &Rc<Run>, turns: &[Turn]) {
+    let stored = entries(&run.must("XRANGE tasks - +").await);
+    let tasks = || turns.iter().filter_map(|turn| turn.task.as_ref());
+    for id in tasks().filter_map(|task| task.added.as_ref()) {
+        run.require(
+            stored.iter().any(|it| it.0 == *id) || tasks().any(|task| task.finished.contains(id)),
+            "ACKED removes only finished entries",
+            id,
+        );
     }
 }

@@ -60,6 +60,59 @@ fn a_removal_takes_only_what_it_has_seen() {
     );
 }
 
+#[test]
+fn an_entry_that_merges_in_late_does_not_count_as_acknowledged() {
+    let (mut pair, read) = (Bench::apart(), "XREADGROUP GROUP g c STREAMS x >");
+    for line in [
+        "XGROUP CREATE x g 0 MKSTREAM",
+        "XADD x 2 f b",
+        "XADD x 3 f c",
+        read,
+        "XACK x g 2",
+    ] {
+        pair[0].run(line);
+    }
+    pair[1].run("XADD x 1 f a");
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        bench.check(&[
+            ("XDELEX x ACKED IDS 1 1", "[:2]"),
+            ("XTRIM x MAXLEN 0 ACKED", ":1"),
+            // The claim fills the count, so it must leave the late entry to the next read.
+            (
+                "XREADGROUP GROUP g c COUNT 1 CLAIM 0 STREAMS x >",
+                "[[x, [[3-0, [f, c], :0, :1]]]]",
+            ),
+            (read, "[[x, [[1-0, [f, a]]]]]"),
+        ]);
+    }
+}
+
+#[test]
+fn an_acknowledgement_beats_a_concurrent_release() {
+    apart(
+        &[
+            "XADD x 1 f a",
+            "XGROUP CREATE x g 0",
+            "XREADGROUP GROUP g c STREAMS x >",
+        ],
+        &["XACKDEL x g IDS 1 1"],
+        &["XNACK x g FAIL IDS 1 1"],
+        &[("XPENDING x g - + 9", "[]"), ("XLEN x", ":0")],
+    );
+}
+
+#[test]
+fn a_replica_recognises_the_messages_of_both_sides() {
+    let mut pair = Bench::apart();
+    let adds = ["XADD x IDMP p m * f a", "XADD x IDMPAUTO p * f b"];
+    let ids = [0, 1].map(|side| pair[side].run(adds[side]));
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        bench.check(&[(adds[0], &ids[0]), (adds[1], &ids[1]), ("XLEN x", ":2")]);
+    }
+}
+
 /// The ID and the number of each entry in a reply.
 fn entries(reply: &str) -> Vec<(String, usize)> {
     let words: Vec<&str> = reply

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use super::{Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null};
-use crate::commands::blocking::{Awaited, consumer_group};
+use crate::commands::blocking::{Awaited, claim_interval, consumer_group};
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Value};
 
 /// Runs the command until it has a reply or the wait is over.
@@ -17,6 +17,7 @@ pub(super) async fn run(
     argv: Argv<'_>,
 ) -> Vec<u8> {
     let group = consumer_group(argv);
+    let interval = claim_interval(argv).unwrap_or(RENEW_INTERVAL);
     let is_plain = group.is_none();
     let mut words: Vec<Vec<u8>> = argv.iter().map(Vec::from).collect();
     // The `$` of an XREAD must mean the same entry in every attempt.
@@ -48,7 +49,7 @@ pub(super) async fn run(
         // A repair, or the expiry of a cold key, may wake no client, so a single node checks again too.
         match sub
             .socket
-            .block(sub.session, deadline, Some(RENEW_INTERVAL))
+            .block(sub.session, deadline, Some(interval))
             .await
         {
             Woken::Turn(turn) => sub.parent.held.turn = Some(turn),

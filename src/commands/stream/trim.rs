@@ -1,0 +1,219 @@
+//! Which entries MAXLEN and MINID remove.
+//!
+//! With `~`, Redis removes only whole blocks. A stream here has none, so a trim works out where Redis's would end.
+
+use super::delete::{Groups, References};
+use crate::datatypes::encoding::packed_bytes;
+use crate::datatypes::stream::Id;
+use crate::node::{Change, Node};
+use crate::record::stream::{Entry, Read, Run, Stream, name};
+
+/// Without LIMIT, an approximate trim removes at most this many blocks, as in Redis.
+const DEFAULT_BLOCKS: usize = 100;
+
+/// It also removes at most this many entries, so that what it must load does not depend on the settings.
+const DEFAULT_ENTRIES: usize = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Threshold {
+    MaxLength(usize),
+    MinId(Id),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Trim {
+    pub(super) threshold: Threshold,
+    /// `~`.
+    pub(super) is_approximate: bool,
+    /// `None`: the default of an approximate trim.
+    pub(super) limit: Option<usize>,
+    pub(super) references: References,
+}
+
+impl Trim {
+    /// Makes the reads of a trim that follows the addition of `coming` entries.
+    pub(super) fn probe(self, stream: Stream<'_>, coming: usize) -> Read<()> {
+        let excess = self.excess(stream, coming, false)?;
+        self.successor(stream, &excess).map(drop)
+    }
+
+    /// The entries that an exact trim removes.
+    fn excess(self, stream: Stream<'_>, coming: usize, is_gapless: bool) -> Read<Vec<Entry>> {
+        let (length, limit) = (
+            stream.length()? + coming,
+            self.limit.unwrap_or(DEFAULT_ENTRIES),
+        );
+        let (last, count) = match self.threshold {
+            Threshold::MaxLength(most) => (Id::MAX, length.saturating_sub(most).min(limit)),
+            Threshold::MinId(least) => (least.previous().unwrap_or_default(), limit),
+        };
+        if self.references != References::Acknowledged {
+            return stream.entries((Id::ZERO, last), false, count);
+        }
+        let groups = Groups::of(stream, is_gapless)?;
+        let (last, mut wanted) = (last.min(groups.delivered_until()), count);
+        loop {
+            let mut entries = stream.entries((Id::ZERO, last), false, wanted)?;
+            let is_all = entries.len() < wanted;
+            entries.retain(|entry| groups.are_done_with(entry.key));
+            if is_all || entries.len() >= count {
+                entries.truncate(count);
+                return Ok(entries);
+            }
+            wanted = wanted.saturating_mul(2);
+        }
+    }
+
+    /// With DELREF or ACKED, Redis removes single entries despite `~`.
+    fn is_by_blocks(self) -> bool {
+        self.is_approximate && self.references == References::Keep
+    }
+
+    /// The entry after the excess. Its size decides whether the last block ends before it.
+    fn successor(self, stream: Stream<'_>, excess: &[Entry]) -> Read<Option<Entry>> {
+        match excess.last().and_then(|last| last.key.id.next()) {
+            Some(next) if self.is_by_blocks() => {
+                Ok(stream.entries((next, Id::MAX), false, 1)?.pop())
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns how many entries it has removed.
+    pub(super) fn apply(self, node: &Node, change: &mut Change<'_, '_>) -> Read<usize> {
+        let is_gapless = self.references == References::Acknowledged && change.writer().is_gapless;
+        let mut doomed = self.excess(change.stream(), 0, is_gapless)?;
+        if self.is_by_blocks() && !doomed.is_empty() {
+            let blocks = Blocks::configured(node);
+            let most = doomed
+                .len()
+                .min(self.limit.unwrap_or(DEFAULT_BLOCKS * blocks.entries));
+            let successor = self.successor(change.stream(), &doomed)?;
+            doomed.extend(successor);
+            doomed.truncate(blocks.whole(&doomed, most));
+        }
+        let Some(last) = doomed.last() else {
+            return Ok(0);
+        };
+        for entry in &doomed {
+            change.remove(&name::entry(entry.key));
+        }
+        self.references
+            .clear(change, doomed.iter().map(|entry| entry.key.id))?;
+        // ACKED can leave earlier entries, which need their runs. All of those are loaded.
+        let kept = change.stream().entries((Id::ZERO, last.key.id), false, 1)?;
+        drop_runs_before(change, kept.first().unwrap_or(last).key.id)?;
+        Ok(doomed.len())
+    }
+}
+
+/// The limits of one block.
+#[derive(Clone, Copy)]
+struct Blocks {
+    entries: usize,
+    bytes: usize,
+}
+
+impl Blocks {
+    fn configured(node: &Node) -> Self {
+        let config = node.config.load();
+        let limit = |value: usize| if value == 0 { usize::MAX } else { value };
+        Self {
+            entries: limit(config.client.stream_node_max_entries).min(DEFAULT_ENTRIES),
+            bytes: limit(config.client.stream_node_max_bytes as usize),
+        }
+    }
+
+    /// The greatest number of entries, up to `most`, that make whole blocks.
+    fn whole(self, entries: &[Entry], most: usize) -> usize {
+        let mut count = 0;
+        while let Some(length) = entries
+            .get(count..)
+            .and_then(|rest| self.first_length(rest))
+            && count + length <= most
+        {
+            count += length;
+        }
+        count
+    }
+
+    /// The number of entries in the first block. `rdb/stream.rs` describes the listpack whose size this adds up.
+    fn first_length(self, entries: &[Entry]) -> Option<usize> {
+        /// The listpack's header and end, and the block's two counts and terminator.
+        const EMPTY_BYTES: usize = 7 + 3 * 2;
+        const FLAGS_BYTES: usize = 2;
+        let first = entries.first()?;
+        // Most XADDs leave less than a block to trim, and a rough size shows that.
+        if entries.len() <= self.entries
+            && entries
+                .iter()
+                .chain([first])
+                .map(bytes_at_most)
+                .sum::<usize>()
+                < self.bytes
+        {
+            return Some(entries.len());
+        }
+        let shared: Vec<&[u8]> = first.words().step_by(2).collect();
+        let shared_bytes = integer_bytes(shared.len() as u64)
+            + shared.iter().copied().map(packed_bytes).sum::<usize>();
+        let (mut bytes, mut words) = (EMPTY_BYTES + shared_bytes, Vec::<&[u8]>::new());
+        for (count, entry) in entries.iter().enumerate() {
+            words.clear();
+            words.extend(entry.words());
+            let raw_bytes: usize = words.iter().map(|word| word.len()).sum();
+            if count > 0 && (count >= self.entries || bytes + raw_bytes >= self.bytes) {
+                return Some(count);
+            }
+            let (id, base, pairs) = (entry.key.id, first.key.id, words.len() as u64 / 2);
+            bytes += FLAGS_BYTES
+                + integer_bytes(id.ms().wrapping_sub(base.ms()))
+                + integer_bytes(id.sequence().wrapping_sub(base.sequence()));
+            bytes += if words.iter().step_by(2).eq(&shared) {
+                let values = words.iter().skip(1).step_by(2);
+                values.copied().map(packed_bytes).sum::<usize>() + integer_bytes(pairs + 3)
+            } else {
+                words.iter().copied().map(packed_bytes).sum::<usize>()
+                    + integer_bytes(pairs)
+                    + integer_bytes(2 * pairs + 4)
+            };
+        }
+        Some(entries.len())
+    }
+}
+
+/// An upper bound on the size of an entry in a listpack, and on that of the header of a block that it begins.
+fn bytes_at_most(entry: &Entry) -> usize {
+    /// Flags, an ID and two counts.
+    const FRAMING_BYTES: usize = 2 + 2 * 10 + 2 * 5;
+    let words = entry
+        .words()
+        .map(|word| word.len() + if word.len() < 64 { 2 } else { 10 });
+    FRAMING_BYTES + words.sum::<usize>()
+}
+
+/// The size of a signed number in a listpack.
+fn integer_bytes(number: u64) -> usize {
+    match number {
+        0..128 => 2,
+        _ => packed_bytes(itoa::Buffer::new().format(number as i64).as_bytes()),
+    }
+}
+
+/// Removes the runs that end before an ID up to which the stream was trimmed. The header keeps their counts.
+fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
+    let runs = change.stream().runs()?.filter(|(_, run)| run.last < id);
+    let runs: Vec<(u64, Run)> = runs.collect();
+    // An entry that is still to arrive needs its run, or no group would look for it.
+    if runs.is_empty() || !change.writer().is_gapless {
+        return Ok(());
+    }
+    let mut header = change.stream().header()?;
+    for (number, run) in runs {
+        header.added = header.added.saturating_add(run.added);
+        header.last = header.last.max(run.last);
+        change.remove(&name::run(number));
+    }
+    change.put_encoded(&name::header(), header.encode());
+    Ok(())
+}
