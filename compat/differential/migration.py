@@ -365,6 +365,23 @@ def each_server(bench, name):
     assert_same(expected, bench.loaded(file, "redis-server-8" if has_field_ttls else name))
 
 
+def newer_writes_are_followed(bench, name):
+    server, source = bench.redis(name)
+    process, log = bench.follow(f"redis://127.0.0.1:{server.port}", "--flush")
+    retries = ["xadd once idmp p i * a 1", "xadd once idmpauto p maxlen 1 * a 2"]
+    source.run("mset a 1 b 2 c 3; delex a; delex b ifeq 2; set c 4 ifne 9; increx n byint 5 ex 900; bitop one d c n")
+    source.run("zadd z 5 a; zunionstore y 2 z z aggregate count; xgroup create s g 0 mkstream")
+    source.run(";".join(f"xadd s {number} f v" for number in range(1, 8)))
+    source.run("xreadgroup group g c streams s >; xackdel s g acked ids 1 2; xdelex s delref ids 1 3; xack s g 4")
+    source.run("xadd s acked maxlen 1 8 f v; xnack s g fatal ids 2 5 6; xtrim s minid 2 delref")
+    source.run("xreadgroup group g d count 1 claim 900000 streams s >; xcfgset s idmp-maxsize 5")
+    source.run(";".join(retries * 2))
+    finish(process, log)
+    for server_client in source, bench.client:
+        server_client.run(";".join(retries))
+    assert_same(contents(server.port), contents(bench.ports[2]))
+
+
 def foreign_types_are_named(bench):
     server, source = bench.redis("redis-server-8")
     source.run("vadd vectors values 2 1 1 e; arset cells 0 a 1 3.5; set kept 1; xadd jobs idmp p i * a 1")
@@ -544,6 +561,7 @@ def main():
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
     cases = [(each_server, name) for name in ("redis-server", "redis-server-8", "valkey-server")]
+    cases += [(newer_writes_are_followed, "redis-server-8")]
     cases += [
         (case, None)
         for case in (

@@ -207,6 +207,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "config",
             "resp",
             "rdb",
+            "record",
             "store",
             "session",
             "peer",

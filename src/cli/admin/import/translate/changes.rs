@@ -8,6 +8,7 @@ use crate::cli::admin::import::batch::{Batch, describe};
 use crate::env::Clock;
 use crate::rdb::Value;
 use crate::rdb::file::Piece;
+use crate::record::stream::producers::content_name;
 use crate::resp::number::parse_i64;
 use crate::types::WallMs;
 
@@ -132,7 +133,7 @@ impl Translator {
                 let at = self.deadline(Owner::Field, Unit::of(name)?.deadline(time)?);
                 batch.push(&[&[b"HPEXPIREAT", *key, &at], rest].concat());
             }
-            (b"xadd" | b"xtrim", _) => batch.push(&without_stream_hints(words)?),
+            (b"xadd" | b"xtrim", _) => stream_write(words, batch)?,
             _ => batch.push(words),
         }
         Some(())
@@ -209,25 +210,40 @@ fn repeatable<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
     }
 }
 
-/// XADD or XTRIM without the options that a replica ignores. The server has made an approximate trim exact, and LIMIT
-/// is an error beside that.
-fn without_stream_hints<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+/// Adds an XADD or XTRIM. The server has made an approximate trim exact, and LIMIT is an error beside that.
+fn stream_write(words: &[&[u8]], batch: &mut Batch) -> Option<()> {
     let (head, mut rest) = words.split_at_checked(2)?;
-    let mut kept = head.to_vec();
+    let [mut trim, mut references, mut idempotent]: [&[&[u8]]; 3] = [&[], &[], &[]];
     while let Some(option) = rest.first() {
-        let (length, is_kept) = match option.to_ascii_lowercase().as_slice() {
-            b"nomkstream" | b"delref" | b"acked" => (1, true),
-            b"maxlen" | b"minid" => (2 + usize::from(matches!(*rest.get(1)?, b"=" | b"~")), true),
-            b"keepref" => (1, false),
-            b"limit" | b"idmpauto" => (2, false),
-            b"idmp" => (3, false),
-            _ => (rest.len(), true),
-        };
-        let (option, behind) = rest.split_at_checked(length)?;
-        if is_kept {
-            kept.extend(option);
+        match option.to_ascii_lowercase().as_slice() {
+            b"delref" | b"acked" => references = rest.split_off(..1)?,
+            b"maxlen" | b"minid" => {
+                let has_operator = matches!(*rest.get(1)?, b"=" | b"~");
+                trim = rest.split_off(..2 + usize::from(has_operator))?;
+            }
+            b"idmpauto" => idempotent = rest.split_off(..2)?,
+            b"idmp" => idempotent = rest.split_off(..3)?,
+            b"nomkstream" | b"keepref" => rest = rest.get(1..)?,
+            b"limit" => rest = rest.get(2..)?,
+            _ => break,
         }
-        rest = behind;
     }
-    Some(kept)
+    let [_, producer, name @ ..] = idempotent else {
+        batch.push(&[head, trim, references, rest].concat());
+        return Some(());
+    };
+    let (key, (id, fields)) = (*head.get(1)?, rest.split_first()?);
+    // The server also replicates a duplicate, which has added nothing and so has no ID.
+    if *id == b"*" {
+        return Some(());
+    }
+    // Only a replica may combine IDMP with an ID. The entry must still exist when it is recorded.
+    let derived = content_name(fields);
+    let name = name.first().copied().unwrap_or(&derived);
+    batch.push(&[head, rest].concat());
+    batch.push(&[b"XIDMPRECORD", key, producer, name, id]);
+    if !trim.is_empty() {
+        batch.push(&[&[b"XTRIM".as_slice(), key][..], trim, references].concat());
+    }
+    Some(())
 }

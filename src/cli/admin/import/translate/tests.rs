@@ -64,7 +64,12 @@ fn deadlines_are_postponed_and_conditions_dropped() {
         ),
         (
             "xadd s IDMP p i MAXLEN = 3 LIMIT 9 1-1 limit 2",
-            "xadd s MAXLEN = 3 1-1 limit 2",
+            "xadd s 1-1 limit 2; XIDMPRECORD s p i 1-1; XTRIM s MAXLEN = 3",
+        ),
+        ("xadd s idmp p i * f v", ""),
+        (
+            "xadd s acked maxlen 3 1-1 f v",
+            "xadd s maxlen 3 acked 1-1 f v",
         ),
         ("xtrim s minid 5 KEEPREF", "xtrim s minid 5"),
         ("incr k", "incr k"),
