@@ -184,7 +184,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         since: "3.0.0",
         flags: &[Flag::Fast],
         acl: &[Acl::Connection],
-        summary: "Follows an ASK redirection. It has no effect, because no node sends one.",
+        summary: "Follows an ASK redirection.",
+        divergence: Some("It has no effect, because no node sends ASK."),
         traits: &[Trait::UsesSession],
         run: asking,
         ..CommandSpec::DEFAULT

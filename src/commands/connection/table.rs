@@ -395,6 +395,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "enabled",
                     &[Arg::word("on", "ON"), Arg::word("off", "OFF")],
                 )],
+                divergence: Some("It has no effect."),
                 run: identity::client_no_touch,
                 ..CommandSpec::DEFAULT
             },

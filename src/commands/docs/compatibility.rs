@@ -1,18 +1,37 @@
-//! Generates `docs/compatibility.md`: every command of Redis 7.2, and whether it is here.
+//! Generates `docs/compatibility.md`: every command of Redis 8.8 and Valkey 9.1, and whether it is here.
 
 use std::fmt::Write as _;
 
 use crate::commands::Registry;
+use crate::config::IDLE;
 
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
 /// Why a command is absent, by the beginning of its name.
 const ABSENT: &[(&str, &str)] = &[
     (
-        "failover psync replicaof slaveof restore-asking",
+        "failover psync replicaof slaveof restore-asking client|capa",
         "Replication is by quorum; see [Deployment](deployment.md).",
     ),
     ("module|", "There are no modules."),
+    ("ar", "There is no array type."),
+    (
+        "cluster| trimslots",
+        "The cluster manages its own slots; use RING.",
+    ),
+    (
+        "clusterscan",
+        "SCAN on the client port covers the whole cluster.",
+    ),
+    (
+        "client|import-source",
+        "Use [`dynamo admin import`](migration.md).",
+    ),
+    (
+        "commandlog|",
+        "Use SLOWLOG. Large requests and replies are not logged.",
+    ),
+    ("hotkeys|", "Keys are not ranked by CPU time or traffic."),
     (
         "pfdebug pfselftest script|debug",
         "It is for debugging Redis.",
@@ -20,15 +39,23 @@ const ABSENT: &[(&str, &str)] = &[
 ];
 
 const INTRODUCTION: &str = "\
-# Compatibility with Redis 7.2
+# Compatibility with Redis 8.8 and Valkey 9.1
 
 <!-- Generated from src/commands/ by `BLESS=1 cargo test --test tidy`. -->
 
-Every command of Redis 7.2 is listed here as supported, different or absent. [Consistency](consistency.md) describes what
-differs for all commands during a failure.
+Every command of these two servers is listed here as supported, different or absent, except those of bundled modules. A
+supported command has the options of both. [Consistency](consistency.md) describes what differs for all commands during
+a failure. Some [settings](#settings-without-effect) are accepted and have no effect.
 
 | Command | Status | Note |
 |---|---|---|
+";
+
+const IDLE_SETTINGS: &str = "
+## Settings without effect
+
+CONFIG SET accepts these so that setup scripts keep working, and CONFIG GET returns the last value.
+
 ";
 
 /// The whole page.
@@ -44,6 +71,10 @@ pub fn markdown() -> String {
         let name = name.replace('|', " ").to_uppercase();
         // Writing to a string does not fail.
         let _ = writeln!(page, "| {name} | {status} | {note} |");
+    }
+    page.push_str(IDLE_SETTINGS);
+    for setting in IDLE {
+        let _ = writeln!(page, "- `{}`", setting.names.join("`, `"));
     }
     page
 }

@@ -18,6 +18,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         summary: "Writes everything to disk, and waits for it.",
         complexity: "O(N), N keys in all databases",
+        divergence: Some("It writes no RDB file, and has no effect on the memory engine."),
         run: node::save,
         ..CommandSpec::DEFAULT
     },
@@ -28,6 +29,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Admin, Flag::Noscript, Flag::NoAsyncLoading],
         summary: "Writes everything to disk in the background.",
         args: &[Arg::word("schedule", "SCHEDULE").maybe().since("3.2.2")],
+        divergence: Some(
+            "It writes no RDB file, and has no effect on the memory engine. Valkey's CANCEL is absent.",
+        ),
         run: node::bgsave,
         ..CommandSpec::DEFAULT
     },
@@ -37,6 +41,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: 1,
         flags: &[Flag::Admin, Flag::Noscript, Flag::NoAsyncLoading],
         summary: "Same as BGSAVE. The commit log is truncated as its data is flushed to the LSM tree.",
+        divergence: Some("It has no effect on the memory engine."),
         run: node::bgrewriteaof,
         ..CommandSpec::DEFAULT
     },
@@ -444,6 +449,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::word("force", "FORCE").maybe().since("7.0.0"),
             Arg::word("abort", "ABORT").maybe().since("7.0.0"),
         ],
+        divergence: Some("NOW and FORCE have no effect. Valkey's SAFE and FAILOVER are absent."),
         run: node::shutdown,
         ..CommandSpec::DEFAULT
     },
