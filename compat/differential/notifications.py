@@ -28,6 +28,8 @@ geoadd geo 1 1 a,geosearchstore near geo frommember a byradius 1 km,georadius ge
 xadd st 1 f v,xadd st 2 f v,xadd st maxlen 9 3 f v,xadd st maxlen 3 4 f v,xtrim st maxlen 9,xtrim st maxlen 2,xdel st 9,
 xdel st 3,xsetid st 7,xgroup create st g 0,xgroup createconsumer st g c,xgroup createconsumer st g c,
 xreadgroup group g c streams st >,xack st g 4,xgroup setid st g 0,xgroup delconsumer st g c,xgroup destroy st g,
+xgroup create st h 0,xreadgroup group h new streams st >,xclaim st h claims 0 4,xautoclaim st h scans 0 0,
+xgroup delconsumer st h nosuch,
 multi;set one 1;lpush two 1;del one;exec,multi;incr three;discard,
 eval redis.call('set',KEYS[1],1);redis.call('lpush',ARGV[1],1) 1 four five,eval redis.call('incr',KEYS[1]) 1 four,
 setex opt 900 keepttl,rename opt opt,expireat opt 9999999999,pexpireat opt 9999999999000,getex opt pxat 1,
@@ -35,6 +37,13 @@ rpush n 1 2 3 4 5,lpop n 0,lpop n 2,rpop n 1,lmove n n left right,brpoplpush n o
 spop r 2,sinterstore j r r,zadd lex 0 a 0 b 0 c,zremrangebylex lex [a [a,zpopmin lex 0,bzpopmax lex 1,
 georadiusbymember geo a 1 km storedist far,copy a o replace,copy r o replace,copy a o,
 set brief 1 px 1
+"""
+NEWER = """
+set na 1,set na 2 ifne 2,set na 2 ifne 3,delex na ifeq 1,delex na ifeq 2,increx nb ex 900,increx nb persist,
+increx nb ubound 0,increx nb byfloat 1,increx nb exat 1,xadd ns 1 f v,xadd ns 2 f v,xadd ns 3 f v,xgroup create ns g 0,
+xreadgroup group g c streams ns >,xreadgroup group g waits block 1 streams ns >,xclaim ns g fails 0 9,
+xnack ns g fail ids 1 1,xackdel ns g ids 1 1,xdelex ns acked ids 1 2,xdelex ns ids 1 2,xtrim ns maxlen 0 acked,
+xtrim ns maxlen 0 delref,xadd ns idmp p m * f v,xadd ns idmp p m * f v,xcfgset ns idmp-maxsize 5
 """
 MISSES = "get miss1,set hit 1,get hit,mget miss2 hit,exists miss3,hgetall miss4,lpush miss5 1"
 
@@ -109,6 +118,8 @@ def main():
     options = arguments(__doc__).parse_args()
     with started(options) as (oracle_port, ports):
         rounds = [("KEAn", WRITES), ("Em", MISSES), ("Kl", "set six 1,rpush seven 1"), ("", "rpush seven 1")]
+        if b"redis_version:8." in Connection(oracle_port).call("INFO", "server"):
+            rounds = [("KEAn", NEWER)]
         failed = [compare(oracle_port, ports, classes, lines) > 0 for classes, lines in rounds]
     print(f"{failed.count(False)} passed, {failed.count(True)} failed, 0 skipped")
     return any(failed)

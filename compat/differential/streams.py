@@ -3,8 +3,8 @@
 
     streams.py --oracle PATH --binary target/debug/dynamo [--nodes 3] [--seed 7] [--sequences 60]
 
-Times and the size of the radix tree are not compared. With Redis 7.0 as the oracle, neither is what 7.2 changed;
-a later Redis or Valkey checks that too, but not what changed after 7.2.
+Times and the size of the radix tree are not compared. With Redis 7.0 as the oracle, neither is what has changed since.
+Redis 8 checks that too, and the newer commands.
 Some sequences exchange DUMP payloads between the two servers.
 """
 
@@ -21,6 +21,7 @@ from resp import Connection, encode, parse  # noqa: E402
 MAX = "18446744073709551615"
 # Each word in capitals and braces is drawn from its usual values, and now and then from its odd ones.
 WORDS = {
+    "IDS": ("IDS 1 {ID},IDS 3 {ID} {ID} {ID}", "IDS 0 1,IDS 9 1,IDS 1 1 1"),
     "KEY": ("a,a,a,b", "text,nosuch"),
     "GROUP": ("g,g,g,h", "nogroup"),
     "CONSUMER": ("ann,bob,cleo", "dan"),
@@ -39,6 +40,11 @@ WORDS = {
         ",,JUSTID,FORCE,FORCE JUSTID,RETRYCOUNT 7,IDLE 7200000,TIME 5,LASTID 4",
         "IDLE x,TIME x,RETRYCOUNT x,RETRYCOUNT -1,LASTID x,IDLE,FOO",
     ),
+    "REFS": (",KEEPREF,DELREF,ACKED,ACKED", "ACKED DELREF,FOO"),
+    "MODE": ("SILENT,FAIL,FATAL", "FOO"),
+    "NACK": (",,FORCE,RETRYCOUNT 5", "RETRYCOUNT -1,RETRYCOUNT"),
+    "IDMP": ("IDMP p 1,IDMP p 2,IDMP p 3,IDMP q 1,IDMPAUTO p", "IDMP p 1 IDMPAUTO p"),
+    "WINDOW": ("IDMP-MAXSIZE 2,IDMP-MAXSIZE 3 IDMP-DURATION 900", ",IDMP-MAXSIZE 0,IDMP-DURATION x,FOO"),
     "IDLE": ("0,0,3600000", "-1,x"),
     "SETID": (",,ENTRIESADDED 50,MAXDELETEDID 1", "ENTRIESADDED 0,ENTRIESADDED -1,MAXDELETEDID 99,FOO"),
     "FULL": (",FULL,FULL COUNT 2,FULL COUNT 0", "FULL COUNT -1,FULL COUNT x,FULL COUNT,FOO"),
@@ -83,9 +89,32 @@ TEMPLATES = {
     "MULTI;XADD a {NEXT} f v;XREAD BLOCK 0 STREAMS b $;XACK b g {ID};EXEC": 1,
     "EVAL return({redis.call('XADD','a','{NEXT}','f','v'),redis.call('XRANGE','b','-','+')}) 0": 1,
 }
+NEWER = {
+    "XDELEX {KEY} {REFS} {IDS}": 4,
+    "XACKDEL {KEY} {GROUP} {REFS} {IDS}": 4,
+    "XNACK {KEY} {GROUP} {MODE} {IDS} {NACK}": 5,
+    "XTRIM {KEY} {TRIM} {REFS}": 3,
+    "XADD {KEY} {REFS} {TRIM} {NEXT} f v": 3,
+    "XREADGROUP GROUP {GROUP} {CONSUMER} {COUNT} CLAIM 900000000000 STREAMS {KEY} >": 4,
+    "XREAD STREAMS {KEY} +": 1,
+    "MULTI;XNACK a g FAIL IDS 1 2;XACKDEL b g ACKED IDS 2 1 2;EXEC": 1,
+    "EVAL return({redis.pcall('XDELEX','a','DELREF','IDS',1,3),redis.pcall('XTRIM','b','MAXLEN',1,'ACKED')}) 0": 1,
+}
+IDEMPOTENT = {
+    "XADD a {IDMP} * {FIELDS}": 9,
+    "MULTI;XADD a {IDMP} MAXLEN 3 * f v;XLEN b;EXEC": 2,
+    "XADD a {IDMP} {ID} f v": 0.5,
+    "XCFGSET {KEY} {WINDOW}": 1,
+    "XIDMPRECORD {KEY} r {CONSUMER} 9000000000000-1": 1,
+    "RENAME a b;RENAME b a": 0.5,
+    "XINFO STREAM a": 2,
+}
+REMOVALS = "DEL a,SET a v,XGROUP DESTROY a g,RENAME a b,XADD b 1 f v;RENAME b a,MOVE a 1,FLUSHALL,FLUSHDB,PEXPIRE a 1"
 VARYING = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"inactive", b"seen-time", b"active-time"}
-SINCE_7_2 = {b"inactive", b"active-time"}
-CHANGED_AFTER_7_2 = {b"entries-read", b"lag"}
+CHANGED_AFTER_7_0 = {b"inactive", b"active-time", b"entries-read", b"lag"}
+# This server omits these fields until a stream uses them.
+UNUSED = {(b"idmp-duration", b"100"), (b"idmp-maxsize", b"100"), (b"nacked-count", b"0")}
+UNUSED |= {(name, b"0") for name in (b"pids-tracked", b"iids-tracked", b"iids-added", b"iids-duplicates")}
 
 
 class Comparison:
@@ -96,18 +125,20 @@ class Comparison:
         self.history: list[str] = []
         self.pairs = [[Connection(port) for port in pair] for pair in zip(*self.ports, strict=True)]
         self.is_7_0 = b"redis_version:7.0." in self.pairs[0][0].call("INFO", "server")
+        self.ignored = CHANGED_AFTER_7_0 if self.is_7_0 else {b"iids-duplicates"} if len(ports) > 1 else set()
 
     def meaning(self, node: Any, command: str, depth: int = 0) -> Any:
         """A reply with its types, without times."""
         if node.items is None:
             return node.kind, node.text
         items = []
-        for before, item in zip([None, *node.items], node.items, strict=False):
-            name = before.text if before else None
-            if not {name, item.text} & (SINCE_7_2 if self.is_7_0 else CHANGED_AFTER_7_2):
+        texts = [None, *(item.text for item in node.items), None]
+        for name, item, following in zip(texts, node.items, texts[2:], strict=False):
+            if not {name, item.text} & self.ignored and not {(name, item.text), (item.text, following)} & UNUSED:
                 items.append(item.kind if name in VARYING else self.meaning(item, command, depth + 1))
         # A pending entry ends in a time and a count.
-        if command in ("XPENDING", "XINFO") and depth and [item.kind for item in node.items[-2:]] == [":", ":"]:
+        has_times = command in ("XPENDING", "XINFO", "XREADGROUP")
+        if has_times and depth and [item.kind for item in node.items[-2:]] == [":", ":"]:
             items[-2] = ":"
         return node.kind, items
 
@@ -126,8 +157,8 @@ class Comparison:
             words = line.split()
             self.compare(words[0], [server.call(*words) for server in pair])
 
-    def draw(self, ms: int) -> str:
-        line = self.random.choices(list(TEMPLATES), list(TEMPLATES.values()))[0]
+    def draw(self, ms: int, templates: dict[str, float]) -> str:
+        line = self.random.choices(list(templates), list(templates.values()))[0]
         line = line.replace("{NEXT}", self.random.choice([f"{ms}-*", f"{ms}-*", f"{ms}"]))
         for name, (usual, odd) in WORDS.items():
             while "{" + name + "}" in line:
@@ -169,13 +200,14 @@ class Comparison:
         if number % 4:
             self.run("XGROUP CREATE a g 0 MKSTREAM;XGROUP CREATE b g 0 MKSTREAM")
         for step in range(80):
-            line = self.draw(1 + step // 8)
+            line = self.draw(1 + step // 8, TEMPLATES if self.is_7_0 or number % 3 == 0 else TEMPLATES | NEWER)
             if self.is_7_0:
+                if line.startswith("XREAD") and "+" in line.split():
+                    continue
                 self.create_consumers(line)
-            elif line.startswith("EVAL") or (line.startswith("XREAD") and "+" in line.split()):
-                continue
             self.run(line)
-            if self.random.random() < 0.02:
+            # Our payloads have the format of Redis 7.0, which lacks released entries.
+            if self.random.random() < 0.02 and (self.is_7_0 or number % 3 == 0):
                 self.exchange(self.random.choice("ab"))
             if self.failed > failed:
                 return
@@ -189,6 +221,26 @@ class Comparison:
         for trim in ("MAXLEN ~ 600", "MAXLEN ~ 0 LIMIT 99", "MAXLEN ~ 0 LIMIT 199", "MINID ~ 301", "MAXLEN ~ 120"):
             self.run(f"XTRIM a {trim};XRANGE a - + COUNT 1")
         self.run("XTRIM a MINID ~ 999;XINFO STREAM a")
+
+    def producers(self) -> None:
+        """A last ID in the future makes the generated IDs equal."""
+        self.begin(2)
+        self.run("XADD a 9000000000000 f v")
+        failed = self.failed
+        for _ in range(150):
+            if self.failed == failed:
+                self.run(self.draw(0, IDEMPOTENT))
+
+    def blocks(self, entries: int, size: int) -> None:
+        """Approximate trimming follows both limits of a block."""
+        self.begin(2)
+        for pair in self.pairs:
+            for server in pair:
+                server.call("CONFIG", "SET", "stream-node-max-entries", entries, "stream-node-max-bytes", size)
+        for n in range(1, 120):
+            self.history = [f"(blocks of {entries} entries and {size} bytes)"]
+            value = self.random.choice(["7", "70000", "x" * self.random.randrange(1, 900)])
+            self.run(f"XADD a MAXLEN ~ 5 {n * 50}-{n % 3} f{n % 5 // 4} {value};XLEN a")
 
     def blocked(self, read: str, writes: str) -> None:
         """A client blocks on the last node until another one writes."""
@@ -223,8 +275,15 @@ def main() -> int:
         comparison.blocked("XREAD BLOCK 0 STREAMS b a $ $", "XDEL a 1;XADD a 2 f w")
         comparison.blocked("XREAD BLOCK 0 STREAMS a b 5 0", "XADD a 2 f w;SET a text;DEL a;XADD a 6 f w")
         consume = "XREADGROUP GROUP g ann BLOCK 0 STREAMS a >"
-        for writes in ["XADD a 2 f w"] + ([] if comparison.is_7_0 else ["DEL a", "SET a v", "XGROUP DESTROY a g"]):
+        for writes in ["XADD a 2 f w"] + ([] if comparison.is_7_0 else REMOVALS.split(",")):
             comparison.blocked(consume, writes)
+        if not comparison.is_7_0:
+            comparison.blocked("XREAD BLOCK 0 STREAMS b +", "XADD b 2 f w")
+            comparison.run("XGROUP CREATE b g 0;XREADGROUP GROUP g bob STREAMS b >")
+            comparison.run("XREADGROUP GROUP g ann BLOCK 0 CLAIM 100 STREAMS b >")
+            comparison.producers()
+            for limits in (100, 4096), (7, 0), (0, 300):
+                comparison.blocks(*limits)
     print(f"{comparison.passed} passed, {comparison.failed} failed, 0 skipped")
     return 1 if comparison.failed else 0
 

@@ -197,10 +197,31 @@ fn hash_fields_expire_as_in_redis() {
     compare_with("redis-server-8", "hash_fields.py", flags);
 }
 
-/// SET IFEQ, DELIFEQ and MSETEX agree with Valkey, on one node and on three.
+/// The commands and options added after Redis 7.2 agree with the servers that have them, on one node and on three.
 #[test]
-fn conditional_writes_are_those_of_valkey() {
-    compare_with("valkey-server", "conditional_writes.py", [&[], &[]]);
+fn newer_commands_are_those_of_redis_and_valkey() {
+    for oracle in ["redis-server-8", "valkey-server"] {
+        compare_with(
+            oracle,
+            "newer_commands.py",
+            [&["--commands", "1000"], &["--commands", "300"]],
+        );
+    }
+}
+
+#[test]
+fn newer_commands_publish_the_events_of_redis_8() {
+    compare_with("redis-server-8", "notifications.py", [&[], &[]]);
+}
+
+/// Redis 8 agrees on the newer stream commands, the lag of groups and the blocks of approximate trimming.
+#[test]
+fn streams_behave_as_in_redis_8() {
+    compare_with(
+        "redis-server-8",
+        "streams.py",
+        [&["--sequences", "60"], &["--sequences", "10"]],
+    );
 }
 
 /// MIGRATE and SWAPDB agree with Redis, and MIGRATE keeps a key that changes meanwhile.
