@@ -13,6 +13,9 @@ use crate::types::{MonoMs, NodeId};
 /// Clock samples kept per peer. With gossip every second, they span ten to thirty seconds.
 const LOOKS: usize = 8;
 
+/// For readiness, a change of a peer's reachability counts only after this long, so that load balancers do not flap.
+pub(super) const STEADY_MS: u64 = 2_000;
+
 /// The observed state of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Noticed {
@@ -25,10 +28,18 @@ pub struct Noticed {
     /// When its last control frame arrived.
     pub heard: MonoMs,
     reachable: Option<bool>,
+    /// What counts until the last change of reachability is steady.
+    was_up: bool,
     ahead_ms: VecDeque<i64>,
 }
 
 impl Noticed {
+    /// Whether the peer is reachable, ignoring changes that have not lasted for [`STEADY_MS`].
+    pub(super) fn is_steadily_up(&self, now: MonoMs) -> bool {
+        let is_steady = now.0.saturating_sub(self.since.0) >= STEADY_MS;
+        self.reachable.filter(|_| is_steady).unwrap_or(self.was_up)
+    }
+
     /// How far its clock is ahead of ours, in milliseconds. Negative means behind. Network delay makes a clock look
     /// behind, so the highest sample is used.
     pub fn ahead_ms(&self) -> Option<i64> {
@@ -54,12 +65,17 @@ impl Others {
             *written = (view.written, now);
         }
         drop(written);
+        let is_joining = view.nodes.first().is_some_and(|me| !me.member);
         let mut others = self.all.lock();
         for known in view.nodes.iter().skip(1) {
             let noticed = others.entry(known.id).or_default();
-            if noticed.reachable.replace(known.reachable) != Some(known.reachable) {
-                noticed.since = now;
-            }
+            noticed.was_up = match noticed.reachable {
+                Some(reachable) if reachable == known.reachable => continue,
+                Some(_) => noticed.is_steadily_up(now),
+                // A join shows that the peer is alive. After a restart, the node only assumes that.
+                None => is_joining || !known.member,
+            };
+            (noticed.reachable, noticed.since) = (Some(known.reachable), now);
         }
     }
 
@@ -112,6 +128,32 @@ mod tests {
         // After the peer's clock is changed, new samples replace the old ones.
         (0..LOOKS).for_each(|_| others.heard(peer, 4, Some(-8_000), MonoMs(9_000)));
         assert_eq!(others.of(peer).ahead_ms(), Some(-8_000));
+    }
+
+    /// A node reported `cut off` for two seconds after others had joined it.
+    #[test]
+    fn a_joining_peer_is_up_at_once_and_brief_changes_do_not_count() {
+        for is_joining in [true, false] {
+            let (others, mut view) = (Others::default(), View::alone(NodeId(1), 2));
+            let mut known = view.nodes[0].clone();
+            (known.id, known.member) = (NodeId(2), !is_joining);
+            view.nodes.push(known);
+            for (now, reachable, is_up) in [
+                (0, true, is_joining),
+                (400, false, is_joining),
+                (500, true, is_joining),
+                (2_500, true, true),
+                (3_000, false, true),
+                (5_000, false, false),
+                (6_000, true, false),
+                (8_000, true, true),
+            ] {
+                view.nodes[1].reachable = reachable;
+                others.looked(&view, MonoMs(now));
+                let found = others.of(NodeId(2)).is_steadily_up(MonoMs(now));
+                assert_eq!(found, is_up, "at {now} ms");
+            }
+        }
     }
 
     #[test]

@@ -5,9 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::node::Node;
 use crate::node::replication::routing_table::{Known, NodeIndex, Route, View};
 use crate::node::storage::Durable;
-
-/// A change of a peer's reachability counts only after this long, so that load balancers do not flap.
-const STEADY_MS: u64 = 2_000;
+use crate::types::MonoMs;
 
 impl Node {
     /// Whether the node is still warming its cache or rebuilding lost data.
@@ -65,12 +63,8 @@ impl Node {
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
         }
-        let now = self.mono_ms();
-        let answers = |known: &Known| {
-            let since = self.others.of(known.id).since;
-            let is_steady = now.saturating_sub(since.0) >= STEADY_MS;
-            known.reachable == is_steady
-        };
+        let now = MonoMs(self.mono_ms());
+        let answers = |known: &Known| self.others.of(known.id).is_steadily_up(now);
         let (of, all) = (
             unwritable(&view, self.config.load().cluster.sloppy, answers),
             view.routes.len(),
@@ -154,8 +148,9 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
+    use crate::node::status::peers::STEADY_MS;
     use crate::node::status::stats::WorkerStats;
-    use crate::types::{MonoMs, NodeId};
+    use crate::types::NodeId;
 
     fn three(owners: &[u16]) -> View {
         let mut view = View::alone(NodeId(1), 4);
