@@ -114,6 +114,12 @@ pub fn moves(command: &Command) -> bool {
     matches!(command.spec.keys, KeySpec::Range { last: 2, .. })
 }
 
+/// Whether the command blocks for elements that then exist only in its reply.
+#[inline]
+pub(crate) fn is_blocking_pop(command: &Command) -> bool {
+    command.waits && matches!(command.spec.group, Group::List | Group::SortedSet) && !moves(command)
+}
+
 /// Splits a command that pops from its first non-empty key into one command per key.
 pub fn one_by_one<'a>(command: &Command, argv: Argv<'a>) -> Vec<Vec<&'a [u8]>> {
     let keys: Vec<&[u8]> = command.keys(argv).collect();

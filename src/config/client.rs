@@ -30,6 +30,8 @@ pub struct ClientConfig {
     pub(crate) stream_node_max_entries: usize,
     /// The size of a block of a stream; 0: no limit.
     pub(crate) stream_node_max_bytes: u64,
+    /// A blocking pop at another seat runs as a transaction.
+    pub(crate) safe_pops: bool,
     /// HELLO names the server as Redis 7.4.
     pub(crate) hello_as_redis: bool,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
@@ -80,6 +82,7 @@ impl Default for ClientConfig {
             ],
             stream_node_max_entries: 100,
             stream_node_max_bytes: 4_096,
+            safe_pops: true,
             hello_as_redis: false,
             sentinel_names: vec!["mymaster".to_owned()],
             advertise: String::new(),

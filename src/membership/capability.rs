@@ -48,6 +48,8 @@ pub(crate) enum Capability {
     ConsumerTurns = 20,
     /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
     Redis8Commands = 27,
+    /// Pops that the next seat can confirm or revoke.
+    RevocablePops = 24,
 }
 
 impl Capability {
@@ -67,6 +69,7 @@ impl Capability {
         Self::SeatEviction,
         Self::ConsumerTurns,
         Self::Redis8Commands,
+        Self::RevocablePops,
     ];
 
     /// The name that operators see.
@@ -86,6 +89,7 @@ impl Capability {
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
             Self::Redis8Commands => "redis-8-commands",
+            Self::RevocablePops => "revocable-pops",
         }
     }
 

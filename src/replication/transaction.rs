@@ -87,7 +87,8 @@ pub(crate) struct Participant {
     consulted: Consulted,
     /// How many keys that read has covered.
     consulted_keys: usize,
-    /// Other replicas have shown their copies. A resolve sets it when it asks them, and ends if they do not answer.
+    /// Other replicas have shown their copies. A resolve or a revoke sets it when it asks them, and ends if they do not
+    /// answer.
     is_confirmed: bool,
     /// The answer counts only if this still holds.
     tenure: Option<Tenure>,
@@ -207,10 +208,12 @@ impl Participant {
                 let error = node.may_write(false, 0, stage).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
-            Step::Commit { .. } | Step::Prepare { .. } if node.holds(true, false) => {
+            Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. }
+                if node.holds(true, false) =>
+            {
                 return Some(Err(Pending::Hold));
             }
-            Step::Commit { writes } | Step::Prepare { writes, .. } => {
+            Step::Commit { writes } | Step::Pop { writes } | Step::Prepare { writes, .. } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
                 let refused = hook
                     .refusal(self.partition, terms.w)
@@ -221,7 +224,7 @@ impl Participant {
                         .map(Answer::refused)
                 })
             }
-            Step::Decide { .. } => hook
+            Step::Decide { .. } | Step::Revoke { .. } => hook
                 .refusal(self.partition, terms.w)
                 .map(|error| Answer::refused(&error)),
             Step::Resolve { .. } | Step::Forget => None,
@@ -258,7 +261,8 @@ impl Participant {
         let named: Vec<&Key> = match &self.step {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
-            Step::Commit { writes } | Step::Prepare { writes, .. } => {
+            Step::Revoke { effects } => effects.iter().map(|effect| &effect.key).collect(),
+            Step::Commit { writes } | Step::Pop { writes } | Step::Prepare { writes, .. } => {
                 writes.reads.iter().map(|(key, _)| key).collect()
             }
             _ => intent
@@ -300,7 +304,10 @@ impl Participant {
             let Some(one) = all.get_mut(index) else {
                 continue;
             };
-            if one.is_confirmed && !one.releases && matches!(one.step, Step::Resolve { .. }) {
+            if one.is_confirmed
+                && !one.releases
+                && matches!(one.step, Step::Resolve { .. } | Step::Revoke { .. })
+            {
                 if matches!(settled, Settled::Error(_) | Settled::Retry) {
                     one.answer = Some(Answer::retry(UNANSWERED));
                 }

@@ -9,14 +9,23 @@ use crate::commands::{Executed, Job};
 use crate::node::transaction::Query;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::batches::Batches;
+use crate::types::PartitionId;
 
-/// The quorums and the timeout of a job. Jobs share a batch only if these are equal.
+/// The quorums and the timeout of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quorums {
     pub(crate) r: u8,
     pub(crate) w: u8,
     pub(crate) dw: u8,
     pub(crate) patience_ms: u64,
+}
+
+/// Jobs share a batch only if their classes are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Class {
+    pub(crate) quorums: Quorums,
+    /// The first partition of a blocking pop. Other writes in its batch would make it commit in two phases.
+    pub(crate) pops_at: Option<PartitionId>,
 }
 
 /// How a job leaves the executor.
@@ -52,7 +61,7 @@ impl Queued {
 /// One worker's queued and running transactions.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionQueue {
-    pub(crate) batches: RefCell<Batches<Queued, Quorums>>,
+    pub(crate) batches: RefCell<Batches<Queued, Class>>,
     /// A task is about to start the batches that can start.
     pub(crate) is_scheduled: Cell<bool>,
     /// A batch is about to write to the seats.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 pub(in crate::commands) use self::call::{Interrupt, call};
 use super::exec::{answer_at_once, in_databases, resolve};
+use crate::commands::blocking::is_blocking_pop;
 use crate::commands::dispatch::{Ended, named};
 use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group};
@@ -75,6 +76,10 @@ impl Job {
         keys.chain(watched)
             .map(|(database, name)| Key::new(database, name))
             .collect()
+    }
+
+    pub(crate) fn is_blocking_pop(&self) -> bool {
+        matches!(&*self.commands, [only] if resolve(only.argv()).is_some_and(is_blocking_pop))
     }
 
     /// Does it show versions? The copies have none for what other jobs of a batch write.

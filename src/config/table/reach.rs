@@ -296,6 +296,18 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.safe_pops",
+        default: "true",
+        allowed: YES_NO,
+        doc: "A blocking pop loses no element if the key's seat fails. On other nodes this costs a round trip, during \
+              which the key is locked.",
+        mutable: true,
+        shared: true,
+        get: |c| yes_no(c.client.safe_pops),
+        put: |c, text| truth(text).map(|on| c.client.safe_pops = on),
+        ..PLAIN
+    },
+    Setting {
         name: "client.protected_mode",
         aliases: &["protected-mode"],
         default: "true",

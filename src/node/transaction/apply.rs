@@ -7,11 +7,11 @@
 //! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
 //! the time of the prepare, below every write that followed the transaction.
 
-use super::snapshot;
+use super::{select, snapshot};
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::policy::Conflict;
 use crate::node::{Change, Deadline, Locked, Node, Refusal};
-use crate::protocol::transaction::effect::{Operation, Text};
+use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::record::collection::{Brief, Element, Value};
 use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
@@ -295,6 +295,24 @@ impl Applier {
                 .any(|it| self.follows(it, it.stamp))
         })
     }
+}
+
+/// Writes the elements of an effect again, where they still exist. A removal takes only the versions that it has seen,
+/// so they survive an apply of that effect on another node.
+pub(crate) fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusal> {
+    let key = select(keys, &effect.key);
+    for (kind, name) in effect.elements() {
+        let mut change = match keys.change_there(key, kind) {
+            Ok(Some(change)) => change,
+            Ok(None) | Err(Refusal::WrongType) => continue,
+            Err(refusal) => return Err(refusal),
+        };
+        let element = change.collection().element(kind, name);
+        if let Some(value) = element.map(|it| it.value().clone()) {
+            change.put(name, value);
+        }
+    }
+    Ok(())
 }
 
 /// `now + to − from`. It wraps, as concurrent increments do.

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::Notify;
 
-pub(crate) use self::apply::{Applier, Resolution};
+pub(crate) use self::apply::{Applier, Resolution, renew};
 pub(crate) use self::draft::{Call, Copies, Draft, Query};
 pub(in crate::node) use self::ledger::LedgerKeys;
 pub(crate) use self::ledger::{Ledger, LedgerView};

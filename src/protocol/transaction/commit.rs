@@ -3,13 +3,15 @@
 //! ```text
 //!   no written partition      Validate
 //!   one written partition     Validate the others, then Commit
+//!   a pop at another node     Validate the others, Pop, Revoke if that is not acknowledged, Forget
 //!   several                   Prepare them and Validate the others, Decide at the home, Resolve all, Forget
 //! ```
 //!
 //! Invariants:
 //! - The executor proposes "commit" only after every written partition has stored its intent with W.
 //! - It aborts on its own only while no seat can have stored that proposal.
-//! - It reports a commit only after every written partition has applied its effects with W.
+//! - It reports a commit only after every written partition has applied its effects with W. The exception is a
+//!   decided blocking pop, whose elements would otherwise be lost.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +29,10 @@ pub(crate) struct Plan {
     pub(crate) now: WallMs,
     pub(crate) denyoom: bool,
     pub(crate) is_sloppy: bool,
+    /// All members know [`Step::Pop`].
+    pub(crate) may_revoke: bool,
+    /// The batch consists of blocking pops.
+    pub(crate) is_blocking_pop: bool,
 }
 
 /// How an attempt ended.
@@ -57,8 +63,10 @@ pub(crate) enum Next {
 #[derive(Debug)]
 enum Phase {
     /// Read-only partitions are validated. The only written partition follows.
-    Validate(Option<(PartitionId, Writes)>),
+    Validate(Option<(PartitionId, Step)>),
     Commit,
+    Pop(Vec<Effect>),
+    Revoke(Steps),
     Prepare,
     Decide {
         is_strict: bool,
@@ -75,6 +83,7 @@ enum Phase {
 pub(crate) struct Commit {
     phase: Phase,
     participants: Participants,
+    is_blocking_pop: bool,
 }
 
 impl Commit {
@@ -88,6 +97,8 @@ impl Commit {
             all,
             is_sloppy: plan.is_sloppy,
         };
+        let only_pops = plan.effects.values().flatten().all(Effect::pops);
+        let is_revocable = only_pops && plan.may_revoke && !is_local(home);
         let writes = plan.effects.into_iter().map(|(at, effects)| {
             let writes = Writes {
                 reads: plan.reads.remove(&at).unwrap_or_default(),
@@ -116,11 +127,18 @@ impl Commit {
             }));
             Phase::Prepare
         } else {
-            Phase::Validate(writes.pop())
+            Phase::Validate(writes.pop().map(|(at, writes)| {
+                if is_revocable {
+                    (at, Step::Pop { writes })
+                } else {
+                    (at, Step::Commit { writes })
+                }
+            }))
         };
         let mut commit = Self {
             phase,
             participants,
+            is_blocking_pop: plan.is_blocking_pop,
         };
         let next = if steps.is_empty() {
             commit.answered(Answers::new())
@@ -133,7 +151,12 @@ impl Commit {
     /// Is the executor asking for the decision? An answer counts only within half of
     /// [`DECISION_KEPT_MS`](super::recovery::DECISION_KEPT_MS).
     pub(crate) fn is_deciding(&self) -> bool {
-        matches!(self.phase, Phase::Decide { .. })
+        matches!(self.phase, Phase::Decide { .. } | Phase::Revoke(_))
+    }
+
+    /// May the next steps store a decision? Its age counts from the first of them.
+    pub(crate) fn is_proposing(&self) -> bool {
+        matches!(self.phase, Phase::Decide { .. } | Phase::Pop(_))
     }
 
     /// Takes one answer for each step that was sent.
@@ -141,9 +164,12 @@ impl Commit {
         match &mut self.phase {
             Phase::Validate(last) => match (failure(&answers), last.take()) {
                 (Some(outcome), _) => self.abort(outcome),
-                (None, Some((at, writes))) => {
-                    self.phase = Phase::Commit;
-                    Next::Send(vec![(at, Step::Commit { writes })])
+                (None, Some((at, step))) => {
+                    self.phase = match &step {
+                        Step::Pop { writes } => Phase::Pop(writes.effects.clone()),
+                        _ => Phase::Commit,
+                    };
+                    Next::Send(vec![(at, step)])
                 }
                 (None, None) => end(Outcome::Committed(Replies::new())),
             },
@@ -153,6 +179,17 @@ impl Commit {
                     self.abort(outcome)
                 }
                 _ => end(Outcome::InDoubt),
+            },
+            Phase::Pop(effects) => {
+                let effects = std::mem::take(effects);
+                self.popped(&answers, effects)
+            }
+            Phase::Revoke(steps) => match answers.pop() {
+                Some((_, Answer::Decided { verdict })) => self.forget(match verdict {
+                    Verdict::Commit => Outcome::Committed(Replies::new()),
+                    Verdict::Abort => Outcome::Restart(UNANSWERED.to_owned()),
+                }),
+                _ => Next::Resend(steps.clone()),
             },
             Phase::Prepare => self.prepared(&answers),
             Phase::Decide {
@@ -176,26 +213,22 @@ impl Commit {
                     match answer {
                         Answer::Done { replies } => all.extend(replies),
                         // A second try would find no intent, and take that for a replicated apply.
-                        Answer::Unreplicated => return end(Outcome::InDoubt),
+                        Answer::Unreplicated => return self.give_up(),
                         // Or it could reach another coordinator, whose increments would count as well.
-                        Answer::Lost if self.participants.is_sloppy => {
-                            return end(Outcome::InDoubt);
-                        }
+                        Answer::Lost if self.participants.is_sloppy => return self.give_up(),
                         _ => again.push((at, resolve(Verdict::Commit))),
                     }
                 }
                 if !again.is_empty() {
                     return Next::Resend(again);
                 }
-                Next::End {
-                    outcome: Outcome::Committed(std::mem::take(all)),
-                    cleanup: vec![(self.participants.home, Step::Forget)],
-                }
+                let replies = std::mem::take(all);
+                self.forget(Outcome::Committed(replies))
             }
         }
     }
 
-    /// Time is up before steps that were to be sent again.
+    /// Ends the attempt although a step has not succeeded.
     pub(crate) fn give_up(&mut self) -> Next {
         match &mut self.phase {
             Phase::Decide {
@@ -206,8 +239,30 @@ impl Commit {
                 let error = std::mem::take(error);
                 self.abort(Outcome::Restart(error))
             }
+            // Recovery will remove the elements.
+            Phase::Resolve(_) if self.is_blocking_pop => end(Outcome::Committed(Replies::new())),
             _ => end(Outcome::InDoubt),
         }
+    }
+
+    fn popped(&mut self, answers: &Answers, effects: Vec<Effect>) -> Next {
+        match (failure(answers), answers.first()) {
+            (_, Some((_, Answer::Done { .. }))) => self.forget(Outcome::Committed(Replies::new())),
+            (Some(outcome), Some((_, Answer::Retry { .. } | Answer::Refused { .. }))) => {
+                self.abort(outcome)
+            }
+            _ => {
+                let steps = vec![(self.participants.home, Step::Revoke { effects })];
+                self.phase = Phase::Revoke(steps.clone());
+                Next::Send(steps)
+            }
+        }
+    }
+
+    /// Ends the attempt, and deletes its decision.
+    fn forget(&self, outcome: Outcome) -> Next {
+        let cleanup = vec![(self.participants.home, Step::Forget)];
+        Next::End { outcome, cleanup }
     }
 
     fn prepared(&mut self, answers: &Answers) -> Next {
@@ -250,7 +305,7 @@ impl Commit {
     /// A read-only partition releases its locks when it validates, so only the written ones are left.
     fn abort(&self, outcome: Outcome) -> Next {
         let step = match self.phase {
-            Phase::Validate(_) | Phase::Commit => Step::Release,
+            Phase::Validate(_) | Phase::Commit | Phase::Pop(_) => Step::Release,
             _ => resolve(Verdict::Abort),
         };
         let cleanup = self.to_all(&step);

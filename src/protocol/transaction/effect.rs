@@ -89,6 +89,17 @@ impl Effect {
         operations.any(|one| matches!(one, Operation::Delete | Operation::Set { .. }))
     }
 
+    /// Does it only remove elements from a list or a sorted set?
+    pub(crate) fn pops(&self) -> bool {
+        matches!(
+            *self.operations,
+            [Operation::Remove {
+                kind: Kind::List | Kind::SortedSet,
+                ..
+            }]
+        )
+    }
+
     pub(crate) fn increments(&self) -> bool {
         let mut operations = self.operations.iter();
         operations.any(|one| matches!(one, Operation::Increment { .. }))

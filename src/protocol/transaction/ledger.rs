@@ -113,6 +113,21 @@ wire_struct!(Decision {
     participants
 });
 
+impl Decision {
+    /// The decision on a pop, which has one participant.
+    pub(crate) fn of_pop(home: PartitionId, verdict: Verdict) -> Self {
+        let participants = Participants {
+            home,
+            all: vec![home],
+            is_sloppy: false,
+        };
+        Self {
+            verdict,
+            participants,
+        }
+    }
+}
+
 /// The verdict that the home's seat must store and answer, as a Paxos proposer would choose it: the one of the highest
 /// epoch, or else the proposal. A commit needs the home's own intent. Without it the transaction was aborted, and the
 /// decision has been deleted since.

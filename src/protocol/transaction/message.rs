@@ -201,6 +201,12 @@ pub(crate) enum Step {
     Release,
     /// Delete the decision.
     Forget,
+    /// A `Commit` whose effects only [pop](Effect::pops). It also stores the decision "commit". This step and the next
+    /// need the capability `revocable-pops`.
+    Pop { writes: Writes },
+    /// Get the verdict on a `Pop` that was not acknowledged. If no reachable owner has the pop, give its elements new
+    /// versions. It then removes nothing, whenever it arrives.
+    Revoke { effects: Vec<Effect> },
 }
 
 wire_enum!(Step {
@@ -212,6 +218,8 @@ wire_enum!(Step {
     5 => Resolve { verdict },
     6 => Release {},
     7 => Forget {},
+    8 => Pop { writes },
+    9 => Revoke { effects },
 });
 
 /// The replies of replayed commands, by their numbers.

@@ -263,6 +263,72 @@ fn one_written_partition_needs_no_intent() {
     );
 }
 
+fn pop() -> Effect {
+    let names = vec![b"p"[..].into()];
+    effect(vec![Operation::Remove {
+        kind: Kind::List,
+        names,
+    }])
+}
+
+/// A transaction that pops in these partitions. B's seat is local.
+fn begin_pop(written: &[PartitionId], may_revoke: bool) -> (Commit, Next) {
+    let plan = Plan {
+        effects: written.iter().map(|at| (*at, vec![pop()])).collect(),
+        may_revoke,
+        is_blocking_pop: true,
+        ..Plan::default()
+    };
+    Commit::begin(plan, |at| at == B)
+}
+
+#[test]
+fn a_pop_that_is_not_acknowledged_is_confirmed_or_revoked() {
+    assert_eq!(show(&begin_pop(&[A], false).1), "Commit 1");
+    assert_eq!(show(&begin_pop(&[B], true).1), "Commit 2");
+    let aborted = Answer::Decided {
+        verdict: Verdict::Abort,
+    };
+    for (answers, expected) in [
+        (vec![Answer::DONE], "Committed: Forget 1"),
+        (vec![Answer::retry(CONTENDED)], "Restart: Release 1"),
+        (vec![Answer::Unreplicated], "Revoke 1"),
+        (vec![Answer::Lost, Answer::refused("no")], "again Revoke 1"),
+        (vec![Answer::Lost, COMMITTED], "Committed: Forget 1"),
+        (vec![Answer::Lost, aborted], "Restart: Forget 1"),
+    ] {
+        let (mut commit, mut next) = begin_pop(&[A], true);
+        assert_eq!(show(&next), "Pop 1");
+        for answer in answers {
+            next = commit.answered(vec![(A, answer)]);
+        }
+        assert_eq!(show(&next), expected);
+    }
+}
+
+#[test]
+fn a_decided_pop_returns_its_elements_even_if_a_seat_cannot_apply_it() {
+    let commit = &mut begin_pop(&[A, B], true).0;
+    answer(commit, &[(A, PREPARED), (B, PREPARED)]);
+    answer(commit, &[(B, COMMITTED)]);
+    let answers = [(A, Answer::Unreplicated), (B, Answer::DONE)];
+    assert_eq!(answer(commit, &answers), "Committed: ");
+}
+
+#[test]
+fn the_steps_of_a_pop_keep_their_encoding() {
+    let writes = Writes {
+        reads: Vec::new(),
+        effects: Vec::new(),
+        now: WallMs(5),
+        denyoom: false,
+    };
+    let effects = Vec::new();
+    let steps = (Step::Pop { writes }, Step::Revoke { effects });
+    assert_eq!(hex(&encode(&steps)), "0108000005000900");
+    assert_eq!(decode(&encode(&steps)), Ok(steps));
+}
+
 fn epoch(hlc: u64) -> Epoch {
     Epoch {
         hlc: Hlc(hlc),

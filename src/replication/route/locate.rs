@@ -4,10 +4,12 @@ use smallvec::SmallVec;
 
 use super::Hook;
 use super::atomicity::{is_per_key, placement_of};
+use crate::commands::blocking::is_blocking_pop;
 use crate::commands::elsewhere::Routed;
 use crate::commands::{
     Command, CommandError, Group, Placement, Trait, check_stream_capability, is_script,
 };
+use crate::membership::Capability;
 use crate::node::replication::routing_table::{Known, NodeIndex};
 use crate::replication::Plane;
 use crate::replication::transaction::is_seated;
@@ -26,6 +28,11 @@ pub(super) struct Places {
 }
 
 impl Plane {
+    /// Whether a blocking pop at another seat runs as a transaction.
+    fn has_safe_pops(&self) -> bool {
+        self.view.supports(Capability::RevocablePops) && self.node.config.load().client.safe_pops
+    }
+
     /// Will a command run here, if its key is in this partition?
     pub(crate) fn runs_here(&self, command: &Command, partition: PartitionId) -> bool {
         let route = self.view.route(partition);
@@ -138,8 +145,11 @@ impl Hook<'_> {
         let is_monitored = plane.node.is_monitored() && !self.forwarded && is_script(command);
         // For the same reason, a tracking client's script runs elsewhere only if it reads just its declared keys.
         let is_tracked = session.is_tracking && placement != Placement::Declared;
+        // This node must know the elements of a pop before another node removes them.
+        let is_safe_pop = is_blocking_pop(command) && !self.forwarded && plane.has_safe_pops();
         if is_spread && !is_local_read
-            || (is_monitored || is_tracked) && places.to.is_some_and(|to| to != NodeIndex::ME)
+            || (is_monitored || is_tracked || is_safe_pop)
+                && places.to.is_some_and(|to| to != NodeIndex::ME)
             || placement == Placement::Buffered
             || placement == Placement::Partition && places.partitions.iter().any(is_unseated)
         {

@@ -8,7 +8,7 @@ use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::View;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Applier, Ledger, Resolution, Ticket, history_of, lock_id, own_actor, select, snapshot,
+    Applier, Ledger, Resolution, Ticket, history_of, lock_id, own_actor, renew, select, snapshot,
 };
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::protocol::transaction::codec;
@@ -52,6 +52,7 @@ impl<'a> Seat<'a> {
         let partition = one.partition;
         let is_seated = is_seated(self.view, partition);
         let tenure = Some(Tenure::of(self.view, partition));
+        let pop_at = matches!(one.step, Step::Pop { .. }).then_some(partition);
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
                 return self.lock(&mut keys, (partition, &mut one.ticket), wanted);
@@ -66,28 +67,17 @@ impl<'a> Seat<'a> {
                 }
                 return Ok(Answer::DONE);
             }
-            Step::Commit { writes } => {
+            Step::Commit { writes } | Step::Pop { writes } => {
                 if !self.validate(&mut keys, partition, &writes.reads) {
                     return Ok(Answer::retry(CONTENDED));
                 }
-                load(
-                    &mut keys,
-                    writes.effects.iter().map(|effect| (effect, false)),
-                )?;
+                load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
                 one.releases = true;
-                let effects = writes
-                    .effects
-                    .iter()
-                    .map(|effect| (effect, Applier::DIRECT));
-                let finish = |keys: &mut Locked<'_>| self.replicate(keys, hook);
-                let replies = apply_effects(
-                    (self.node, self.stats),
-                    (keys, room),
-                    effects,
-                    writes.now,
-                    finish,
-                );
-                return Ok(Answer::Done { replies });
+                return Ok(self.commit((keys, room), hook, writes, pop_at));
+            }
+            Step::Revoke { effects } => {
+                let effects = effects.clone();
+                return self.revoke(one, &mut keys, hook, &effects);
             }
             Step::Prepare { .. } if !is_seated && !self.terms.is_sloppy => {
                 return Ok(Answer::retry(UNSEATED));
@@ -163,19 +153,27 @@ impl<'a> Seat<'a> {
         hook.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
+    fn acquire<'k>(
+        &self,
+        keys: &Locked<'_>,
+        (partition, ticket): (PartitionId, &mut Option<Ticket>),
+        wanted: impl Iterator<Item = &'k Key>,
+    ) -> Result<(), Pending> {
+        let ticket = ticket.get_or_insert_with(|| {
+            let scope = Scope::Keys(wanted.map(|key| self.lock_id(key)).collect());
+            Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
+        });
+        let is_granted = ticket.acquire(keys, self.terms.lease_ms);
+        is_granted.then_some(()).ok_or(Pending::Lock)
+    }
+
     fn lock(
         &self,
         keys: &mut Locked<'_>,
         (partition, ticket): (PartitionId, &mut Option<Ticket>),
         wanted: &[Want],
     ) -> Tried {
-        let ticket = ticket.get_or_insert_with(|| {
-            let scope = Scope::Keys(wanted.iter().map(|want| self.lock_id(&want.key)).collect());
-            Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
-        });
-        if !ticket.acquire(keys, self.terms.lease_ms) {
-            return Err(Pending::Lock);
-        }
+        self.acquire(keys, (partition, ticket), wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         for want in wanted {
             match snapshot(keys, want) {
@@ -209,6 +207,71 @@ impl<'a> Seat<'a> {
         });
         is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)))
             || is_planted(Wrong::PrepareIsUnchecked)
+    }
+
+    /// Applies validated writes in one phase. A pop stores its decision in the same unit, so replicas merge both together.
+    fn commit(
+        &self,
+        (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
+        hook: &mut Hook<'_>,
+        writes: &Writes,
+        pop_at: Option<PartitionId>,
+    ) -> Answer {
+        if let Some(partition) = pop_at {
+            let decision = Decision::of_pop(partition, Verdict::Commit);
+            if let Err(refusal) = self.store_decision(&mut keys, partition, &decision) {
+                return Answer::refused(&refusal);
+            }
+        }
+        let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
+        let finish = |keys: &mut Locked<'_>| self.replicate(keys, hook);
+        let replies = apply_effects(
+            (self.node, self.stats),
+            (keys, room),
+            effects,
+            writes.now,
+            finish,
+        );
+        Answer::Done { replies }
+    }
+
+    /// See [`Step::Revoke`].
+    fn revoke(
+        &self,
+        one: &mut Participant,
+        keys: &mut Locked<'_>,
+        hook: &mut Hook<'_>,
+        effects: &[Effect],
+    ) -> Tried {
+        let (partition, view) = (one.partition, self.view);
+        let popped = || effects.iter().map(|effect| &effect.key);
+        let reachable = view.owners_up(view.route(partition)) as u8;
+        // Otherwise this node may lack the elements, or the pop may be on the other side of a network partition.
+        if reachable < view.w.min(view.n.saturating_sub(view.w) + 1) {
+            return Ok(Answer::retry(SEAT_MOVING));
+        }
+        self.acquire(keys, (partition, &mut one.ticket), popped())?;
+        if !std::mem::replace(&mut one.is_confirmed, true) {
+            // Repairs move single keys, so the removal may have come from an owner that still has its decision alone.
+            let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
+            // The ledger is read last, so an owner that shows the removal shows its decision too.
+            hook.confirm(keys, popped(), reachable);
+            hook.confirm(keys, std::iter::once(&ledger), reachable);
+            return Err(Pending::Replicas);
+        }
+        load(keys, effects.iter().map(|effect| (effect, false)))?;
+        self.pin(partition, std::iter::empty());
+        one.releases = true;
+        let verdict = Verdict::Abort;
+        let answer = self.decide(keys, partition, &Decision::of_pop(partition, verdict));
+        let answer = answer.and_then(|answer| {
+            if answer == (Answer::Decided { verdict }) && !is_planted(Wrong::RevokedPopRemoves) {
+                effects.iter().try_for_each(|effect| renew(keys, effect))?;
+            }
+            Ok(answer)
+        });
+        self.replicate(keys, hook);
+        Ok(answer.unwrap_or_else(|refusal| Answer::refused(&refusal)))
     }
 
     fn prepare(
@@ -268,9 +331,18 @@ impl<'a> Seat<'a> {
             verdict,
             participants: proposal.participants.clone(),
         };
-        let epoch = self.view.seats.promised(partition);
-        Ledger::new(keys, partition).put(Field::Decision { id, epoch }, &decision)?;
+        self.store_decision(keys, partition, &decision)?;
         Ok(Answer::Decided { verdict })
+    }
+
+    fn store_decision(
+        &self,
+        keys: &mut Locked<'_>,
+        partition: PartitionId,
+        decision: &Decision,
+    ) -> Result<(), Refusal> {
+        let (id, epoch) = (self.id(), self.view.seats.promised(partition));
+        Ledger::new(keys, partition).put(Field::Decision { id, epoch }, decision)
     }
 
     /// Applies the effects and removes the intent under one lock, so that replicas merge both together.

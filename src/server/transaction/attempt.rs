@@ -9,6 +9,7 @@ use super::transport::send;
 use crate::commands::{Complete, Trial, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
+use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Replica;
 use crate::protocol::transaction::Key;
@@ -83,7 +84,10 @@ impl Attempt {
         if is_planted(Wrong::AnEffectIsMissed) {
             effects.pop();
         }
-        let outcome = self.commit(workspace, effects, denyoom).await;
+        let is_blocking_pop = jobs.iter().all(|queued| queued.job.is_blocking_pop());
+        let outcome = self
+            .commit(workspace, effects, (denyoom, is_blocking_pop))
+            .await;
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
@@ -166,7 +170,7 @@ impl Attempt {
         &mut self,
         workspace: Workspace,
         effects: Vec<Effect>,
-        denyoom: bool,
+        (denyoom, is_blocking_pop): (bool, bool),
     ) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let (keyspace, clock) = (&worker.node.keyspace, &worker.node.clock);
@@ -176,7 +180,9 @@ impl Attempt {
         let mut plan = Plan {
             now: workspace.now(),
             denyoom,
+            is_blocking_pop,
             is_sloppy: self.terms.is_sloppy,
+            may_revoke: worker.node.view.load().supports(Capability::RevocablePops),
             ..Plan::default()
         };
         for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
@@ -213,7 +219,7 @@ impl Attempt {
                 }
                 Next::Send(steps) => {
                     let is_deciding = commit.is_deciding();
-                    if is_deciding {
+                    if commit.is_proposing() {
                         proposed.get_or_insert_with(|| clock.now());
                     }
                     let answers = self.send(steps).await;

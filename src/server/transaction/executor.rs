@@ -19,7 +19,7 @@ use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
 use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
-use crate::worker::transactions::{Finish, Queued, Quorums};
+use crate::worker::transactions::{Class, Finish, Queued, Quorums};
 
 /// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request timeout.
 /// A restart asks for twice the time that the last attempt took.
@@ -46,7 +46,9 @@ pub(in crate::server) async fn execute(
         .iter()
         .map(|key| lock_id(&node.keyspace, key.database, &key.name))
         .collect();
-    let class = (!job.must_run_alone()).then_some(quorums);
+    let popped = keys.first().filter(|_| job.is_blocking_pop());
+    let pops_at = popped.map(|key| node.keyspace.partition_of(&key.name));
+    let class = (!job.must_run_alone()).then_some(Class { quorums, pops_at });
     let (done, finished) = oneshot::channel();
     let queued = Queued {
         job,
