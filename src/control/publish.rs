@@ -160,6 +160,13 @@ impl Control {
             self.node.note_unconfirmed_read();
         }
         let mut peers = before.nodes.iter().zip(&next.nodes);
+        if has_other_seats
+            || peers
+                .clone()
+                .any(|(old, new)| old.reachable != new.reachable)
+        {
+            self.node.transactions.rerouted_ms.store(now.0, Relaxed);
+        }
         if peers.any(|(before, now)| before.reachable && !now.reachable) {
             let keyspace = &self.node.keyspace;
             keyspace.unconfirmed.note_outage(keyspace.clock.last());

@@ -1,7 +1,7 @@
 //! The transactions that a worker's connections have queued for its executor (`server/transaction`).
 
 use std::cell::{Cell, RefCell};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, oneshot};
 
@@ -48,6 +48,8 @@ pub(crate) struct Queued {
     pub(crate) quorums: Quorums,
     /// No attempt begins after this.
     pub(crate) deadline: Instant,
+    /// Added to the deadline, once, if the job meets a failover.
+    pub(crate) grace: Duration,
     pub(crate) done: oneshot::Sender<(Job, Finish)>,
 }
 

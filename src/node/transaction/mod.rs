@@ -71,6 +71,8 @@ pub(crate) struct Transactions {
     pub(crate) stats: TransactionStats,
     /// Wakes the recovery task: a request waits for an intent that has lost its executor.
     pub(crate) orphaned: Notify,
+    /// The monotonic time at which a seat last moved, or a peer went up or down.
+    pub(crate) rerouted_ms: AtomicU64,
     numbers: AtomicU64,
 }
 
@@ -80,6 +82,7 @@ impl Transactions {
             locks: Locks::new(partitions),
             stats: TransactionStats::default(),
             orphaned: Notify::new(),
+            rerouted_ms: AtomicU64::new(0),
             numbers: AtomicU64::new(0),
         }
     }

@@ -7,6 +7,9 @@
 //!   several                   Prepare them and Validate the others, Decide at the home, Resolve all, Forget
 //! ```
 //!
+//! A Commit that gets no answer has an unknown outcome. So if other partitions need a round anyway, a single remote
+//! partition is prepared too.
+//!
 //! Invariants:
 //! - The executor proposes "commit" only after every written partition has stored its intent with W.
 //! - It aborts on its own only while no seat can have stored that proposal.
@@ -20,6 +23,9 @@ use super::effect::Effect;
 use super::ledger::{Decision, Participants};
 use super::message::{Answer, Answers, CONTENDED, Reads, Replies, Step, Steps, UNANSWERED, Writes};
 use crate::types::{PartitionId, WallMs};
+
+/// A single written partition commits in one phase if its effects are larger, because an intent would copy them.
+const OPTIONAL_INTENT_BYTES_MAX: usize = 64 * 1024;
 
 /// What a transaction has read and written, by partition.
 #[derive(Debug, Default)]
@@ -99,6 +105,19 @@ impl Commit {
         };
         let only_pops = plan.effects.values().flatten().all(Effect::pops);
         let is_revocable = only_pops && plan.may_revoke && !is_local(home);
+        let bytes = || {
+            plan.effects
+                .values()
+                .flatten()
+                .map(Effect::bytes)
+                .sum::<usize>()
+        };
+        let needs_intents = match plan.effects.len() {
+            0 => false,
+            1 if is_revocable || plan.is_sloppy || is_local(home) => false,
+            1 => plan.reads.len() > 1 && bytes() <= OPTIONAL_INTENT_BYTES_MAX,
+            _ => true,
+        };
         let writes = plan.effects.into_iter().map(|(at, effects)| {
             let writes = Writes {
                 reads: plan.reads.remove(&at).unwrap_or_default(),
@@ -114,7 +133,7 @@ impl Commit {
         let mut steps: Steps = reads
             .map(|(at, reads)| (at, Step::Validate { reads, confirms }))
             .collect();
-        let phase = if writes.len() > 1 {
+        let phase = if needs_intents {
             steps.extend(writes.into_iter().map(|(at, writes)| {
                 let participants = participants.clone();
                 (

@@ -242,24 +242,25 @@ fn the_executor_aborts_only_while_no_seat_can_have_stored_its_proposal() {
 }
 
 #[test]
-fn one_written_partition_needs_no_intent() {
-    let validated = [(B, Answer::DONE), (C, Answer::DONE)];
+fn one_written_partition_needs_an_intent_only_at_another_node() {
+    assert_eq!(show(&begin(&[A]).1), "Validate 2, Validate 3, Prepare 1");
+    let validated = [(A, Answer::DONE), (C, Answer::DONE)];
     for (last, end) in [
         (Answer::DONE, "Committed: "),
-        (Answer::retry(CONTENDED), "Restart: Release 1"),
-        (Answer::refused("OOM"), "Refused: Release 1"),
+        (Answer::retry(CONTENDED), "Restart: Release 2"),
+        (Answer::refused("OOM"), "Refused: Release 2"),
         (Answer::Lost, "InDoubt: "),
         (Answer::Unreplicated, "InDoubt: "),
     ] {
-        let (mut commit, next) = begin(&[A]);
-        assert_eq!(show(&next), "Validate 2, Validate 3");
-        assert_eq!(answer(&mut commit, &validated), "Commit 1");
-        assert_eq!(answer(&mut commit, &[(A, last)]), end);
+        let (mut commit, next) = begin(&[B]);
+        assert_eq!(show(&next), "Validate 1, Validate 3");
+        assert_eq!(answer(&mut commit, &validated), "Commit 2");
+        assert_eq!(answer(&mut commit, &[(B, last)]), end);
     }
-    let (mut commit, _) = begin(&[A]);
+    let (mut commit, _) = begin(&[B]);
     assert_eq!(
-        answer(&mut commit, &[(B, Answer::retry(CONTENDED))]),
-        "Restart: Release 1"
+        answer(&mut commit, &[(A, Answer::retry(CONTENDED))]),
+        "Restart: Release 2"
     );
 }
 

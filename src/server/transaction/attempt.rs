@@ -39,6 +39,9 @@ const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
 
+/// With a pause that doubles, these retries span 0.6 s.
+const SLOPPY_CLEANUP_RETRIES: u32 = 6;
+
 /// One attempt to run and commit a batch.
 pub(super) struct Attempt {
     worker: Rc<Worker>,
@@ -245,7 +248,7 @@ impl Attempt {
     }
 
     /// Sends steps without waiting for them. Leases and recovery do their work if they are lost.
-    fn clean_up(&self, steps: Steps) {
+    fn clean_up(&self, mut steps: Steps) {
         let terms = Terms {
             wait_ms: self.patience_ms,
             ..self.terms
@@ -257,7 +260,20 @@ impl Attempt {
                     let next_commit = worker.transactions.committing.notified();
                     let _ = tokio::time::timeout(FORGET_DELAY, next_commit).await;
                 }
-                drop(send(&worker, terms, steps).await);
+                // Recovery leaves the keys of a sloppy intent locked for a second, so its abort must find a moving seat.
+                let retries = if terms.is_sloppy {
+                    SLOPPY_CLEANUP_RETRIES
+                } else {
+                    0
+                };
+                for retry in 0.. {
+                    let answers = send(&worker, terms, steps.clone()).await;
+                    steps.retain(|(at, _)| !answers.contains(&(*at, Answer::DONE)));
+                    if steps.is_empty() || retry == retries {
+                        break;
+                    }
+                    sleep(RETRY * 2_u32.pow(retry)).await;
+                }
             });
         }
     }

@@ -9,12 +9,15 @@ use tokio::sync::oneshot;
 
 use super::attempt::Attempt;
 use crate::commands::Job;
+use crate::commands::unread::NO_OWNER;
 use crate::env::clock::sleep;
 use crate::env::task;
+use crate::node::Node;
 use crate::node::transaction::{age, lock_id, new_owner};
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, Terms, UNSEATED};
 use crate::protocol::transaction::{Key, LockId};
+use crate::resp::ErrorCode;
 use crate::server::retry::RETRY;
 use crate::session::{Quorum, Reads};
 use crate::types::{Hlc, PartitionId};
@@ -30,6 +33,16 @@ const LEASE_MAX_MS: u64 = 15_000;
 
 /// The first attempt of a batch waits this long for locks. Then the jobs that are not blocked go on without the others.
 const BATCH_WAIT_MS: u64 = 100;
+
+/// A job that meets a failover gets this much more time. It may have to wait for the failure detector, for the new
+/// seat's claim and for the recovery of an intent, one after the other.
+const FAILOVER_GRACE: Duration = Duration::from_secs(2);
+
+/// A shorter request timeout gets no grace, and nor does a client's own.
+const GRACE_FROM_MS: u64 = 1_000;
+
+/// The pause between attempts doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_millis(80);
 
 /// Runs a job, and gives it back with its result.
 pub(in crate::server) async fn execute(
@@ -55,6 +68,10 @@ pub(in crate::server) async fn execute(
         keys,
         quorums,
         deadline: node.clock.now() + Duration::from_millis(quorums.patience_ms),
+        grace: match (quorum.timeout_ms, quorums.patience_ms) {
+            (None, GRACE_FROM_MS..) => FAILOVER_GRACE,
+            _ => Duration::ZERO,
+        },
         done,
     };
     worker
@@ -167,8 +184,10 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
     } else {
         u64::MAX
     };
+    let mut pause = RETRY;
     loop {
         let began = node.clock.now();
+        extend_in_failover(node, &mut jobs);
         for late in jobs.extract_if(.., |queued| queued.deadline <= began) {
             late.finish(Finish::Failed(error.clone()));
         }
@@ -194,8 +213,7 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
             is_sloppy,
         };
         let mut attempt = Attempt::new(Rc::clone(worker), terms, patience_ms);
-        let is_final;
-        (error, is_final) = match attempt.run(&mut jobs).await {
+        error = match attempt.run(&mut jobs).await {
             Outcome::Committed(_) => return,
             Outcome::InDoubt => {
                 let error =
@@ -204,12 +222,11 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
                     .into_iter()
                     .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
             }
-            Outcome::Refused(error) => (error, true),
-            Outcome::Restart(error) => (error, false),
+            Outcome::Refused(error) if !is_passing(node, &error, &attempt.troubled, (r, w)) => {
+                return refuse(running, jobs, &error);
+            }
+            Outcome::Refused(error) | Outcome::Restart(error) => error,
         };
-        if is_final {
-            return refuse(running, jobs, &error);
-        }
         node.transactions
             .stats
             .restarts
@@ -222,9 +239,39 @@ async fn run(running: &Rc<Running>, mut jobs: Vec<Queued>, first_wait_ms: u64) {
         if error == UNSEATED {
             is_sloppy = true;
         } else if error != CONTENDED {
-            sleep(RETRY).await;
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
         }
     }
+}
+
+/// Gives the jobs their grace if routes have changed lately.
+fn extend_in_failover(node: &Node, jobs: &mut [Queued]) {
+    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+    if Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE {
+        for queued in jobs {
+            queued.deadline += std::mem::take(&mut queued.grace);
+        }
+    }
+}
+
+/// Whether a seat has refused for want of replicas that this node can reach. That seat has just been cut off or
+/// reconnected, so it will soon find them or be replaced.
+fn is_passing(
+    node: &Node,
+    error: &str,
+    troubled: &BTreeSet<PartitionId>,
+    (r, w): (u8, u8),
+) -> bool {
+    let needed = match ErrorCode::of(error) {
+        ErrorCode::ClusterDown if error != NO_OWNER => w,
+        ErrorCode::NoReadQuorum => r,
+        _ => return false,
+    };
+    let view = node.view.load();
+    troubled
+        .iter()
+        .all(|at| view.owners_up(view.route(*at)) >= usize::from(needed.min(view.n)))
 }
 
 /// A refusal may be one job's alone, so each job of a batch tries by itself.
