@@ -20,6 +20,7 @@ mod flushes;
 mod late_applies;
 mod late_writes;
 mod merges;
+mod one_node_fails;
 mod oracle;
 mod partial_failures;
 mod pipeline_order;
