@@ -376,3 +376,31 @@ async fn library_job(run: &Run, client: u64) {
 fn a_job_queue_with_waiting_consumers_runs_each_job_once() {
     check(library_jobs);
 }
+
+/// The peers wait longer after each outage before they consider the node up, but it claims its seats at once.
+#[test]
+fn a_node_that_returns_again_and_again_delays_no_write() {
+    deployment(3, 1, |cluster| async move {
+        let run = Run::new(cluster).await;
+        for outage in [
+            Outage::Kill,
+            Outage::Cut,
+            Outage::Pause,
+            Outage::Cut,
+            Outage::Pause,
+        ] {
+            outage.inflict(&run.cluster, 4_000).await;
+            for client in 0..150 {
+                let began = simulated_ms();
+                run.send(client, &format!("INCR {}", run.key(0, 0))).await;
+                let took_ms = simulated_ms() - began;
+                assert!(
+                    took_ms < 80,
+                    "{outage:?}: write {client} at {began} ms took {took_ms} ms"
+                );
+                run.cluster.wait_ms(20).await;
+            }
+        }
+        assert_eq!(run.problems(), [""; 0]);
+    });
+}

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::batch::Batch;
-use super::machine::{HOLD_MS, Seats, StepTime, is_planted};
+use super::machine::{HOLD_MS, RESEND_MS, Seats, StepTime, is_planted};
 use super::{Epoch, Message, Partitions};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
@@ -19,7 +19,9 @@ impl Seats {
             Message::Claim { hlc, partitions } => {
                 let epoch = Epoch { hlc, node: from };
                 for partition in partitions.iter() {
-                    self.handle_claim(at, partition, epoch, batch);
+                    if !self.defer_claim(at, partition, epoch) {
+                        self.handle_claim(at, partition, epoch, batch);
+                    }
                 }
             }
             Message::Yield {
@@ -49,6 +51,38 @@ impl Seats {
                     self.handle_foreign_report(at, partition, from, batch);
                 }
             }
+        }
+    }
+
+    /// Keeps a claim for later if its node is considered down and the other owners can write. This node forwards nothing
+    /// to such a claimant, so after a yield its clients would have no seat for [`HOLD_MS`].
+    fn defer_claim(&mut self, at: StepTime, partition: PartitionId, epoch: Epoch) -> bool {
+        let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
+            return false;
+        };
+        let is_deferred = self.down.contains(&epoch.node)
+            && epoch > state.promise
+            && state.can_write(state.up(&self.down));
+        if is_deferred {
+            state.deferred = Some((epoch, at.now));
+        }
+        is_deferred
+    }
+
+    /// Handles the deferred claim of a node that is up again. One that it has not repeated may have been dropped.
+    pub(super) fn resume_claim(
+        &mut self,
+        at: StepTime,
+        partition: PartitionId,
+        node: NodeId,
+        batch: &mut Batch,
+    ) {
+        let state = self.states.get_mut(usize::from(partition.0));
+        let deferred = state.and_then(|it| it.deferred.take_if(|(epoch, _)| epoch.node == node));
+        if let Some((epoch, arrived)) = deferred
+            && at.now.0 <= arrived.0.saturating_add(RESEND_MS)
+        {
+            self.handle_claim(at, partition, epoch, batch);
         }
     }
 

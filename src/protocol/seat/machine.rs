@@ -174,6 +174,7 @@ impl Seats {
                 continue;
             };
             let bit = state.bit(node);
+            state.deferred.take_if(|(epoch, _)| epoch.node == node);
             if state.promise.node == node {
                 // The seat that caused the hold is down.
                 state.hold_until = None;
@@ -196,6 +197,7 @@ impl Seats {
             return;
         }
         for partition in partition_ids(self.states.len()) {
+            self.resume_claim(at, partition, node, batch);
             let Some(state) = self.states.get(usize::from(partition.0)) else {
                 continue;
             };
@@ -220,6 +222,9 @@ impl Seats {
                 self.evaluate(at, partition, Some(claim), batch);
             }
         }
+        for claim in self.states.iter_mut().filter_map(|it| it.claim.as_mut()) {
+            claim.follows_stall = true;
+        }
     }
 
     fn ticked(&mut self, at: StepTime, batch: &mut Batch) {
@@ -234,7 +239,10 @@ impl Seats {
             if state.hold_until.is_some_and(|until| until <= at.now) {
                 state.hold_until = None;
             }
-            if let Some(hlc) = state.claim.as_ref().map(|c| c.hlc).filter(|_| resend) {
+            if let Some(claim) = state.claim.as_mut().filter(|_| resend) {
+                // The other owners have replaced this node, and defer its claim. It forwards to them meanwhile.
+                claim.may_serve &= !claim.follows_stall || claim.yielded != 0;
+                let hlc = claim.hlc;
                 for to in state.waits_for(self.me, state.up(&self.down)) {
                     batch.claim(to, hlc, partition);
                 }

@@ -65,6 +65,8 @@ pub(super) struct Claim {
     pub(super) known: u32,
     /// The owners that have promised no other node since then. Those also in `known` need no sync.
     pub(super) kept: u32,
+    /// The claim was renewed after a stall, so another node may be serving.
+    pub(super) follows_stall: bool,
 }
 
 /// The seat state of one partition.
@@ -87,6 +89,8 @@ pub(super) struct SeatState {
     pub(super) claim: Option<Claim>,
     /// This node's copy is being rebuilt.
     pub(super) lacks: bool,
+    /// The latest claim of a node that is considered down, and when it arrived.
+    pub(super) deferred: Option<(Epoch, MonoMs)>,
 }
 
 impl SeatState {
@@ -101,6 +105,7 @@ impl SeatState {
             cut_off: false,
             claim: None,
             lacks: false,
+            deferred: None,
         }
     }
 
@@ -266,6 +271,7 @@ impl SeatState {
             stale: 0,
             known,
             kept: 0,
+            follows_stall: false,
         });
         true
     }

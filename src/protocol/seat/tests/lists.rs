@@ -327,6 +327,38 @@ fn a_restarted_replica_makes_the_seat_reclaim_while_it_serves() {
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
+/// Both other owners yielded to a returning node that they did not forward to yet. Writes failed for a second.
+#[test]
+fn a_claimant_that_is_considered_down_gets_the_seat_once_it_is_up() {
+    let serving = Standing::Unseated { reads: 2 };
+    for (up_at, standing) in [(100, elsewhere(1)), (RESEND_MS + 1, serving)] {
+        let mut seats = Seats::new(node(2));
+        step(&mut seats, 0, 5, layout(1, 3, 3, 2));
+        step(&mut seats, 0, 11, received(1, claim(10)));
+        step(&mut seats, 0, 20, Input::BelievedDown(node(1)));
+        assert_eq!(step(&mut seats, 0, 31, received(1, claim(30))), []);
+        assert_eq!(seats.standing(P), serving);
+        step(&mut seats, up_at, 32, Input::BelievedUp(node(1)));
+        assert_eq!(seats.standing(P), standing);
+    }
+}
+
+#[test]
+fn a_stalled_seat_forwards_while_no_owner_yields() {
+    let mut seats = seat_of_three();
+    step(&mut seats, 0, 20, Input::StoodStill);
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+    step(&mut seats, RESEND_MS, 21, Input::Ticked);
+    assert_eq!(seats.standing(P), elsewhere(2));
+    step(
+        &mut seats,
+        RESEND_MS,
+        22,
+        received(2, yield_message(20, true)),
+    );
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+}
+
 #[test]
 fn unanswered_claims_are_sent_again() {
     let mut seats = Seats::new(node(1));
