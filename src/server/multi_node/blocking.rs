@@ -32,6 +32,9 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// A client that leaves the elements to earlier ones checks this often that they do take them.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// A shorter queue is never a backlog. The margin covers a copy that lags, and nodes with more clients than this one.
+const BACKLOG_MIN: usize = 64;
+
 /// What a client finds when it joins the wait queues of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
@@ -62,6 +65,12 @@ pub(super) async fn run(
     let deadline = awaited.timeout.and_then(|most| began.checked_add(most));
     let handle = Arc::clone(&sub.session.handle);
     handle.last_command.store(command.number, Ordering::Relaxed);
+    if command.spec.group != Group::Stream && has_backlog(sub, &awaited) {
+        let reply = attempt(sub, argv).await;
+        if !is_null(&reply) && ErrorCode::of_reply(&reply) != Some(ErrorCode::TryAgain) {
+            return reply;
+        }
+    }
     handle.unblock.store(0, Ordering::Relaxed);
     handle.await_invitation();
     sub.parent.trim(sub.session, sub.socket);
@@ -74,6 +83,27 @@ pub(super) async fn run(
     leave(sub, &awaited);
     handle.blocked.store(false, Ordering::Release);
     reply
+}
+
+/// Whether this node's copy of the first key has plenty of elements for all clients that may be waiting, given that the
+/// other nodes have about as many clients. The command then saves the round trip to the wait queue.
+fn has_backlog(sub: &Subrequests<'_>, awaited: &Awaited) -> bool {
+    let Some(key) = awaited.keys.first().filter(|_| !is_alone(sub)) else {
+        return false;
+    };
+    let (node, stage) = (&sub.worker.node, &mut *sub.worker.stage.borrow_mut());
+    let plenty = BACKLOG_MIN + node.clients.len() * node.view.load().nodes.len();
+    let mut locked = Locked::new(
+        &node.keyspace,
+        sub.session.database,
+        node.clock.wall(),
+        stage,
+    );
+    if locked.try_lock_one(key, None).is_err() || locked.lacks_cells(key, std::iter::empty()) {
+        return false;
+    }
+    let collection = locked.collection(key, awaited.kind).ok().flatten();
+    collection.is_some_and(|it| it.count(awaited.kind) > plenty)
 }
 
 /// Waits while a long script holds one of the keys. Locking its wait queue would stall the whole worker.

@@ -97,7 +97,7 @@ impl Locked<'_> {
     }
 
     /// The collection of a key, if it shows this kind. Errors: WRONGTYPE.
-    pub(in crate::node) fn collection(
+    pub(crate) fn collection(
         &mut self,
         key: &[u8],
         kind: Kind,
