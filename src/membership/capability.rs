@@ -48,7 +48,7 @@ pub(crate) enum Capability {
     ConsumerTurns = 20,
     /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
     Redis8Commands = 27,
-    /// Pops that the next seat can confirm or revoke.
+    /// Pops that the next seat can confirm or revoke, and intents that reserve the dots of their elements.
     RevocablePops = 24,
 }
 

@@ -4,8 +4,9 @@
 //! merge with that copy deletes the write, which clients may notice much later or never.
 //!
 //! The oracle tracks writes itself and does not trust their causal histories. A write supersedes what its context names
-//! or, without a context, what it replaced on its node. Expiry and flushes also end values. The oracle also checks each
-//! collection's element count, and that no dot is assigned twice.
+//! or, without a context, what it replaced on its node. Expiry and flushes also end values. The second apply of an
+//! intent supersedes the elements of the first. The oracle also checks each collection's element count, and that no dot
+//! is assigned twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -29,6 +30,8 @@ struct Book {
     held: Vec<Name>,
     /// What the context of that write names, if it has one.
     seen: Option<Vec<Stretch>>,
+    /// The dots that were reserved for intents which another node has applied.
+    reapplied: Vec<Stretch>,
 }
 
 /// The state of the dot oracle.
@@ -95,6 +98,7 @@ impl Dots {
         match change {
             Change::Writing(copy) => book.held = names(&copy),
             Change::Seen(seen) => book.seen = Some(seen),
+            Change::Reapplied(dots) => book.reapplied.push(dots),
             Change::Merged => {}
             Change::Written(copy) => {
                 let partition = node.keyspace.partition_of(&key.1);
@@ -179,7 +183,11 @@ impl Dots {
             marker.is_some_and(|end| hlc <= *end) || deadline.is_some_and(|at| at <= latest)
         };
         let is_live = |name: Name| copy.live.iter().any(|(live, _)| *live == name);
-        let mut owed = self.books.get(key)?.owed.iter();
+        let book = self.books.get(key)?;
+        let mut owed = book
+            .owed
+            .iter()
+            .filter(|(name, _)| !covers(&book.reapplied, **name));
         let lost = owed.find(|(name, deadline)| {
             covers(&copy.covered, **name) && !is_live(**name) && !has_ended(**name, **deadline)
         });

@@ -92,6 +92,7 @@ wrong! {
     RecoveryAborts "recovery aborts a transaction whatever was decided"
     ReceiptsAreIgnored "an increment counts twice if two seats have applied its intent"
     LateApplyIsANewWrite "a replaced seat applies an intent, and the writes rank at the time of the apply"
+    AppliesAreConcurrent "the second apply of an intent does not supersede the elements of the first"
     RevokedPopRemoves "a revoked pop still removes its elements when its seat returns"
     CommandsIgnoreLocks "a plain command does not wait for a transaction's locks"
     EntriesAreNamedById "concurrent stream entries with one ID are the same element"

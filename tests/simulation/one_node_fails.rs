@@ -1,6 +1,6 @@
 //! Node 0 of three is killed, paused or cut off, and returns. Clients of the other nodes get no error and lose nothing.
 //!
-//! `SIM_OUTAGES=50` runs each workload with that many outages of each kind.
+//! Each test has the kinds of outage that matter most to it. `SIM_OUTAGES=50` gives it that many of every kind.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -175,10 +175,10 @@ impl Run {
 /// Runs a workload once for each kind of outage and each round, and returns what went wrong.
 fn problems(
     outages: &[Outage],
-    rounds: u64,
     workload: impl AsyncFn(&Rc<Run>, (Outage, u64)) + Copy + 'static,
 ) -> Vec<String> {
-    let rounds = crate::number("SIM_OUTAGES").unwrap_or(rounds);
+    let (outages, rounds) =
+        crate::number("SIM_OUTAGES").map_or((outages, 1), |it| (&OUTAGES[..], it));
     let mut all = Vec::new();
     for case in (0..rounds).flat_map(|round| outages.iter().map(move |it| (*it, round))) {
         let found = deployment(3, 1, move |cluster| async move {
@@ -191,8 +191,8 @@ fn problems(
     all
 }
 
-fn check(workload: impl AsyncFn(&Rc<Run>, (Outage, u64)) + Copy + 'static) {
-    let problems = problems(&OUTAGES, 1, workload);
+fn check(outages: &[Outage], workload: impl AsyncFn(&Rc<Run>, (Outage, u64)) + Copy + 'static) {
+    let problems = problems(outages, workload);
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
@@ -230,7 +230,7 @@ async fn pop(run: &Run, client: u64) {
 
 #[test]
 fn blocking_pops_deliver_each_job_once() {
-    check(pops);
+    check(&[Outage::Kill, Outage::Pause], pops);
 }
 
 /// The outage meets a pop of a last element in each millisecond of its run. A newer element then covers that one, so
@@ -276,9 +276,9 @@ async fn stranded_pops(run: &Rc<Run>, (outage, _): (Outage, u64)) {
 
 #[test]
 fn a_seat_that_returns_with_a_stranded_pop_removes_nothing() {
-    check(stranded_pops);
+    check(&[Outage::Cut, Outage::Mute], stranded_pops);
     plant(Some(Wrong::RevokedPopRemoves));
-    let found = problems(&[Outage::Mute], 1, stranded_pops);
+    let found = problems(&[Outage::Mute], stranded_pops);
     plant(None);
     assert!(found.iter().any(|it| it.ends_with("is lost")), "{found:#?}");
 }
@@ -315,7 +315,7 @@ async fn transfer(run: &Run, client: u64) {
 
 #[test]
 fn transactions_succeed_and_count_once() {
-    check(transfers);
+    check(&[Outage::Kill, Outage::Pause, Outage::Cut], transfers);
 }
 
 async fn moves(run: &Rc<Run>, case: (Outage, u64)) {
@@ -346,7 +346,45 @@ async fn move_job(run: &Run, client: u64) {
 
 #[test]
 fn scripts_that_move_jobs_double_none() {
-    check(moves);
+    check(&[Outage::Cut], moves);
+}
+
+/// The outage meets a move in each millisecond of its commit. The job is taken before the node returns.
+async fn stranded_moves(run: &Rc<Run>, (outage, _): (Outage, u64)) {
+    const QUEUES: u64 = 32;
+    for queue in 0..QUEUES {
+        run.send(0, &format!("RPUSH {} {}", run.key(1, queue), run.new_job()))
+            .await;
+    }
+    let client = |queue: u64| {
+        let run = Rc::clone(run);
+        tokio::task::spawn_local(async move {
+            run.cluster.wait_ms(queue).await;
+            move_job(&run, queue).await;
+        })
+    };
+    let clients: Vec<_> = (0..QUEUES).map(client).collect();
+    run.cluster.wait_ms(QUEUES).await;
+    outage.inflict(&run.cluster, 2_000).await;
+    for client in clients {
+        client.await.unwrap();
+    }
+    run.cluster.wait_ms(SETTLE_MS).await;
+    for key in (0..QUEUES).flat_map(|queue| [0, 1].map(|seat| run.key(seat, queue))) {
+        run.take(0, &format!("LRANGE {key} 0 -1")).await;
+    }
+}
+
+#[test]
+fn a_seat_that_returns_with_a_stranded_apply_adds_nothing() {
+    check(&[Outage::Kill, Outage::Pause, Outage::Mute], stranded_moves);
+    plant(Some(Wrong::AppliesAreConcurrent));
+    let found = problems(&[Outage::Mute], stranded_moves);
+    plant(None);
+    assert!(
+        found.iter().any(|it| it.ends_with("is doubled")),
+        "{found:#?}"
+    );
 }
 
 async fn library_jobs(run: &Rc<Run>, case: (Outage, u64)) {
@@ -374,7 +412,7 @@ async fn library_job(run: &Run, client: u64) {
 
 #[test]
 fn a_job_queue_with_waiting_consumers_runs_each_job_once() {
-    check(library_jobs);
+    check(&[Outage::Kill, Outage::Pause, Outage::Cut], library_jobs);
 }
 
 /// The peers wait longer after each outage before they consider the node up, but it claims its seats at once.

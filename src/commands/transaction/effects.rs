@@ -40,6 +40,7 @@ pub(crate) fn apply_effects<'e, 'a>(
         node,
         stats,
     };
+    let mut earlier_dots = 0;
     for (effect, applier) in effects {
         // The key must look as it did to the transaction: still there, or already expired.
         context.keys.now = if effect.existed { then } else { now.max(then) };
@@ -53,9 +54,12 @@ pub(crate) fn apply_effects<'e, 'a>(
             } = operation
             {
                 replies.push((*number, replay(&mut context, *protocol, words)));
-            } else if let Err(refusal) = applier.apply(&mut context.keys, name, operation) {
+            } else if let Err(refusal) =
+                applier.apply(&mut context.keys, name, operation, earlier_dots)
+            {
                 tracing::warn!(%refusal, "skipped an effect of a transaction: a concurrent write changed its key");
             }
+            earlier_dots += operation.reserved_dots();
         }
     }
     (context.keys.now, context.keys.backdated) = (now, None);

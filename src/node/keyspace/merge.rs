@@ -279,7 +279,8 @@ impl Locked<'_> {
             || self.keyspace.floors.has_said(theirs)
             || self.partition(place.partition).last_dropped.is_some()
             || self.floor_covers(place, dot)
-            || self.is_flushed_dot(dot);
+            || self.is_flushed_dot(dot)
+            || self.keyspace.reservations.ends_at(theirs);
         if !is_expected && self.keyspace.has_forgotten() {
             tracing::error!(
                 partition = place.partition.0,

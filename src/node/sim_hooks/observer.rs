@@ -13,7 +13,7 @@ use crate::node::keyspace::{Keyspace, Place};
 use crate::record::collection::is_single;
 use crate::record::{self, Peek, Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
-use crate::version::{ActorTable, Floor, History};
+use crate::version::{ActorTable, Floor, History, Mint};
 
 /// A dot in its cluster-wide form.
 pub type Name = (Actor, Hlc);
@@ -41,6 +41,8 @@ pub enum Change {
     Writing(KeyCopy),
     /// The write's context.
     Seen(Vec<Stretch>),
+    /// The write applies an intent, and supersedes these dots of another node's apply.
+    Reapplied(Stretch),
     /// The key's state after a write.
     Written(KeyCopy),
     /// The key was merged with a remote record, or loaded from disk.
@@ -109,6 +111,19 @@ impl Locked<'_> {
         if is_heard() {
             let seen = stretches(context, Floor::NONE, &self.keyspace.actors.lock());
             self.tell(key, Change::Seen(seen));
+        }
+    }
+
+    /// The current write covers the dots that an intent has reserved.
+    pub(in crate::node) fn reapplies(&self, key: &[u8], range: Mint) {
+        if is_heard()
+            && range.dot.actor != self.keyspace.actor()
+            && let Some(actor) = self.keyspace.actors.lock().actor(range.dot.actor)
+        {
+            self.tell(
+                key,
+                Change::Reapplied((actor, range.interval_from..=range.dot.hlc)),
+            );
         }
     }
 

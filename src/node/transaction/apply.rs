@@ -7,6 +7,8 @@
 //! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
 //! the time of the prepare, below every write that followed the transaction.
 
+use std::ops::Range;
+
 use super::{select, snapshot};
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::policy::Conflict;
@@ -17,7 +19,7 @@ use crate::record::counter::Receipt;
 use crate::record::{Kind, Version, stream};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
-use crate::version::History;
+use crate::version::{History, Mint};
 
 /// One apply of an intent, which another seat may have applied too.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +32,10 @@ pub(crate) struct Resolution {
     pub(crate) began: Hlc,
     /// The seat that prepared the intent applies it, sooner than another node could replace that seat.
     pub(crate) is_prompt: bool,
+    /// The dots that the preparing seat has [reserved](super::reserved).
+    pub(crate) reserved: Option<Mint>,
+    /// This is that seat, and it assigns those dots to elements.
+    pub(crate) uses_reserved: bool,
 }
 
 /// Applies the operations of one effect.
@@ -81,15 +87,32 @@ impl Applier {
         self.resolution.map(|resolution| resolution.receipt)
     }
 
+    /// The reserved timestamps of an operation, given how many the intent's earlier operations have.
+    fn reserved_for(&self, operation: &Operation, earlier: u64) -> Range<u64> {
+        let resolution = self
+            .resolution
+            .filter(|it| it.uses_reserved && self.late.is_none());
+        resolution.and_then(|it| it.reserved).map_or(0..0, |all| {
+            let first = all.interval_from.0 + earlier;
+            first..first + operation.reserved_dots()
+        })
+    }
+
     /// Applies one operation. A replayed command is the caller's to run.
     pub(crate) fn apply(
         &self,
         keys: &mut Locked<'_>,
         key: &[u8],
         operation: &Operation,
+        earlier_dots: u64,
     ) -> Result<(), Refusal> {
         keys.stage.exact(self.resolution.is_some());
-        let applied = self.perform(keys, key, operation);
+        let applied = self.perform(
+            keys,
+            key,
+            operation,
+            self.reserved_for(operation, earlier_dots),
+        );
         keys.stage.exact(false);
         applied
     }
@@ -99,12 +122,14 @@ impl Applier {
         keys: &mut Locked<'_>,
         key: &[u8],
         operation: &Operation,
+        reserved: Range<u64>,
     ) -> Result<(), Refusal> {
         match operation {
             Operation::Delete => self.replace(keys, key, None, None),
             Operation::Set { value, expiry } => self.replace(keys, key, Some(value), *expiry),
             Operation::Remove { kind, names } => {
                 if let Some(mut change) = keys.change_there(key, *kind)? {
+                    change.use_reserved(reserved);
                     for name in names {
                         if !self.is_newer(change.collection().element(*kind, name)) {
                             change.remove(name);
@@ -113,7 +138,7 @@ impl Applier {
                 }
                 Ok(())
             }
-            Operation::Put { kind, elements } => self.put(keys, key, *kind, elements),
+            Operation::Put { kind, elements } => self.put(keys, key, *kind, elements, reserved),
             Operation::Increment {
                 kind: Kind::String,
                 from,
@@ -200,9 +225,11 @@ impl Applier {
         key: &[u8],
         kind: Kind,
         elements: &[(Text, Text)],
+        reserved: Range<u64>,
     ) -> Result<(), Refusal> {
         let before = keys.before_write(key);
         let mut change = keys.change(key, kind)?;
+        change.use_reserved(reserved);
         let is_there = |(name, value): &(Text, Text)| {
             let element = change.collection().element(kind, name);
             element.is_some_and(|it| *it.value() == Value::from_bytes(kind, value))
@@ -215,6 +242,9 @@ impl Applier {
             {
                 change.put(name, Value::from_bytes(kind, value));
             }
+        }
+        if let Some(all) = self.resolution.and_then(|it| it.reserved) {
+            change.cover_reserved(all);
         }
         drop(change);
         if is_same {
@@ -343,6 +373,8 @@ mod tests {
             prepared,
             began: fixture.keyspace.clock.last(),
             is_prompt: false,
+            reserved: None,
+            uses_reserved: false,
         };
         Applier {
             resolution: Some(resolution),

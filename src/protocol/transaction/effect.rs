@@ -66,6 +66,17 @@ wire_enum!(Operation {
     7 => ExpireField { name, value, at },
 });
 
+impl Operation {
+    /// How many timestamps an intent reserves for it: one for each new element, and one that is no version.
+    pub(crate) fn reserved_dots(&self) -> u64 {
+        match self {
+            Self::Put { elements, .. } => elements.len() as u64 + 1,
+            Self::Remove { .. } => 1,
+            _ => 0,
+        }
+    }
+}
+
 /// All that a transaction did to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Effect {

@@ -10,7 +10,7 @@
 //! Frozen by `tests/fixtures/transaction_v1.hex`.
 
 use super::codec::{self, Wire, wire_enum, wire_struct};
-use super::effect::{Effect, Text};
+use super::effect::{Effect, Operation, Text};
 use super::{LockId, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::types::{Actor, Hlc, PartitionId, WallMs};
@@ -92,6 +92,14 @@ wire_struct!(Intent {
 });
 
 impl Intent {
+    /// The first and the last of the timestamps that its seat has reserved for elements. Every release must compute the
+    /// same range.
+    pub(crate) fn reserved(&self) -> Option<(Hlc, Hlc)> {
+        let operations = self.effects.iter().flat_map(|one| &one.effect.operations);
+        let count: u64 = operations.map(Operation::reserved_dots).sum();
+        (count > 0).then(|| (self.hlc.next(), Hlc(self.hlc.0.saturating_add(count))))
+    }
+
     /// The locks of an encoded intent. One that does not decode has none.
     pub(crate) fn locks(encoded: &[u8]) -> impl Iterator<Item = LockId> {
         codec::open(encoded).into_iter().flat_map(|mut reader| {

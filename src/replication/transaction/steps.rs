@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{ColdKeys, Participant, Pending, SEAT_MOVING, Tenure, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
+use crate::membership::Capability;
 use crate::node::replication::routing_table::View;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
@@ -25,6 +26,7 @@ use crate::record::counter::{IntentId, Receipt};
 use crate::replication::route::Hook;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
+use crate::version::{Dot, Mint};
 
 type Tried = Result<Answer, Pending>;
 
@@ -309,6 +311,7 @@ impl<'a> Seat<'a> {
             needs_seat: is_seated(self.view, partition),
             effects,
         };
+        keys.reserve_dots(self.id(), &intent);
         Ledger::new(keys, partition).put(Field::Intent { id: self.id() }, &intent)
     }
 
@@ -393,11 +396,15 @@ impl<'a> Seat<'a> {
         let began = keys.tick();
         let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
         let is_recent = age_ms <= PROMPT_MS + 3 * self.view.round_trip_ms();
+        let is_first = is_seated && has_lease && !receipt.is_permanent;
+        let reserved = self.reserved(&intent);
         let resolution = Resolution {
             receipt,
             prepared: intent.hlc,
             began,
-            is_prompt: is_seated && has_lease && is_recent && !receipt.is_permanent,
+            is_prompt: is_first && is_recent,
+            reserved,
+            uses_reserved: is_first && keys.may_use_reserved(intent.hlc.next()),
         };
         self.pin(partition, std::iter::empty());
         one.releases = true;
@@ -422,6 +429,16 @@ impl<'a> Seat<'a> {
             },
         );
         Ok(Answer::Done { replies })
+    }
+
+    /// The dots that an intent has reserved. A seat of an older release reserves none.
+    fn reserved(&self, intent: &Intent) -> Option<Mint> {
+        let is_reserved = self.view.supports(Capability::RevocablePops)
+            && !is_planted(Wrong::AppliesAreConcurrent)
+            && !is_planted(Wrong::LateApplyIsANewWrite);
+        let (interval_from, last) = intent.reserved().filter(|_| is_reserved)?;
+        let dot = Dot::new(self.node.intern_actor(intent.actor).ok()?, last);
+        Some(Mint { dot, interval_from })
     }
 
     /// Reads the ledger and the keys of an orphan from N − W + 1 owners, or from all reachable ones if they are fewer.
@@ -458,6 +475,7 @@ impl<'a> Seat<'a> {
     }
 
     fn drop_intent(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<(), Refusal> {
+        self.node.keyspace.reservations.release(self.id());
         Ledger::new(keys, partition).remove(&[Field::Intent { id: self.id() }])
     }
 }

@@ -100,6 +100,8 @@ fn resolution(bench: &Bench, is_permanent: bool) -> Resolution {
         prepared,
         began: keyspace.tick(bench.node.clock.wall()),
         is_prompt: !is_permanent,
+        reserved: None,
+        uses_reserved: false,
     }
 }
 
@@ -371,6 +373,8 @@ fn prepare(
             receipt,
             began: node.keyspace.clock.last(),
             is_prompt: false,
+            reserved: None,
+            uses_reserved: false,
             ..first
         };
         apply(bench, &effects, |at| {

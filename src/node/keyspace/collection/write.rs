@@ -13,7 +13,10 @@ mod begin;
 mod deadline;
 mod delta;
 mod fields;
+mod reserved;
 mod stream;
+
+use std::ops::Range;
 
 use smallvec::SmallVec;
 
@@ -66,6 +69,8 @@ pub struct Change<'c, 'a> {
     last: Hlc,
     /// The timestamp of this write's first dot.
     first: Option<Hlc>,
+    /// Timestamps to assign before those of the clock.
+    reserved: Range<u64>,
 }
 
 impl Change<'_, '_> {
@@ -110,6 +115,8 @@ impl Change<'_, '_> {
         }
         let hlc = if is_planted(Wrong::CellsShareADot) && self.last > Hlc(0) {
             self.last
+        } else if let Some(reserved) = self.reserved.next() {
+            Hlc(reserved)
         } else {
             self.locked.tick()
         };

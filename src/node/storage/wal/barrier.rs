@@ -113,7 +113,7 @@ impl Keyspace {
 
     /// The current moment. The caller must hold no partition lock.
     pub fn moment(&self) -> Moment {
-        let at = self.clock.last();
+        let at = self.reservations.seal(self.clock.last());
         // A write with an earlier timestamp is in its batch by the time its lock is released.
         self.partition_ids().for_each(|id| drop(self.lock(id)));
         self.moment_at(at)
@@ -121,7 +121,7 @@ impl Keyspace {
 
     /// Like [`Self::moment`], but returns `None` instead of waiting for a long script.
     pub(crate) fn moment_unless_busy(&self) -> Option<Moment> {
-        let at = self.clock.last();
+        let at = self.reservations.seal(self.clock.last());
         let is_free = self
             .partition_ids()
             .all(|id| self.lock_unless_busy(id).is_ok());

@@ -117,6 +117,7 @@ impl<'c, 'a> Change<'c, 'a> {
             owes_mint: false,
             last: Hlc(0),
             first: None,
+            reserved: 0..0,
             locked,
         }
     }
