@@ -4,12 +4,13 @@
     sudo benches/faults.py --binary target/dist/dynamo
 
 All nodes have their default settings (N3 R2 W2) unless a row says otherwise. The exit code is 1 if a row misses its
-target. Needs root, `ip` and a C compiler.
+target. Needs root, `ip` and a C compiler. The rows rq, sidekiq and sentinel also need compat/setup.py.
 """
 
 import argparse
 import collections
 import contextlib
+import functools
 import os
 import pathlib
 import random
@@ -19,6 +20,9 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+import hot_queue
+import outages
+import sentinel
 from deployment import Clients, Deployment, Outcome, Recorder, write, write_and_read
 from load import percentile
 from servers import Client
@@ -34,7 +38,11 @@ def milliseconds(outcomes: Sequence[Outcome], share: float) -> float:
 class Bench:
     def __init__(self, options: argparse.Namespace) -> None:
         self.binary: str = options.binary
+        self.baseline: str | None = options.baseline
         self.seconds: float = options.seconds
+        self.faults: list[str] = options.faults
+        self.settings: list[str] = options.set
+        self.rounds: int = options.rounds
         self.row, self.has_missed = "", False
 
     def report(self, text: str, target: str = "", is_met: bool = True) -> None:
@@ -110,6 +118,33 @@ class Bench:
         self.report_success("writes at the other nodes", writes, None)
         self.report(f"the last error comes after {outage:.2f} s", "under 0.5 s", outage < 0.5)
         self.report(f"the slowest write takes {milliseconds(writes, 1):.0f} ms")
+
+    def outage(self, workload: outages.Workload) -> None:
+        for fault in self.faults:
+            tally = outages.Tally()
+            for _ in range(self.rounds):
+                outages.run(self.binary, self.settings, workload, fault, tally)
+            text = f"{fault} x {self.rounds}: {tally.errors.total()} errors in {tally.requests}, "
+            text += f"{tally.lost} lost, {tally.doubled} doubled" + (f", {dict(tally.errors)}" if tally.errors else "")
+            self.report(text, "none", not (tally.errors or tally.lost or tally.doubled))
+
+    def against_sentinel(self) -> None:
+        def describe(result: sentinel.Result) -> str:
+            gap = f"{result.seconds_without_writes:.2f} s without writes"
+            return f"{result.errors} errors, {gap}, {result.lost} acknowledged writes lost"
+
+        for fault in self.faults:
+            ours = sentinel.dynamo(self.binary, self.settings, fault)
+            self.report(f"{fault}, dynamo: {describe(ours)}", "no error or loss", ours.errors == ours.lost == 0)
+            self.report(f"{fault}, Valkey: {describe(sentinel.valkey(fault))}")
+
+    def hot_queue(self) -> None:
+        for shape in hot_queue.SHAPES:
+            if self.baseline:
+                rate, old = hot_queue.rates([self.binary, self.baseline], shape, self.seconds)
+                self.report(f"{shape}: {rate:.0f} pops/s, {rate / old:.2f} of the baseline", "0.7", rate >= 0.7 * old)
+            else:
+                self.report(f"{shape}: {hot_queue.rates([self.binary], shape, self.seconds)[0]:.0f} pops/s")
 
     def slow_disk(self) -> None:
         with contextlib.closing(Deployment(self.binary, [["storage.durability=always"]] * 3)) as cluster:
@@ -225,14 +260,24 @@ ROWS: dict[str, Callable[[Bench], None]] = {
     "full-disk": Bench.full_disk,
     "zones": Bench.zones,
     "carts": Bench.carts,
+    **{name: functools.partial(Bench.outage, workload=workload) for name, workload in outages.WORKLOADS.items()},
+    "sentinel": Bench.against_sentinel,
+    "hot-queue": Bench.hot_queue,
 }
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/dist/dynamo")
+    parser.add_argument("--baseline", help="an earlier build, with which hot-queue compares its rates")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
     parser.add_argument("--seconds", type=float, default=10.0, help="how long each fault is measured")
+    outage_rows = ", ".join(outages.WORKLOADS)
+    parser.add_argument(
+        "--faults", nargs="+", choices=outages.FAULTS, default=outages.FAULTS, help=f"for {outage_rows} and sentinel"
+    )
+    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting for the same rows")
+    parser.add_argument("--rounds", type=int, default=1, help=f"outages of each kind for {outage_rows}")
     options = parser.parse_args()
     rows = options.rows.split(",")
     if unknown := [row for row in rows if row not in ROWS]:
