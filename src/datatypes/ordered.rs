@@ -7,6 +7,7 @@
 //! Invariants: all leaves have the same depth, and only the root may be empty. A node that shrinks below a quarter of
 //! its capacity is merged with a neighbour if both fit into one node.
 
+mod cow_box;
 mod glance;
 mod leaf;
 mod node;
@@ -41,6 +42,15 @@ impl<T> Default for Ordered<T> {
         Self {
             root: Node::default(),
         }
+    }
+}
+
+impl<T: Clone> Ordered<T> {
+    /// A copy that shares its inner nodes with this set. A later write copies only the nodes on its path, with their
+    /// leaves.
+    pub(crate) fn snapshot(&mut self) -> Self {
+        self.root.share();
+        self.clone()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The nodes of an ordered set: how they are searched, split and joined.
 
 use super::Item;
+use super::cow_box::CowBox;
 use super::leaf::{self, LEAF_MAX, Leaf};
 use super::search::Search;
 use super::separators::{Separator, Separators};
@@ -17,7 +18,7 @@ const fn is_small(len: usize, max: usize) -> bool {
 #[derive(Clone, Debug)]
 pub(super) enum Node<T> {
     Leaf(Leaf<T>),
-    Inner(Box<Inner<T>>),
+    Inner(CowBox<Inner<T>>),
 }
 
 impl<T> Default for Node<T> {
@@ -32,6 +33,28 @@ pub(super) struct Inner<T> {
     pub(super) len: usize,
     pub(super) separators: Separators,
     pub(super) children: Vec<Node<T>>,
+}
+
+impl<T> Default for Inner<T> {
+    fn default() -> Self {
+        Self {
+            len: 0,
+            separators: Separators::default(),
+            children: Vec::new(),
+        }
+    }
+}
+
+impl<T: Clone> Node<T> {
+    /// Makes every inner node copy-on-write. All inner nodes below a shared one are shared already.
+    pub(super) fn share(&mut self) {
+        if let Self::Inner(inner) = self {
+            if let CowBox::Owned(owned) = inner {
+                owned.children.iter_mut().for_each(Self::share);
+            }
+            inner.share();
+        }
+    }
 }
 
 fn separator<T: Item>(item: &T) -> Separator {
@@ -144,7 +167,7 @@ impl<T: Item> Node<T> {
     pub(super) fn grow(&mut self, separator: Separator, right: Self) {
         let (left, mut separators) = (std::mem::take(self), Separators::default());
         separators.insert(0, separator);
-        *self = Self::Inner(Box::new(Inner {
+        *self = Self::Inner(CowBox::new(Inner {
             len: left.len() + right.len(),
             separators,
             children: vec![left, right],
@@ -216,7 +239,7 @@ impl<T: Item> Inner<T> {
             children,
         };
         self.len -= right.len;
-        Some((between, Node::Inner(Box::new(right))))
+        Some((between, Node::Inner(CowBox::new(right))))
     }
 
     /// Updates the count and rebalances, after a child has lost an item.
@@ -265,7 +288,9 @@ impl<T: Item> Inner<T> {
             }
             (Some(Node::Inner(inner)), Node::Inner(mut more)) => {
                 inner.len += more.len;
-                inner.separators.join(between, more.separators);
+                inner
+                    .separators
+                    .join(between, std::mem::take(&mut more.separators));
                 inner.children.append(&mut more.children);
             }
             _ => {}

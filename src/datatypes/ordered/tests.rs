@@ -200,3 +200,22 @@ fn interpolation_search_finds_hashed_items() {
     model.sort_by_key(|word| (word.prefix, word.name.clone()));
     check(&set, &model);
 }
+
+#[test]
+fn snapshots_are_unaffected_by_later_splits_and_joins() {
+    let (mut set, mut model, mut snapshots) = (Ordered::default(), Vec::new(), Vec::new());
+    for step in 0..20_000_u32 {
+        apply(
+            &mut set,
+            &mut model,
+            (step < 10_000, step * 7_919 % 10_000, step),
+        );
+        if step.is_multiple_of(3_000) {
+            snapshots.push((set.snapshot(), model.clone()));
+        } else if step.is_multiple_of(700) {
+            drop(set.snapshot());
+        }
+    }
+    check(&set, &model);
+    snapshots.iter().for_each(|(set, model)| check(set, model));
+}
