@@ -116,6 +116,11 @@ pub enum Wait {
     Operate(crate::node::control::admin_queue::Request),
     /// RING BACKUP: a thread that may block has read the page.
     Backup(crate::node::backup::Ask),
+    /// RING BACKUP: the cluster has taken a snapshot, or read its next page.
+    ClusterBackup {
+        /// SNAPSHOT, and not PAGE.
+        begins: bool,
+    },
     /// SYNC: the connection sends an RDB file, and ends.
     Snapshot,
     /// SHUTDOWN: the node stops.

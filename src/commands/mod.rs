@@ -42,6 +42,7 @@ mod transaction;
 pub(crate) mod unread;
 mod zset;
 
+pub(crate) use causal::{Exported, export_key};
 pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{
     admit_to_batch, end_caching, may_batch, report_calls, report_end, report_start, show,

@@ -50,6 +50,8 @@ pub(crate) enum Capability {
     Redis8Commands = 27,
     /// Pops that the next seat can confirm or revoke, and intents that reserve the dots of their elements.
     RevocablePops = 24,
+    /// Snapshots of the cluster at one instant, and the options REPLACE, APPEND and DRYRUN of RING RESTORE.
+    Snapshots = 29,
 }
 
 impl Capability {
@@ -70,6 +72,7 @@ impl Capability {
         Self::ConsumerTurns,
         Self::Redis8Commands,
         Self::RevocablePops,
+        Self::Snapshots,
     ];
 
     /// The name that operators see.
@@ -90,6 +93,7 @@ impl Capability {
             Self::ConsumerTurns => "consumer-turns",
             Self::Redis8Commands => "redis-8-commands",
             Self::RevocablePops => "revocable-pops",
+            Self::Snapshots => "snapshots",
         }
     }
 

@@ -172,6 +172,7 @@ impl Node {
             closing: AtomicBool::new(false),
             parting: tokio::sync::watch::Sender::new(false),
             slowlog_all: AtomicBool::new(false),
+            snapshots: super::backup::ClusterSnapshots::default(),
             paused_until: AtomicU64::new(0),
             paused_all: AtomicBool::new(false),
         });

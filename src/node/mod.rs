@@ -102,6 +102,8 @@ pub struct Node {
     pub others: Others,
     /// Partitions that are read for backups.
     pub backups: backup::Backups,
+    /// Snapshots of the whole cluster.
+    pub(crate) snapshots: backup::ClusterSnapshots,
     /// Links cut on purpose, in demonstrations and tests.
     pub faults: Faults,
     /// The cluster as this node sees it.

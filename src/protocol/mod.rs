@@ -19,6 +19,7 @@ pub mod missed_keys;
 pub mod partition_sync;
 pub mod rebalance;
 pub mod seat;
+pub(crate) mod snapshot;
 pub mod throttle;
 pub(crate) mod tracking;
 pub(crate) mod transaction;

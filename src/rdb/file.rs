@@ -36,5 +36,11 @@ pub(crate) const END_MARK_BYTES: usize = 40;
 /// The auxiliary field in which an export counts the keys whose siblings it has left out.
 pub(crate) const SIBLINGS_FIELD: &str = "dynamo-keys-with-siblings";
 
+/// The auxiliary field in which an export says why it is not of one instant.
+pub(crate) const SCAN_FIELD: &str = "dynamo-scan";
+
+/// The auxiliary field with the time of an export's snapshot, in Unix milliseconds.
+pub(crate) const INSTANT_FIELD: &str = "dynamo-instant";
+
 /// The auxiliary field in which an export that has failed gives the reason, instead of its end.
 pub(crate) const ERROR_FIELD: &str = "dynamo-error";

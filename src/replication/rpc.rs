@@ -20,6 +20,7 @@
 //!   exchange OFFER HOW FLOOR   bulk     syncs one page of a partition (`protocol::partition_sync`)
 //!   cells QUESTION             bulk     syncs part of a large collection (`protocol::collection_sync`)
 //!   txn REQUEST                bulk     runs steps of a transaction (`protocol::transaction::message`)
+//!   snapshot STEP              bulk     runs a step of a snapshot (`protocol::snapshot`)
 //!   evict KEYS                 bulk     evicts keys for a full node, with one verdict for each
 //!   audience NAMES             bulk     counts this node's subscribers of each channel
 //!   changes READER             bulk     reads this node's change feed from a position (`protocol::tracking`)
@@ -86,6 +87,8 @@ pub const EXCHANGE: &[u8] = b"exchange";
 pub const CELLS: &[u8] = b"cells";
 /// Steps of a transaction. The driver answers, because steps wait.
 pub(crate) const TRANSACTION: &[u8] = b"txn";
+/// A step of a snapshot. The driver answers, because steps wait.
+pub(crate) const SNAPSHOT: &[u8] = b"snapshot";
 /// Keys to evict. The driver answers, after it has sent their removals.
 pub(crate) const EVICT: &[u8] = b"evict";
 /// Subscribers of channels that a transaction publishes to.

@@ -152,6 +152,10 @@ impl Participant {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), stage);
             keys.lock_at(self.partition);
+            // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
+            if matches!(self.step, Step::Decide { .. }) && node.is_paused_for_snapshot() {
+                return Err(Pending::Hold);
+            }
             self.prepare_keys(&mut keys, &mut hook, terms)
                 .and_then(|intent| {
                     if !hook.unread().is_empty()

@@ -89,6 +89,12 @@ impl Forwarded {
         for ask in asks.extract_if(.., is_step) {
             task::local("transaction step", Rc::clone(self).transaction(ask));
         }
+        // Nor must a step of a snapshot, whose pause holds commands back.
+        let is_snapshot =
+            |ask: &mut Ask| ask.inner && ask.words.argv().get(0) == Some(rpc::SNAPSHOT);
+        for ask in asks.extract_if(.., is_snapshot) {
+            task::local("snapshot step", Rc::clone(self).snapshot(ask));
+        }
         if asks.is_empty() {
             return;
         }

@@ -237,6 +237,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             .use_clock
             .store(seconds as u32, Ordering::Relaxed);
         node.lease_in_memory(now);
+        node.snapshots.expire(node.mono_ms());
         node.keyspace.drop_idle_sieves(now);
         node.keyspace.tracking.publish_due(now);
         remove_unreachable_waiters(&node, &mut down, now);

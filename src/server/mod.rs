@@ -7,6 +7,7 @@
 //! - `retry`, `suspend`: the waits that both kinds of command share.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
 //! - `eviction`: eviction in a cluster.
+//! - `snapshot`: snapshots of the cluster, for backups and exports.
 //! - `tracking`: client-side caching between nodes.
 
 pub(crate) mod connection;
@@ -22,6 +23,7 @@ mod pipeline;
 mod retry;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod snapshot;
 mod socket;
 mod startup;
 mod subrequests;

@@ -101,7 +101,9 @@ pub(crate) async fn wait(
             Err(error) => reply.error(&error),
         },
         // Not reached for a client, whose connection sends the snapshot itself.
-        Wait::Snapshot => reply.error("ERR SYNC cannot be forwarded"),
+        Wait::Snapshot | Wait::ClusterBackup { .. } => {
+            reply.error("ERR a snapshot cannot be forwarded");
+        }
         Wait::Shutdown { no_save } => node.shut_down(no_save),
     }
 }

@@ -103,6 +103,8 @@ pub(crate) struct SnapshotOptions {
     pub(crate) wants_no_stream: bool,
     /// It wants only the function libraries.
     pub(crate) wants_no_keys: bool,
+    /// It prefers a scan of the keys to an error, if the cluster cannot take a snapshot.
+    pub(crate) takes_scan: bool,
 }
 
 /// One connection's own state.

@@ -10,6 +10,7 @@ mod cache;
 mod jobs;
 mod outage;
 mod overwrites;
+mod snapshots;
 mod streams;
 
 use std::cell::{Cell, RefCell};
@@ -57,11 +58,17 @@ pub enum Workload {
     Balances,
     /// A full cache. Its guarantees hold only in a healthy cluster, so it has no outages.
     Cache,
+    /// Backups while jobs move between lists.
+    Snapshots,
 }
 
 impl Workload {
     /// The workload of a seed. Consecutive seeds take turns.
     pub fn of(seed: u64) -> Self {
+        // These runs are the longest, so they get fewer seeds.
+        if seed % 13 == 12 {
+            return Self::Snapshots;
+        }
         // The order shifts in each round, because every third seed has relays.
         match (seed % 6 + seed / 6) % 6 {
             0 => Self::Overwrites,
@@ -121,6 +128,7 @@ pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
             Workload::Jobs => jobs::check(&run).await,
             Workload::Streams => streams::check(&run).await,
             Workload::Balances => balances::check(&run).await,
+            Workload::Snapshots => snapshots::check(&run).await,
             Workload::Cache => cache::check(&run).await,
         }
         run.finish()

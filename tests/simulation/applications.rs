@@ -115,6 +115,17 @@ fn balances_catch_a_write_that_read_no_owner() {
 }
 
 #[test]
+fn moving_jobs_catch_a_torn_snapshot() {
+    for wrong in [
+        Wrong::SnapshotPausesNothing,
+        Wrong::SnapshotIgnoresIntents,
+        Wrong::SnapshotReadsLiveData,
+    ] {
+        assert_caught(Workload::Snapshots, wrong, "a backup has each job");
+    }
+}
+
+#[test]
 fn a_seed_gives_the_same_application_run_twice() {
     for seed in 0..6 {
         let [once, again] = [(); 2].map(|()| simulate_application(seed, None).trace);

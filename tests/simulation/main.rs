@@ -31,6 +31,7 @@ mod scenarios;
 mod sentinel;
 mod serializability;
 mod sessions;
+mod snapshots;
 mod streams;
 mod tracking;
 mod transactions;

@@ -6,9 +6,32 @@ use crate::node::{Locked, Refusal};
 use crate::rdb;
 use crate::record::Kind;
 use crate::resp::Argv;
+use crate::types::WallMs;
+
+/// A key as an RDB file has it.
+pub(crate) struct Exported {
+    /// In the format of DUMP.
+    pub(crate) payload: Vec<u8>,
+    pub(crate) deadline: Option<WallMs>,
+    pub(crate) has_siblings: bool,
+}
 
 pub(super) fn dumpkey(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (key, keys) = (Args::new(argv, 1).bytes()?, &mut context.keys);
+    let Some(key) = export_key(&mut context.keys, Args::new(argv, 1).bytes()?)? else {
+        context.reply.null();
+        return Ok(Flow::Done);
+    };
+    context.reply.array(3);
+    context.reply.bulk(&key.payload);
+    context
+        .reply
+        .integer(key.deadline.map_or(-1, |at| at.0 as i64));
+    context.reply.integer(key.has_siblings.into());
+    Ok(Flow::Done)
+}
+
+/// `None`: the key does not exist.
+pub(crate) fn export_key(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Exported>, Refusal> {
     let is_string = keys.kind(key)? == Some(Kind::String);
     let payload = if is_string {
         // Unlike DUMP, this shows the winner under every policy.
@@ -17,17 +40,16 @@ pub(super) fn dumpkey(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         payload::dump(keys, key)?
     };
     let Some(payload) = payload else {
-        context.reply.null();
-        return Ok(Flow::Done);
+        return Ok(None);
     };
     let deadline = keys.expiry_of(key)?.flatten();
     let (types, _) = keys.conflicts(key);
     let has_siblings = !types.is_empty() || is_string && has_sibling_strings(keys, key)?;
-    context.reply.array(3);
-    context.reply.bulk(&payload);
-    context.reply.integer(deadline.map_or(-1, |at| at.0 as i64));
-    context.reply.integer(has_siblings.into());
-    Ok(Flow::Done)
+    Ok(Some(Exported {
+        payload,
+        deadline,
+        has_siblings,
+    }))
 }
 
 /// Concurrent increments and `HyperLogLog`s are merged into one value, so they do not count.

@@ -7,6 +7,7 @@ mod quorum;
 mod table;
 mod versions;
 
+pub(crate) use export::{Exported, export_key};
 pub(super) use table::COMMANDS;
 
 #[cfg(test)]

@@ -4,11 +4,18 @@ use super::number;
 use super::repair::known_partition;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
+use crate::membership::Capability;
+use crate::node::Locked;
 use crate::node::backup::{Ask, Page, Restored};
 use crate::resp::{Argv, Reply};
 
 pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 2);
+    let begins = args.take("SNAPSHOT");
+    if begins || args.take("PAGE") {
+        context.node.view.load().require(Capability::Snapshots)?;
+        return Ok(Flow::Wait(Wait::ClusterBackup { begins }));
+    }
     let ask = if args.take("HINTS") {
         Ask::Hints
     } else if args.take("NEXT") {
@@ -38,15 +45,34 @@ pub fn write_page(reply: &mut Reply<'_>, page: &Page) {
     reply.bulk(&page.entries);
 }
 
+/// The key, if RING RESTORE must load more of it.
+pub(super) fn cold_key<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a [u8]> {
+    let (key, saved, option) = (argv.get(2)?, argv.get(3)?, argv.get(4));
+    if option.is_none_or(|it| it.eq_ignore_ascii_case(b"APPEND")) {
+        return keys
+            .lacks_for_restore(key, saved, option.is_some())
+            .then_some(key);
+    }
+    keys.first_cold(std::iter::once(key))
+}
+
 pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (node, keys) = (context.node, &mut context.keys);
     let words: Vec<&[u8]> = argv.from(2).iter().collect();
-    let restored = match *words {
-        [key, _, .., last] if last.eq_ignore_ascii_case(b"ANEW") => {
-            let copies = words.get(1..words.len() - 1).unwrap_or_default();
-            node.write_anew(keys, key, copies)
-        }
+    let ends_with = |option: &[u8]| {
+        words
+            .last()
+            .is_some_and(|it| it.eq_ignore_ascii_case(option))
+    };
+    if words.len() > 2 && !ends_with(b"ANEW") {
+        node.view.load().require(Capability::Snapshots)?;
+    }
+    let restored = match words.as_slice() {
         [key, saved] => node.restore(keys, key, saved),
+        [key, copies @ .., _] if ends_with(b"ANEW") => node.write_anew(keys, key, copies),
+        [key, copies @ .., _] if ends_with(b"REPLACE") => node.restore_over(keys, key, copies),
+        [key, saved, _] if ends_with(b"APPEND") => node.restore_elements(keys, key, saved),
+        [key, saved, _] if ends_with(b"DRYRUN") => keys.preview_restore(key, saved),
         _ => return Err(CommandError::Syntax),
     };
     let said = match restored.map_err(CommandError::from)? {

@@ -2,7 +2,8 @@
 
 use super::{activity, backup, cut, doctor, explain, others, plan, repair, status};
 use crate::commands::{
-    Acl, Arg, ArgKind, Broadcast, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait, help,
+    Acl, Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait,
+    help,
 };
 
 const RING: CommandSpec = CommandSpec {
@@ -283,7 +284,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             name: "backup",
             arity: 3,
             flags: BACKUP_FLAGS,
-            summary: "Internal: returns one page of a partition or of the hints, for `dynamo admin backup`.",
+            summary: "Internal: takes a snapshot or returns a page of records, for `dynamo admin backup`.",
             complexity: "O(N), N records of the page; the first page of a partition also O(K), K keys in memory",
             args: &[Arg::one_of(
                 "what",
@@ -291,6 +292,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                     Arg::new("partition", ArgKind::Integer),
                     Arg::word("hints", "HINTS"),
                     Arg::word("next", "NEXT"),
+                    Arg::word("snapshot", "SNAPSHOT"),
+                    Arg::word("page", "PAGE"),
                 ],
             )],
             run: backup::backup,
@@ -306,8 +309,18 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             args: &[
                 Arg::key("key"),
                 Arg::new("record", ArgKind::String).many(),
-                Arg::word("anew", "ANEW").maybe(),
+                Arg::one_of(
+                    "mode",
+                    &[
+                        Arg::word("anew", "ANEW"),
+                        Arg::word("replace", "REPLACE"),
+                        Arg::word("append", "APPEND"),
+                        Arg::word("dryrun", "DRYRUN"),
+                    ],
+                )
+                .maybe(),
             ],
+            cells: Cells::Own(backup::cold_key),
             run: backup::restore,
             ..RING
         },

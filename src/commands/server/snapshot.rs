@@ -18,6 +18,7 @@ pub(super) fn replconf(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         let (name, value) = (args.bytes()?.to_ascii_lowercase(), args.bytes()?);
         match name.as_slice() {
             b"capa" => options.takes_end_mark |= value.eq_ignore_ascii_case(b"eof"),
+            b"dynamo-scan" => options.takes_scan = value == b"1",
             b"rdb-only" => options.wants_no_stream = value == b"1",
             b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
                 options.wants_no_keys = true;

@@ -214,6 +214,7 @@ pub fn answer_at_once(wait: &Wait, reply: &mut Reply<'_>) {
         | Wait::Sleep(_)
         | Wait::Operate(_)
         | Wait::Backup(_)
+        | Wait::ClusterBackup { .. }
         | Wait::Snapshot
         | Wait::Shutdown { .. } => {
             reply.error("ERR Command not allowed inside a transaction");

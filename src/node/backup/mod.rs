@@ -1,6 +1,9 @@
 //! Backup and restore.
 //!
-//! - `reading`: reads a snapshot of a partition while the node serves.
+//! - `snapshot`: this node's part in a snapshot of the cluster.
+//! - `preimages`, `frozen`, `elements`: freeze a partition, and read it while the node serves.
+//! - `reading`: reads a partition or the hints apart from such a snapshot.
+//! - `saved_key`: joins, compares and cuts the keys of a backup.
 //! - `portable`: a record format that any cluster can restore.
 //! - `restore`: merges such a record like any other remote write.
 //! - `claims`: finds the deleted versions among several copies of a partition.
@@ -8,9 +11,14 @@
 //! One connection reads a snapshot page by page. The snapshot is released when the connection closes or goes idle.
 
 mod claims;
+mod elements;
+mod frozen;
 pub(super) mod portable;
+mod preimages;
 mod reading;
 mod restore;
+mod saved_key;
+mod snapshot;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +26,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use self::reading::Reading;
+#[cfg(test)]
+pub(crate) use crate::protocol::snapshot::{Answer, Step};
+pub(crate) use crate::protocol::snapshot::{Frame, Piece, Position};
 pub use claims::Claims;
+pub(in crate::node) use preimages::Snapshots;
 pub use restore::Restored;
+pub(crate) use restore::with_scratch;
+pub(crate) use saved_key::{Collector, SavedKey, SavedValue};
+pub(crate) use snapshot::{ClusterSnapshots, Cursor};
 
 use super::Node;
 use super::replication::routing_table::View;
@@ -30,7 +45,13 @@ use crate::types::{PartitionId, WallMs};
 const READINGS_MAX: usize = 16;
 
 /// A snapshot is released if its next page is not requested within this time.
-const SILENT_MS: u64 = 300_000;
+pub(crate) const SILENT_MS: u64 = 300_000;
+
+/// The start of the error of a cluster that cannot take a snapshot now. The reason follows.
+pub(crate) const NO_INSTANT: &str = "TRYAGAIN cannot take a snapshot of one instant: ";
+
+/// Why RING BACKUP PAGE fails without a snapshot. By this text `dynamo admin` recognises a cluster that has them.
+pub(crate) const NO_SNAPSHOT: &str = "this connection has no open snapshot, or it has timed out";
 
 /// What a connection asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +105,15 @@ impl Node {
     /// Reads a page for a client, on a reader thread. The error is the client's reply.
     pub async fn backup(self: &Arc<Self>, client: u64, ask: Ask) -> Result<Page, String> {
         let node = Arc::clone(self);
-        let job = move || node.backup_now(client, ask);
+        self.on_reader_thread(move || node.backup_now(client, ask))
+            .await
+    }
+
+    /// Runs a job that may read the disk.
+    async fn on_reader_thread<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
         match &self.durable {
             Some(durable) => {
                 let done = durable.run_blocking(job).await;
@@ -107,7 +136,8 @@ impl Node {
             }
             Ask::Hints => self.begin(|| Reading::of_hints(self), (true, false))?,
         };
-        let mut page = open.reading.page(&self.keyspace)?;
+        let page = open.reading.page(&self.keyspace);
+        let mut page = page.map_err(|reason| format!("ERR {reason}"))?;
         (page.vouches, page.lacks) = (open.vouches, open.lacks);
         if page.more {
             open.asked = self.clock.wall();

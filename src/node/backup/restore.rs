@@ -1,16 +1,18 @@
 //! Restores one record from a backup.
 //!
 //! A restore runs at the key's seat, like any write. By default the record is merged, so later writes and deletes
-//! prevail. With ANEW it is written as a new version, which brings back a deleted key.
+//! prevail. With ANEW or REPLACE it is written as a new version, which brings back a deleted key.
 
+use super::Position;
 use super::portable::Portable;
 use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::write::Deadline;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, Stage};
-use crate::record::{Kind, Version};
-use crate::types::{ActorIndex, Database, Hlc};
+use crate::record::collection::delta::Delta;
+use crate::record::{Collection, Kind, Record, Version};
+use crate::types::{ActorIndex, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
 const FUTURE_TIMESTAMP: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
@@ -50,20 +52,66 @@ impl Node {
         let before = keys.stage.writes;
         // Restored versions keep their dots, even if a sibling shadows them.
         keys.stage.exact(true);
-        let absorbed = keys.absorb_at_once(&incoming);
+        let absorbed = match keys.as_addition(key, &portable) {
+            Some(delta) => keys.take_delta((place, key), delta),
+            None => keys.absorb_at_once(&incoming),
+        };
         keys.stage.exact(false);
         absorbed.map_err(|error| format!("ERR {error}"))?;
-        Ok(if keys.stage.writes != before {
-            Restored::Taken
-        } else if keys.record_bytes_at(place, key).is_some() || portable.decoded.is_dead(keys.now) {
-            Restored::Known
-        } else {
-            Restored::Forgotten
-        })
+        if keys.stage.writes != before {
+            return Ok(Restored::Taken);
+        }
+        Ok(keys.why_unchanged(key, &keys.localized(&portable)?))
+    }
+
+    /// Adds the elements of a record to a key, as new writes.
+    pub(crate) fn restore_elements(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        saved: &[u8],
+    ) -> Result<Restored, String> {
+        let (portable, mut actors, now) = (parsed(saved)?, ActorTable::default(), keys.now);
+        self.check_capabilities(&portable)?;
+        let record = portable
+            .in_table(&mut actors)
+            .map_err(|error| format!("ERR {error}"))?;
+        let slice = Collection::from_record(record, 0, *self.keyspace.element_key(), &actors);
+        let kind = slice
+            .kinds()
+            .next()
+            .ok_or("ERR the record has no elements")?;
+        let mut elements: Vec<_> = slice.elements(kind, 0..slice.count(kind)).collect();
+        elements.sort_by_key(|element| element.dot().hlc);
+        let mut change = keys
+            .change(key, kind)
+            .map_err(|refusal| refusal.to_string())?;
+        for element in elements {
+            let (name, value) = (element.element(), element.value());
+            if kind != Kind::Hash {
+                change.put(name, value.clone());
+            } else if element.deadline().is_none_or(|at| at > now) {
+                change.put_expiring(name, value.bytes(), element.deadline());
+            }
+        }
+        Ok(Restored::Taken)
     }
 
     /// Merges a backup's copies of a key and writes the result as new versions, unless the key exists.
     pub fn write_anew(
+        &self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        copies: &[&[u8]],
+    ) -> Result<Restored, String> {
+        if keys.exists(key).map_err(|refusal| refusal.to_string())? {
+            return Ok(Restored::Known);
+        }
+        self.restore_over(keys, key, copies)
+    }
+
+    /// Like [`Self::write_anew`], but replaces an existing key.
+    pub(crate) fn restore_over(
         &self,
         keys: &mut Locked<'_>,
         key: &[u8],
@@ -76,11 +124,14 @@ impl Node {
             // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
             let _ = self.advance_clock_to(copy.latest());
         }
-        let text = |refusal: Refusal| refusal.to_string();
-        if keys.exists(key).map_err(text)? {
-            return Ok(Restored::Known);
-        }
-        put_shown(keys, key, &copies).map_err(text)
+        let copies: Vec<_> = copies
+            .into_iter()
+            .map(|copy| (Database(0), key, copy))
+            .collect();
+        let merges = keys.keyspace().policies.load().function_for(key).is_some();
+        let (policies, now) = (merges.then_some(keys.keyspace()), keys.now);
+        in_scratch(policies, now, &copies, |apart| put_shown(keys, key, apart))
+            .map_err(|refusal| refusal.to_string())
     }
 
     /// Can every member store this record?
@@ -108,32 +159,115 @@ impl Node {
     }
 }
 
+impl Locked<'_> {
+    /// The record with this node's actor indexes. Unknown actors get unused ones.
+    fn localized(&self, portable: &Portable<'_>) -> Result<Record, String> {
+        let mut actors = self.keyspace.actors.lock().clone();
+        portable
+            .in_table(&mut actors)
+            .map_err(|error| format!("ERR {error}"))
+    }
+
+    /// The record as a delta, if the key is a large collection that has seen none of its history. The record then
+    /// removes nothing, so no replica needs to load or visit the other elements.
+    fn as_addition(&mut self, key: &[u8], portable: &Portable<'_>) -> Option<Delta> {
+        let place = self.place(key);
+        let partition = self.partition(place.partition);
+        let space = partition.space(self.database)?;
+        let ours = space.collections.get(space.number_of(place.token, key)?)?;
+        let mut seen = ours.clock().clone();
+        seen.join_floor(&partition.floor);
+        let (history, cells) = self.localized(portable).ok()?.into_parts();
+        let is_new = !cells.is_empty() && seen.common(&history).is_empty();
+        is_new.then_some(Delta { history, cells })
+    }
+
+    /// Whether more of a key must be loaded before a record is merged into it or, if `appends`, added to it.
+    pub(crate) fn lacks_for_restore(&mut self, key: &[u8], saved: &[u8], appends: bool) -> bool {
+        if self.lacks_cells(key, std::iter::empty()) {
+            return true;
+        }
+        if self.partly(key).is_some()
+            && let Ok(portable) = Portable::parse(saved)
+            && (appends || self.as_addition(key, &portable).is_some())
+        {
+            let cells = portable.decoded.cells().iter();
+            return self.lacks_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
+        }
+        self.first_cold(std::iter::once(key)).is_some()
+    }
+
+    /// Why merging `theirs` leaves the key as it is.
+    fn why_unchanged(&self, key: &[u8], theirs: &Record) -> Restored {
+        let covers = |marker: &Floor| theirs.dots().any(|dot| marker.covers(dot));
+        // A key that was written again after a flush has not superseded the record.
+        let is_superseded = self
+            .record_bytes_at(self.keyspace.place(key), key)
+            .is_some()
+            && !self.keyspace.flushed_by(self.database, covers);
+        if is_superseded || theirs.is_dead(self.now) {
+            Restored::Known
+        } else {
+            Restored::Forgotten
+        }
+    }
+
+    /// The result that [`Node::restore`] would have. Nothing is written.
+    pub(crate) fn preview_restore(&mut self, key: &[u8], saved: &[u8]) -> Result<Restored, String> {
+        let theirs = self.localized(&parsed(saved)?)?;
+        let mut ours = self.record(key).map_err(|refusal| refusal.to_string())?;
+        let floor = &self.partition(self.keyspace.partition_of(key)).floor;
+        let left = self
+            .keyspace
+            .flushed_by(self.database, |marker| theirs.clone().unflushed(marker));
+        if left.is_some_and(|left| ours.absorb(floor, left, Floor::NONE, self.now)) {
+            return Ok(Restored::Taken);
+        }
+        Ok(self.why_unchanged(key, &theirs))
+    }
+}
+
 fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
     Portable::parse(saved).map_err(|error| format!("ERR {error}"))
 }
 
-/// Merges the copies in a scratch keyspace, and writes the visible result with new dots.
-fn put_shown(
-    keys: &mut Locked<'_>,
-    key: &[u8],
-    copies: &[Portable<'_>],
-) -> Result<Restored, Refusal> {
+/// Lets `read` see portable records as clients would have seen them at `now`, under the policies of `real`.
+pub(crate) fn with_scratch<T>(
+    real: &Keyspace,
+    now: WallMs,
+    records: &[(Position, Vec<u8>)],
+    read: impl FnOnce(&mut Locked<'_>) -> T,
+) -> Result<T, String> {
+    let mut copies = Vec::with_capacity(records.len());
+    for (position, record) in records {
+        copies.push((position.database, &*position.key, parsed(record)?));
+    }
+    Ok(in_scratch(Some(real), now, &copies, read))
+}
+
+/// Merges records into a scratch keyspace, and calls `read` on it.
+fn in_scratch<T>(
+    policies: Option<&Keyspace>,
+    now: WallMs,
+    copies: &[(Database, &[u8], Portable<'_>)],
+    read: impl FnOnce(&mut Locked<'_>) -> T,
+) -> T {
     let mut table = ActorTable::default();
     let mut numbers = |copy: &Portable<'_>| -> Vec<ActorIndex> {
         let actors = copy.actors.iter();
         actors.map(|actor| table.intern(*actor).0).collect()
     };
-    let numbers: Vec<Vec<ActorIndex>> = copies.iter().map(&mut numbers).collect();
+    let numbers: Vec<Vec<ActorIndex>> = copies.iter().map(|(.., copy)| numbers(copy)).collect();
     let own = table.intern(crate::types::Actor(crate::env::rng::random_u64()));
     let keyspace = Keyspace::new(Founding {
         partitions: 1,
         token_key: [0; 16],
         context_key: [0; 16],
         actor: own.0,
-        actors: table.clone(),
+        actors: table,
         clock_from: copies
             .iter()
-            .map(Portable::latest)
+            .map(|(.., copy)| copy.latest())
             .max()
             .unwrap_or_default(),
         ceiling: Hlc(u64::MAX >> 1),
@@ -142,12 +276,13 @@ fn put_shown(
         complete: true,
     });
     let mut stage = Stage::unlogged();
-    if keys.keyspace().policies.load().function_for(key).is_some() {
-        keyspace.adopt_policies(keys.keyspace());
+    if let Some(real) = policies {
+        keyspace.adopt_policies(real);
     }
-    let mut apart = Locked::new(&keyspace, Database(0), keys.now, &mut stage);
+    let mut apart = Locked::new(&keyspace, Database(0), now, &mut stage);
     apart.lock_all();
-    for (copy, actors) in copies.iter().zip(&numbers) {
+    for ((database, key, copy), actors) in copies.iter().zip(&numbers) {
+        apart.database = *database;
         let incoming = Incoming {
             place: keyspace.place(key),
             key,
@@ -157,6 +292,15 @@ fn put_shown(
         // Cannot fail: its actors are known, and it has been decoded before.
         let _ = apart.absorb_at_once(&incoming);
     }
+    read(&mut apart)
+}
+
+/// Writes what a scratch keyspace shows of a key, with new dots.
+fn put_shown(
+    keys: &mut Locked<'_>,
+    key: &[u8],
+    apart: &mut Locked<'_>,
+) -> Result<Restored, Refusal> {
     let record = apart.record(key)?;
     if record.is_dead(keys.now) {
         return Ok(Restored::Known);
@@ -167,7 +311,7 @@ fn put_shown(
         None => record.live_siblings(keys.now).collect(),
     };
     if siblings.len() > 1 && !record.is_counted() {
-        put_siblings(keys, key, siblings, &table)?;
+        put_siblings(keys, key, siblings, &apart.keyspace().actors.lock())?;
     } else if let Some(whole) = apart.whole(key)? {
         keys.put_all(key, whole)?;
     } else if let Some(shown) = apart.get(key)? {
@@ -176,7 +320,7 @@ fn put_shown(
     Ok(Restored::Taken)
 }
 
-fn deadline(expiry: Option<crate::types::WallMs>) -> Deadline {
+fn deadline(expiry: Option<WallMs>) -> Deadline {
     expiry.map_or(Deadline::Never, Deadline::At)
 }
 

@@ -120,6 +120,7 @@ fn reap(
     at: &Reaped<'_>,
     now: WallMs,
 ) -> bool {
+    space.preserve(at.token, at.key);
     let Some(found) = space.table.get_mut(at.token, at.key, stage.logged) else {
         return false;
     };

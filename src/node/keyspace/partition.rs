@@ -15,6 +15,7 @@ use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
 use super::rewrites::Watches;
+use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
 use crate::record::collection::Lack;
@@ -50,6 +51,8 @@ pub struct Space {
     pub waiting: Waiting,
     /// The collections that were watched last.
     pub(in crate::node) watches: Watches,
+    /// The backups that need the old content of a key before it changes.
+    pub(in crate::node) snapshots: Snapshots,
 }
 
 impl Space {
@@ -81,6 +84,7 @@ impl Space {
     /// Takes all data. Blocked clients stay queued.
     #[must_use]
     pub fn empty(&mut self) -> Self {
+        self.seal_snapshots();
         let waiting = std::mem::take(&mut self.waiting);
         let rest = Self {
             waiting,

@@ -39,7 +39,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Semaphore, watch};
 
 pub use cache::CacheHold;
-pub(super) use cells::{DecodeContext, Gathered, unflushed};
+pub(super) use cells::unflushed;
 pub use data_dir::Storage;
 pub(crate) use load::load_batch::{LoadBatch, Searches};
 pub use recovery::rebuild_tree::{adopt, read_through, salvage};

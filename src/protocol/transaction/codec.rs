@@ -91,7 +91,7 @@ macro_rules! wire_enum {
     };
 }
 
-pub(super) use {wire_enum, wire_struct};
+pub(in crate::protocol) use {wire_enum, wire_struct};
 
 macro_rules! wire_number {
     ($($number:ty),*) => {$(

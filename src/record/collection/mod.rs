@@ -141,6 +141,23 @@ impl Collection {
         Record::from_parts(self.clock.clone(), cells)
     }
 
+    /// A copy-on-write copy of the cells and the clock. It has no indexes, so it serves only to read them.
+    pub(crate) fn snapshot(&mut self) -> Self {
+        let parts = self.parts.iter_mut().map(|part| {
+            Box::new(Part {
+                elements: part.elements.snapshot(),
+                ..Part::new(part.kind)
+            })
+        });
+        Self {
+            parts: parts.collect(),
+            small: self.small.clone(),
+            rest: self.rest.clone(),
+            single: self.single.clone(),
+            ..Self::new(self.clock.clone(), self.generation, self.element_key)
+        }
+    }
+
     /// Converts a collection without elements into a record of its clock and singleton cells.
     pub fn into_plain(self) -> Record {
         Record::from_parts(self.clock, self.single)

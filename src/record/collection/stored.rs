@@ -384,7 +384,7 @@ pub(super) fn encode_versions(versions: &[Version]) -> Vec<u8> {
     out
 }
 
-pub(super) fn decode_versions(bytes: &[u8]) -> Result<SmallVec<[Version; 1]>, CodecError> {
+pub(crate) fn decode_versions(bytes: &[u8]) -> Result<SmallVec<[Version; 1]>, CodecError> {
     let mut reader = Reader::new(bytes);
     let counting = match reader.byte()? {
         format @ (CELL_FORMAT | COUNTING_CELL_FORMAT) => format == COUNTING_CELL_FORMAT,

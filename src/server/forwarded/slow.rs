@@ -13,7 +13,7 @@ use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::{eviction, transaction};
+use crate::server::{eviction, snapshot, transaction};
 
 impl Forwarded {
     /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
@@ -50,6 +50,15 @@ impl Forwarded {
         }
         self.send(ask.number, &out);
         drop(serving);
+    }
+
+    /// A step of a snapshot.
+    pub(super) async fn snapshot(self: Rc<Self>, ask: Ask) {
+        let body = ask.words.argv().get(1).unwrap_or_default();
+        let answer = snapshot::serve(&self.worker, body).await;
+        let mut out = Vec::new();
+        Reply::new(&mut out, protocol_of(&ask)).bulk(&answer);
+        self.send(ask.number, &out);
     }
 
     /// Keys that the peer has nominated for eviction.

@@ -1,17 +1,25 @@
 //! Answers SYNC with an RDB file of the whole cluster.
 //!
-//! The connection scans each database and reads each key as a client would, from R owners. So the file has every key
-//! that exists throughout, each as it was at some moment of the scan. The length is not known in advance, so a random
-//! mark ends the file. After a failure the mark is missing.
+//! The file shows a snapshot of one instant. If the cluster cannot take one, and the client agrees or a member is too
+//! old, the connection scans each database and reads each key from R owners. The length is not known in advance, so a
+//! random mark ends the file. After a failure the mark is missing.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Subrequests, With, without_errors};
+use crate::commands::{Exported, export_key};
 use crate::env::clock::sleep;
-use crate::env::rng;
-use crate::rdb::file::{END_MARK_BYTES, ERROR_FIELD, FileWriter, SIBLINGS_FIELD};
+use crate::env::{rng, task};
+use crate::membership::Capability;
+use crate::node::Keyspace;
+use crate::node::backup::{Collector, Frame, NO_INSTANT, Position, SavedKey, with_scratch};
+use crate::rdb::file::{
+    END_MARK_BYTES, ERROR_FIELD, FileWriter, INSTANT_FIELD, SCAN_FIELD, SIBLINGS_FIELD,
+};
 use crate::resp::{Value, request};
+use crate::server::snapshot::{next_page, take};
 use crate::session::ReplyMode;
 use crate::types::{Database, Printable, WallMs, hex};
 
@@ -40,6 +48,15 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
     sub.session.handle.blocked.store(true, Ordering::Relaxed);
     let mut sub = sub.with_default_timeout(TIMEOUT_MS);
     let sub = &mut sub.with([With::Reported(true), With::ReplyMode(ReplyMode::On)]);
+    let instant = instant(sub).await;
+    // redis-cli would not show a warning in the file.
+    if let Err(error) = &instant
+        && error.starts_with(NO_INSTANT)
+        && !sub.session.snapshot.takes_scan
+    {
+        let reply = sub.reply(|reply| reply.error(error));
+        return sub.parent.output.extend(reply);
+    }
     let mark = hex(&[(); END_MARK_BYTES / 2].map(|()| rng::random_u64() as u8));
     sub.parent.output.extend(format!("$EOF:{mark}\r\n").bytes());
     let mut snapshot = Snapshot {
@@ -47,7 +64,10 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
         keys_with_siblings: 0,
         batch: FIRST_BATCH,
     };
-    let (written, client) = (write_all(sub, &mut snapshot).await, sub.session.handle.id);
+    let (written, client) = (
+        write_all(sub, &mut snapshot, instant).await,
+        sub.session.handle.id,
+    );
     let (mut file, keys_with_siblings) = (snapshot.file, snapshot.keys_with_siblings);
     match written {
         Ok(()) => {
@@ -67,20 +87,105 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) {
     sub.socket.is_gone = true;
 }
 
-async fn write_all(sub: &mut Subrequests<'_>, snapshot: &mut Snapshot) -> Result<(), String> {
+/// Takes a snapshot of the cluster and returns its time, unless the client wants no keys.
+async fn instant(sub: &Subrequests<'_>) -> Result<Option<WallMs>, String> {
+    if sub.session.snapshot.wants_no_keys {
+        return Ok(None);
+    }
+    sub.worker.node.view.load().require(Capability::Snapshots)?;
+    Ok(Some(take(&sub.worker, sub.session.handle.id).await?.time))
+}
+
+async fn write_all(
+    sub: &mut Subrequests<'_>,
+    snapshot: &mut Snapshot,
+    instant: Result<Option<WallMs>, String>,
+) -> Result<(), String> {
     let node = &sub.worker.node;
     let seconds = node.clock.wall().0 / 1_000;
     snapshot.file.aux("ctime", seconds.to_string().as_bytes());
     for library in node.functions.libraries().values() {
         snapshot.file.library(&library.code);
     }
-    if !sub.session.snapshot.wants_no_keys {
-        let databases = node.config.load().client.databases;
-        for database in (0..databases).map(Database) {
-            write_database(&mut sub.with([With::Database(database)]), snapshot).await?;
-        }
+    let reason = match instant {
+        Ok(None) => return Ok(()),
+        Ok(Some(time)) => return write_frozen(sub, snapshot, time).await,
+        Err(reason) => reason,
+    };
+    tracing::warn!("an export is not of one instant: {reason}");
+    snapshot.file.aux(SCAN_FIELD, reason.as_bytes());
+    let databases = node.config.load().client.databases;
+    for database in (0..databases).map(Database) {
+        write_database(&mut sub.with([With::Database(database)]), snapshot).await?;
     }
     Ok(())
+}
+
+async fn write_frozen(
+    sub: &mut Subrequests<'_>,
+    snapshot: &mut Snapshot,
+    time: WallMs,
+) -> Result<(), String> {
+    snapshot
+        .file
+        .aux(INSTANT_FIELD, time.0.to_string().as_bytes());
+    let mut collector = Collector::default();
+    while let Some(page) = next_page(&sub.worker, sub.session.handle.id).await? {
+        if sub.socket.is_gone || sub.session.handle.killed.load(Ordering::Acquire) {
+            return Err("the connection was closed".to_owned());
+        }
+        let Some(Frame::Pieces { pieces }) = Frame::decode(&page) else {
+            return Err(UNEXPECTED.to_owned());
+        };
+        let keys: Vec<SavedKey> = pieces
+            .into_iter()
+            .filter_map(|it| collector.add(it))
+            .collect();
+        let keyspace = Arc::clone(&sub.worker.node.keyspace);
+        // A large collection would stall the other clients of this worker.
+        let exported = if keys.iter().any(|key| key.records.len() > 1) {
+            let (done, result) = tokio::sync::oneshot::channel();
+            let job = move || drop(done.send(convert(&keyspace, time, keys)));
+            task::thread("export", job).map_err(|error| error.to_string())?;
+            result.await.map_err(|error| error.to_string())?
+        } else {
+            convert(&keyspace, time, keys)
+        };
+        for (at, key) in exported? {
+            let added = snapshot
+                .file
+                .key((at.database, &*at.key), &key.payload, key.deadline);
+            added.ok_or(UNEXPECTED)?;
+            snapshot.keys_with_siblings += u64::from(key.has_siblings);
+        }
+        snapshot.file.take(&mut sub.parent.output);
+        let written = sub.socket.flush(sub.session, &mut sub.parent.output).await;
+        written.map_err(|error| error.to_string())?;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Converts the keys that existed at `time`.
+fn convert(
+    real: &Keyspace,
+    time: WallMs,
+    keys: Vec<SavedKey>,
+) -> Result<Vec<(Position, Exported)>, String> {
+    let mut records = Vec::with_capacity(keys.len());
+    for mut key in keys {
+        let record = key.take_record().map_err(|error| error.to_string())?;
+        records.push((key.position, record));
+    }
+    with_scratch(real, time, &records, |keys| -> Result<_, String> {
+        let mut all = Vec::with_capacity(records.len());
+        for (at, _) in &records {
+            keys.database = at.database;
+            let exported = export_key(keys, &at.key).map_err(|error| error.to_string())?;
+            all.extend(exported.map(|it| (at.clone(), it)));
+        }
+        Ok(all)
+    })?
 }
 
 async fn write_database(sub: &mut Subrequests<'_>, snapshot: &mut Snapshot) -> Result<(), String> {

@@ -43,6 +43,14 @@ impl Pipeline {
             Ended::Wait(Wait::Snapshot) => {
                 Box::pin(snapshot::send(&mut Subrequests::new(self, session, socket))).await;
             }
+            Ended::Wait(Wait::ClusterBackup { begins }) => {
+                self.read_at = None;
+                handle.blocked.store(true, Ordering::Relaxed);
+                let reply = crate::server::snapshot::reply(&self.worker, handle.id, begins);
+                let (reply, start) = (Box::pin(reply).await, self.output.len());
+                reply.write(&mut Reply::new(&mut self.output, session.protocol));
+                session.settle_reply(start, &mut self.output);
+            }
             Ended::Wait(wait) => {
                 handle.unblock.store(0, Ordering::Relaxed);
                 handle.blocked.store(true, Ordering::Relaxed);

@@ -4,6 +4,7 @@
 mod excerpts;
 mod field_expiry;
 mod little;
+mod snapshots;
 mod streams;
 
 use std::any::Any;

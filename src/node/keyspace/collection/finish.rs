@@ -117,6 +117,7 @@ impl Settled<'_> {
             token,
         } = self.place;
         let space = partition.space_mut(self.database);
+        space.preserve(token, self.key);
         space.newest = space.newest.max(self.last);
         let (waiting, invited) = (&mut space.waiting, &mut stage.invited);
         waiting.changed(self.key, &collection, self.now, invited);

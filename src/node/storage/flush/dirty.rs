@@ -72,6 +72,7 @@ impl Durable {
         let mut partition = self.keyspace.lock(id);
         *given_up = partition.given_up;
         for (database, space) in partition.spaces_mut() {
+            space.seal_snapshots();
             *sweep |= std::mem::take(&mut space.stale);
             let Space {
                 table, collections, ..

@@ -176,13 +176,14 @@ impl Node {
         }
     }
 
-    /// Whether a command must wait for CLIENT PAUSE or for the flusher. `tells` marks a command such as PUBLISH, which
-    /// is paused like a write.
+    /// Whether a command must wait for CLIENT PAUSE, a snapshot or the flusher. `tells` marks a command such as
+    /// PUBLISH, which is paused like a write.
     #[inline]
     pub fn holds(&self, write: bool, tells: bool) -> bool {
         let paused =
             self.is_paused() && (write || tells || self.paused_all.load(Ordering::Relaxed));
         paused
+            || (write && self.is_paused_for_snapshot())
             || (write
                 && self
                     .durable

@@ -173,8 +173,8 @@ fn only_the_listed_commands_load_all_elements() {
     };
     let all = Registry::get().all().iter().filter(reads_all);
     let names: BTreeSet<&str> = all.map(|command| command.spec.name).collect();
-    // RING EXPLAIN lists versions of all cells, and RING RESTORE merges a whole record.
-    let known = "explain restore copy dump dumpkey hgetall hkeys hvals move rename renamenx smembers sunion \
+    // RING EXPLAIN lists versions of all cells.
+    let known = "explain copy dump dumpkey hgetall hkeys hvals move rename renamenx smembers sunion \
                  sunionstore zunion zunionstore";
     assert_eq!(names, known.split(' ').collect());
 }

@@ -1,0 +1,144 @@
+//! Reads a frozen collection in pieces: first the elements in memory, then those that only the LSM tree has.
+
+use std::iter::Peekable;
+
+use bytes::Bytes;
+
+use super::frozen::UNDECODABLE;
+use crate::record::collection::ElementKey;
+use crate::record::collection::stored::{Head, decode_versions};
+use crate::record::{Cell, Collection, Kind, Record};
+use crate::store::key::{parse_cell_name, parse_record_key, parse_record_value};
+use crate::store::tree::{Pair, Pairs, TreeError};
+use crate::version::{Floor, History, Interval};
+
+/// The unread part of a collection.
+pub(super) struct Elements {
+    collection: Collection,
+    /// The kinds that are left in memory, and the next rank in the last of them.
+    kinds: Vec<Kind>,
+    rank: usize,
+    /// The number of elements that the tree has yet to supply.
+    stored: u64,
+    history: History,
+}
+
+/// An upper bound on the encoded size of a cell.
+pub(super) fn cell_bytes(cell: &Cell) -> usize {
+    const VERSION_BYTES: usize = 64;
+    let versions = cell.versions.iter();
+    let versions = versions.map(|it| {
+        VERSION_BYTES * (1 + it.counts.seen.len()) + it.value.as_ref().map_or(0, Bytes::len)
+    });
+    cell.element.len() + versions.sum::<usize>()
+}
+
+impl Elements {
+    pub(super) fn in_memory(collection: Collection) -> Self {
+        Self {
+            kinds: collection.kinds().collect(),
+            rank: 0,
+            stored: (collection.len() - collection.len_here()) as u64,
+            history: collection.clock().clone(),
+            collection,
+        }
+    }
+
+    pub(super) fn stored(head: Head, key: ElementKey) -> Self {
+        let counts = head.counts.iter().filter(|_| head.has_cells());
+        let stored = counts.map(|(_, count)| *count).sum();
+        Self {
+            stored,
+            ..Self::in_memory(Collection::from_head(head, key))
+        }
+    }
+
+    /// Reads a piece, and says whether it is the last. The last has the history and the singleton cells.
+    pub(super) fn read(
+        &mut self,
+        tree: &mut Peekable<Pairs>,
+        floor: &Floor,
+        marker: &Floor,
+        piece_bytes: usize,
+    ) -> Result<(Record, bool), String> {
+        let (mut cells, mut bytes, mut is_last) = (Vec::new(), 0, false);
+        while bytes < piece_bytes && !is_last {
+            let next = match self.next_in_memory() {
+                None => self.next_stored(tree)?,
+                found => found,
+            };
+            is_last = next.is_none();
+            bytes += next.as_ref().map_or(0, cell_bytes);
+            cells.extend(next);
+        }
+        if is_last {
+            // The GC scan removes flushed elements without updating the header.
+            if self.stored > 0 && marker.is_empty() {
+                return Err(
+                    "collection elements are missing from the LSM tree; see `dynamo check`"
+                        .to_owned(),
+                );
+            }
+            cells.extend_from_slice(self.collection.single());
+        }
+        for cell in &mut cells {
+            cell.versions.retain(|version| !marker.covers(version.dot));
+            // A backup has no floor, so the history must cover every live dot.
+            for dot in cell.versions.iter().map(|version| version.dot) {
+                if !self.history.covers(dot) && floor.covers(dot) {
+                    self.history.insert(dot.actor, Interval::up_to(dot.hlc));
+                }
+            }
+        }
+        let history = if is_last {
+            std::mem::take(&mut self.history)
+        } else {
+            History::default()
+        };
+        Ok((Record::from_parts(history, cells), is_last))
+    }
+
+    fn next_in_memory(&mut self) -> Option<Cell> {
+        loop {
+            let kind = *self.kinds.last()?;
+            if let Some(element) = self.collection.element_at(kind, self.rank) {
+                self.rank += 1;
+                return Some(Cell {
+                    kind,
+                    element: Bytes::copy_from_slice(element.element()),
+                    versions: element.versions(),
+                });
+            }
+            self.kinds.pop();
+            self.rank = 0;
+        }
+    }
+
+    fn next_stored(&mut self, tree: &mut Peekable<Pairs>) -> Result<Option<Cell>, String> {
+        let is_next_key = |pair: &Result<Pair, TreeError>| {
+            pair.as_ref()
+                .is_ok_and(|(name, _)| parse_record_key(name).is_some_and(|it| it.rest.is_empty()))
+        };
+        while self.stored > 0
+            && let Some(pair) = tree.next_if(|pair| !is_next_key(pair))
+        {
+            let (name, value) = pair.map_err(|error| error.to_string())?;
+            let cell = parse_record_key(&name).and_then(|it| parse_cell_name(it.rest));
+            let Some(cell) = cell.filter(|it| it.generation == self.collection.generation()) else {
+                continue;
+            };
+            let kind = Kind::from_code(cell.kind).ok_or(UNDECODABLE)?;
+            let (element, versions) = parse_record_value(cell.name, &value).ok_or(UNDECODABLE)?;
+            if self.collection.is_partial() && self.collection.knows(kind, element) {
+                continue;
+            }
+            self.stored -= 1;
+            return Ok(Some(Cell {
+                kind,
+                element: Bytes::copy_from_slice(element),
+                versions: decode_versions(versions).map_err(|_| UNDECODABLE)?,
+            }));
+        }
+        Ok(None)
+    }
+}

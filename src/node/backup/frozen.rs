@@ -1,0 +1,245 @@
+//! Reads a frozen partition in key order: its [preimages](super::preimages), over a snapshot of the LSM tree.
+
+use std::collections::VecDeque;
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::elements::Elements;
+use super::portable;
+use super::preimages::{Budget, Image, Images, Preimages};
+use crate::node::keyspace::partition::Partition;
+use crate::node::{Keyspace, Node};
+use crate::protocol::snapshot::{Piece, Position};
+use crate::record;
+use crate::record::collection::stored::Head;
+use crate::store::key::{parse_record_key, parse_record_value};
+use crate::store::tree::Pairs;
+use crate::types::{Database, PartitionId};
+use crate::version::{ActorTable, Floor};
+
+/// The budget for preimages is this, plus half of the memtable.
+const BUDGET_BYTES: i64 = 256 << 20;
+
+pub(super) const UNDECODABLE: &str = "a record cannot be decoded; see `dynamo check`";
+
+const OVER_BUDGET: &str =
+    "too much data was overwritten before it was read; write the backup to a faster destination";
+
+/// What the partitions of one snapshot share.
+pub(super) struct Context {
+    pub(super) actors: ActorTable,
+    flushed: Arc<Vec<Floor>>,
+    pub(super) budget: Arc<Budget>,
+}
+
+impl Context {
+    /// The caller has locked the partitions.
+    pub(super) fn of(keyspace: &Keyspace) -> Self {
+        let budget = BUDGET_BYTES + keyspace.sums.table_bytes.load(Relaxed) / 2;
+        Self {
+            actors: keyspace.actors.lock().clone(),
+            flushed: keyspace.flushed.load_full(),
+            budget: Arc::new(Budget::new(budget)),
+        }
+    }
+
+    fn marker(&self, database: Database) -> &Floor {
+        self.flushed
+            .get(usize::from(database.0))
+            .unwrap_or(Floor::NONE)
+    }
+
+    /// The portable form of a record, without what a FLUSHDB has deleted. `None`: nothing is left.
+    pub(super) fn portable(
+        &self,
+        database: Database,
+        bytes: &[u8],
+    ) -> Result<Option<Vec<u8>>, String> {
+        let left = record::unflushed(bytes, self.marker(database));
+        left.map(|left| self.encode(&left)).transpose()
+    }
+
+    fn encode(&self, record: &[u8]) -> Result<Vec<u8>, String> {
+        let mut out = Vec::with_capacity(record.len() + 10);
+        portable::encode(record, &self.actors, &mut out).ok_or(UNDECODABLE)?;
+        Ok(out)
+    }
+}
+
+/// The unread part of one database.
+struct FrozenSpace {
+    database: Database,
+    /// `None` once all images have been taken.
+    preimages: Option<Arc<Mutex<Preimages>>>,
+    images: Images,
+    tree: Peekable<Pairs>,
+    /// The next key of the tree, with its record or header. Its cells come next in `tree`.
+    stored: Option<(Position, Bytes)>,
+}
+
+/// The unread part of a partition.
+pub(super) struct Frozen {
+    id: PartitionId,
+    context: Arc<Context>,
+    floor: Arc<Floor>,
+    spaces: VecDeque<FrozenSpace>,
+    /// The collection that is being read.
+    open: Option<(Position, Elements)>,
+}
+
+impl Frozen {
+    /// Freezes a partition. The time does not depend on its size. Transaction ledgers are left out.
+    pub(super) fn new(
+        node: &Node,
+        id: PartitionId,
+        partition: &mut Partition,
+        context: Arc<Context>,
+    ) -> Self {
+        // The tree's records of a released partition are stale.
+        let is_stale = partition.given_up.is_some();
+        let mut spaces = VecDeque::new();
+        for database in (0..Database::INTERNAL.0).map(Database) {
+            if partition.complete
+                && partition
+                    .space(database)
+                    .is_none_or(|it| it.table.is_empty())
+            {
+                continue;
+            }
+            let (space, budget) = (partition.space_mut(database), Arc::clone(&context.budget));
+            let durable = node.durable.clone().filter(|_| !is_stale);
+            let tree: Pairs = Box::new(std::iter::empty());
+            spaces.push_back(FrozenSpace {
+                database,
+                preimages: Some(Preimages::attach(space, (id, database), durable, budget)),
+                images: Images::new(),
+                tree: tree.peekable(),
+                stored: None,
+            });
+            if is_stale {
+                // Without the tree, an eviction from the cache would lose keys.
+                space.seal_snapshots();
+            }
+        }
+        Self {
+            id,
+            context,
+            floor: Arc::clone(&partition.floor),
+            spaces,
+            open: None,
+        }
+    }
+
+    /// Reads the next piece. A collection is cut after `piece_bytes`. May block on the disk.
+    pub(super) fn next(
+        &mut self,
+        keyspace: &Keyspace,
+        piece_bytes: usize,
+    ) -> Result<Option<Piece>, String> {
+        let piece = |position: Position, record: Vec<u8>, is_last: bool| {
+            Some(Piece {
+                position,
+                record: record.into(),
+                is_last,
+                is_deleted: false,
+            })
+        };
+        while let Some(space) = self.spaces.front_mut() {
+            let marker = self.context.marker(space.database);
+            if let Some((position, mut elements)) = self.open.take() {
+                let (part, is_last) =
+                    elements.read(&mut space.tree, &self.floor, marker, piece_bytes)?;
+                if !is_last {
+                    self.open = Some((position.clone(), elements));
+                }
+                let mut bytes = Vec::new();
+                record::encode(&part, &mut bytes);
+                return Ok(piece(position, self.context.encode(&bytes)?, is_last));
+            }
+            space.refill(keyspace, self.id);
+            if self.context.budget.is_exceeded() {
+                return Err(OVER_BUDGET.to_owned());
+            }
+            match space.next(&self.context.budget)? {
+                None => drop(self.spaces.pop_front()),
+                Some((_, Image::Stored | Image::Missing)) => {}
+                Some((position, Image::Collection(collection))) => {
+                    self.open = Some((position, Elements::in_memory(*collection)));
+                }
+                Some((position, Image::Record(bytes))) if Head::is(&bytes) => {
+                    let head = Head::decode(&bytes).map_err(|_| UNDECODABLE)?;
+                    if marker.is_empty() || !head.is_flushed(marker) {
+                        self.open =
+                            Some((position, Elements::stored(head, *keyspace.element_key())));
+                    }
+                }
+                Some((position, Image::Record(bytes))) => {
+                    if let Some(record) = self.context.portable(position.database, &bytes)? {
+                        return Ok(piece(position, record, true));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl FrozenSpace {
+    fn refill(&mut self, keyspace: &Keyspace, id: PartitionId) {
+        while self.images.is_empty()
+            && let Some(shared) = self.preimages.take()
+        {
+            let mut partition = keyspace.lock(id);
+            let (images, tree, has_more) = shared.lock().take(partition.space_mut(self.database));
+            self.images = images;
+            self.preimages = has_more.then_some(shared);
+            if let Some(tree) = tree {
+                self.tree = tree.peekable();
+            }
+        }
+    }
+
+    /// The next key of the images or of the tree. An image hides the tree's record.
+    fn next(&mut self, budget: &Budget) -> Result<Option<(Position, Image)>, String> {
+        while self.stored.is_none()
+            && let Some(pair) = self.tree.next()
+        {
+            let (name, value) = pair.map_err(|error| error.to_string())?;
+            self.stored = parse_record(&name, &Bytes::from(value));
+        }
+        let first = self.images.keys().next();
+        if let Some((position, bytes)) = self
+            .stored
+            .take_if(|it| first.is_none_or(|first| it.0 < *first))
+        {
+            return Ok(Some((position, Image::Record(bytes))));
+        }
+        let Some((position, (image, bytes))) = self.images.pop_first() else {
+            return Ok(None);
+        };
+        budget.give_back(bytes);
+        let image = match (image, self.stored.take_if(|it| it.0 == position)) {
+            (Image::Stored, Some((_, bytes))) => Image::Record(bytes),
+            (Image::Collection(it), None) if it.is_partial() => return Err(UNDECODABLE.to_owned()),
+            (image, _) => image,
+        };
+        Ok(Some((position, image)))
+    }
+}
+
+/// `None`: the pair is a cell or an index entry.
+fn parse_record(name: &[u8], value: &Bytes) -> Option<(Position, Bytes)> {
+    let parsed = parse_record_key(name).filter(|parsed| parsed.rest.is_empty())?;
+    let (key, record) = parse_record_value(parsed.name, value)?;
+    let position = Position {
+        partition: parsed.partition,
+        database: parsed.database,
+        token: parsed.token,
+        key: key.into(),
+    };
+    Some((position, value.slice_ref(record)))
+}

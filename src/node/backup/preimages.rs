@@ -1,0 +1,234 @@
+//! Copy-on-write: keeps what the keys of a [`Space`] held when it was frozen.
+//!
+//! Every change of a key calls [`Space::preserve`] first. On the memory engine that lasts until the reader has passed
+//! the key. On the disk engine it lasts until the space is *sealed*, at the latest by the next flush: the unflushed
+//! records are copied, and a snapshot of the LSM tree supplies the rest.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::node::Durable;
+use crate::node::keyspace::collection::slab::Collections;
+use crate::node::keyspace::partition::Space;
+use crate::protocol::snapshot::Position;
+use crate::record::{self, Collection, Peek};
+use crate::store::key::token_range;
+use crate::store::table::{Entry, entry};
+use crate::store::tree::Pairs;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, PartitionId, Token};
+
+/// The memory of an image, without its key and record.
+const IMAGE_BYTES: usize = 128;
+
+/// The reader copies about this much under one lock.
+const STEP_BYTES: usize = 1 << 20;
+
+/// What a key held.
+pub(super) enum Image {
+    /// What the LSM tree has, if anything.
+    Stored,
+    /// Nothing, whatever the LSM tree has.
+    Missing,
+    Record(Bytes),
+    Collection(Box<Collection>),
+}
+
+/// Images, each with the bytes that it has taken from the budget.
+pub(super) type Images = BTreeMap<Position, (Image, usize)>;
+
+/// The memory that writers may still use for the images of one snapshot. Beyond it the snapshot fails, not the writes.
+pub(super) struct Budget {
+    left: AtomicI64,
+    is_exceeded: AtomicBool,
+}
+
+impl Budget {
+    pub(super) fn new(bytes: i64) -> Self {
+        Self {
+            left: AtomicI64::new(bytes),
+            is_exceeded: AtomicBool::new(false),
+        }
+    }
+
+    fn take(&self, bytes: usize) {
+        if self.left.fetch_sub(bytes as i64, SeqCst) < bytes as i64 {
+            self.is_exceeded.store(true, SeqCst);
+        }
+    }
+
+    pub(super) fn give_back(&self, bytes: usize) {
+        self.left.fetch_add(bytes as i64, SeqCst);
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.is_exceeded.load(SeqCst)
+    }
+}
+
+/// One snapshot of one space. Lock it only under the partition's lock.
+pub(super) struct Preimages {
+    partition: PartitionId,
+    database: Database,
+    durable: Option<Arc<Durable>>,
+    budget: Arc<Budget>,
+    /// Keys with a smaller token have been copied. `None`: all keys have.
+    next: Option<Token>,
+    images: Images,
+    tree: Option<Pairs>,
+}
+
+/// The snapshots that still read from a space. Their readers own them, so a dropped reader leaves nothing behind.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Snapshots(Vec<Weak<Mutex<Preimages>>>);
+
+impl Space {
+    /// Must precede every change of a key's content, and its removal unless the LSM tree has it.
+    #[inline]
+    pub(in crate::node) fn preserve(&mut self, token: Token, key: &[u8]) {
+        if !self.snapshots.0.is_empty() && !is_planted(Wrong::SnapshotReadsLiveData) {
+            self.for_each_snapshot(|it, space| it.preserve(space, token, key));
+        }
+    }
+
+    /// Must precede a flush of this space to the LSM tree, and the removal of all its keys.
+    pub(in crate::node) fn seal_snapshots(&mut self) {
+        self.for_each_snapshot(Preimages::seal);
+    }
+
+    #[cold]
+    fn for_each_snapshot(&mut self, act: impl Fn(&mut Preimages, &mut Self)) {
+        let mut all = std::mem::take(&mut self.snapshots.0);
+        all.retain(|weak| {
+            weak.upgrade().is_some_and(|shared| {
+                let mut preimages = shared.lock();
+                act(&mut preimages, self);
+                preimages.next.is_some()
+            })
+        });
+        self.snapshots.0 = all;
+    }
+}
+
+impl Preimages {
+    /// Freezes a space, in constant time.
+    pub(super) fn attach(
+        space: &mut Space,
+        (partition, database): (PartitionId, Database),
+        durable: Option<Arc<Durable>>,
+        budget: Arc<Budget>,
+    ) -> Arc<Mutex<Self>> {
+        let shared = Arc::new(Mutex::new(Self {
+            partition,
+            database,
+            durable,
+            budget,
+            next: Some(Token(0)),
+            images: Images::new(),
+            tree: None,
+        }));
+        space.snapshots.0.retain(|weak| weak.strong_count() > 0);
+        space.snapshots.0.push(Arc::downgrade(&shared));
+        shared
+    }
+
+    fn position(&self, token: Token, key: &[u8]) -> Position {
+        Position {
+            partition: self.partition,
+            database: self.database,
+            token,
+            key: key.into(),
+        }
+    }
+
+    fn preserve(&mut self, space: &mut Space, token: Token, key: &[u8]) {
+        if self.budget.is_exceeded() {
+            (self.next, self.images) = (None, Images::new());
+        }
+        if self.next.is_none_or(|next| token < next) {
+            return;
+        }
+        let position = self.position(token, key);
+        if self.images.contains_key(&position) {
+            return;
+        }
+        let is_stored = self.durable.as_ref().map(|durable| durable.has());
+        let found = space.table.get(token, key);
+        let found = found.filter(|found| !is_stored.as_ref().is_some_and(|is| is(found)));
+        let bytes = IMAGE_BYTES + key.len() + found.map_or(0, |found| found.record().len());
+        let image = found.map_or(Image::Stored, |found| {
+            image_of(found, &mut space.collections)
+        });
+        self.budget.take(bytes);
+        self.images.insert(position, (image, bytes));
+    }
+
+    /// Copies an entry, unless a writer has preserved its key.
+    fn copy(&mut self, token: Token, found: &Entry, collections: &mut Collections) {
+        let position = self.position(token, found.key());
+        self.images
+            .entry(position)
+            .or_insert_with(|| (image_of(found, collections), 0));
+    }
+
+    /// Copies all that only the memtable has, and opens the LSM tree.
+    fn seal(&mut self, space: &mut Space) {
+        let Some(from) = self.next.take() else {
+            return;
+        };
+        // Read before the tree is opened, because a running flush may end in between.
+        let is_stored = self.durable.as_ref().map(|durable| durable.has());
+        for slot in space.table.iter().filter(|slot| slot.token >= from) {
+            if !is_stored.as_ref().is_some_and(|is| is(&slot.entry)) {
+                self.copy(slot.token, &slot.entry, &mut space.collections);
+            }
+        }
+        let (from, to) = token_range(self.partition, self.database, from, Token(u64::MAX));
+        self.tree = self.durable.as_ref().map(|it| it.tree().pairs(&from, &to));
+    }
+
+    /// Gives the reader the next images and the LSM tree, and says whether more images follow.
+    pub(super) fn take(&mut self, space: &mut Space) -> (Images, Option<Pairs>, bool) {
+        if self.durable.is_some() {
+            self.seal(space);
+        }
+        if let Some(from) = self.next {
+            let (slots, next) = space.table.page_sorted(from);
+            self.next = next;
+            let mut bytes = 0;
+            for slot in slots {
+                if bytes >= STEP_BYTES && slot.token > from {
+                    self.next = Some(slot.token);
+                    break;
+                }
+                bytes += slot.entry.bytes();
+                self.copy(slot.token, &slot.entry, &mut space.collections);
+            }
+        }
+        let end = self.next.map(|next| self.position(next, b""));
+        let later = end.map(|end| self.images.split_off(&end));
+        let images = std::mem::replace(&mut self.images, later.unwrap_or_default());
+        (images, self.tree.take(), self.next.is_some())
+    }
+}
+
+fn image_of(found: &Entry, collections: &mut Collections) -> Image {
+    if found.is(entry::LOADING) {
+        return Image::Stored;
+    }
+    if found.is(entry::ABSENT) {
+        return Image::Missing;
+    }
+    if let Ok(Peek::Collection(number)) = record::peek(found.record())
+        && let Some(collection) = collections.get_mut(number)
+    {
+        return Image::Collection(Box::new(collection.snapshot()));
+    }
+    let shared = found.shared().cloned();
+    Image::Record(shared.unwrap_or_else(|| Bytes::copy_from_slice(found.record())))
+}

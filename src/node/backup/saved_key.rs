@@ -1,0 +1,278 @@
+//! A key of a backup, apart from any keyspace: joins its pieces, compares it with an earlier backup, and cuts it into
+//! slices that each fit one request.
+
+use super::elements::cell_bytes;
+use super::portable::{self, NotPortable, Portable};
+use crate::node::keyspace::merge::digest_of;
+use crate::protocol::snapshot::{Piece, Position};
+use crate::record::collection::is_single;
+use crate::record::{self, Cell, Collection, Kind, Record};
+use crate::types::{Hlc, WallMs};
+use crate::version::{ActorTable, Floor, History, Interval};
+
+/// All pieces of one key.
+#[derive(Debug)]
+pub(crate) struct SavedKey {
+    pub(crate) position: Position,
+    pub(crate) records: Vec<Box<[u8]>>,
+    pub(crate) is_deleted: bool,
+}
+
+/// Collects consecutive pieces into keys.
+#[derive(Debug, Default)]
+pub(crate) struct Collector(Vec<Box<[u8]>>);
+
+impl Collector {
+    pub(crate) fn add(&mut self, piece: Piece) -> Option<SavedKey> {
+        self.0.push(piece.record);
+        if !piece.is_last {
+            return None;
+        }
+        Some(SavedKey {
+            position: piece.position,
+            records: std::mem::take(&mut self.0),
+            is_deleted: piece.is_deleted,
+        })
+    }
+}
+
+impl SavedKey {
+    pub(crate) fn into_pieces(self) -> impl Iterator<Item = Piece> {
+        let Self {
+            position,
+            records,
+            is_deleted,
+        } = self;
+        let count = records.len();
+        records
+            .into_iter()
+            .enumerate()
+            .map(move |(index, record)| Piece {
+                position: position.clone(),
+                record,
+                is_last: index + 1 == count,
+                is_deleted,
+            })
+    }
+
+    /// Joins the pieces into one portable record.
+    pub(crate) fn take_record(&mut self) -> Result<Vec<u8>, NotPortable> {
+        let mut records = std::mem::take(&mut self.records);
+        if records.len() == 1 {
+            return Ok(records.swap_remove(0).into_vec());
+        }
+        let (mut actors, mut history, mut cells) =
+            (ActorTable::default(), History::default(), Vec::new());
+        for piece in records {
+            let (seen, more) = Portable::parse(&piece)?.in_table(&mut actors)?.into_parts();
+            history.join(&seen);
+            cells.extend(more);
+        }
+        encode(&Record::from_parts(history, cells), &actors)
+    }
+
+    /// The digest of the live dots, the history, and whether there is a value.
+    fn summary(&self, actors: &mut ActorTable) -> Result<(u64, History, bool), NotPortable> {
+        let (mut digest, mut history, mut has_value) = (0, History::default(), false);
+        for piece in &self.records {
+            let piece = Portable::parse(piece)?;
+            digest ^= digest_of(piece.record, &piece.actors).ok_or(NotPortable::Damaged)?;
+            history.join(piece.in_table(actors)?.history());
+            has_value |= piece.decoded.has_value();
+        }
+        Ok((digest, history, has_value))
+    }
+
+    /// What an incremental backup stores if this key of its base has become `now`. The result includes the base's
+    /// history, so it supersedes the base even if the cluster has dropped the tombstones in between.
+    pub(crate) fn change_to(self, now: Option<Self>) -> Result<Option<Self>, NotPortable> {
+        if now.as_ref().is_some_and(|now| now.records == self.records) {
+            return Ok(None);
+        }
+        let mut actors = ActorTable::default();
+        let (old_digest, old_history, had_value) = self.summary(&mut actors)?;
+        let mut now = now.unwrap_or(Self {
+            position: self.position,
+            records: Vec::new(),
+            is_deleted: true,
+        });
+        let (digest, history, has_value) = now.summary(&mut actors)?;
+        if digest == old_digest || !(had_value || has_value) {
+            return Ok(None);
+        }
+        if now.records.is_empty() || !history.includes(&old_history) {
+            let past = Record::from_parts(old_history, Vec::new());
+            now.records.push(encode(&past, &actors)?.into());
+        }
+        now.is_deleted = !has_value;
+        Ok(Some(now))
+    }
+}
+
+fn encode(record: &Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> {
+    let (mut bytes, mut out) = (Vec::new(), Vec::new());
+    record::encode(record, &mut bytes);
+    portable::encode(&bytes, actors, &mut out).ok_or(NotPortable::Damaged)?;
+    Ok(out)
+}
+
+/// A decoded key.
+#[derive(Debug, Default)]
+pub(crate) struct SavedValue {
+    record: Record,
+    actors: ActorTable,
+}
+
+impl SavedValue {
+    /// Merges portable records.
+    pub(crate) fn of(copies: &[impl AsRef<[u8]>]) -> Result<Self, NotPortable> {
+        let mut value = Self::default();
+        for copy in copies {
+            let copy = Portable::parse(copy.as_ref())?.in_table(&mut value.actors)?;
+            if value.record.is_empty() {
+                value.record = copy;
+            } else {
+                value.record.merge_into(Floor::NONE, copy, Floor::NONE);
+            }
+        }
+        Ok(value)
+    }
+
+    /// The size of the largest element. `None`: this is no collection, so it cannot be cut.
+    pub(crate) fn largest_element(&self) -> Option<usize> {
+        let largest = self.record.cells().iter().map(cell_bytes).max();
+        largest.filter(|_| Collection::is_needed_for(&self.record))
+    }
+
+    /// Whether the key is neither deleted nor expired.
+    pub(crate) fn is_live(&self, now: WallMs) -> bool {
+        if Collection::is_needed_for(&self.record) {
+            self.record.shown_kind(now, &self.actors).is_some()
+        } else {
+            !self.record.is_dead(now)
+        }
+    }
+
+    /// Whether the key shows a string, which may hide a concurrently written collection.
+    pub(crate) fn shows_string(&self, now: WallMs) -> bool {
+        self.record
+            .shown_kind(now, &self.actors)
+            .is_some_and(is_single)
+    }
+
+    /// When a collection expires.
+    pub(crate) fn deadline(&self) -> Option<WallMs> {
+        self.record
+            .cell(Kind::Deadline, b"")?
+            .winner(&self.actors)?
+            .expiry
+    }
+
+    /// The visible elements, in records of about `limit` bytes. Empty unless the key shows a collection.
+    pub(crate) fn element_slices(
+        self,
+        now: WallMs,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, NotPortable> {
+        let kind = self.record.shown_kind(now, &self.actors);
+        let (_, mut cells) = self.record.into_parts();
+        cells.retain(|cell| Some(cell.kind) == kind && !is_single(cell.kind));
+        // A hash of few fields lists them in the order of their writes.
+        if kind == Some(Kind::Hash) {
+            cells.sort_by_key(time_of);
+        }
+        let slices = chunks(&cells, limit)
+            .map(|cells| Record::from_parts(History::default(), cells.to_vec()));
+        slices.map(|slice| encode(&slice, &self.actors)).collect()
+    }
+
+    /// Records of about `limit` bytes whose merge is this record. Each has the versions and the history of one period,
+    /// so the receiver's history stays compact. Singleton cells come last, because a TTL that has passed would delete
+    /// only the slices before it.
+    pub(crate) fn merge_slices(self, limit: usize) -> Result<Vec<Vec<u8>>, NotPortable> {
+        let (mut history, mut cells) = self.record.into_parts();
+        let single: Vec<Cell> = cells.extract_if(.., |cell| is_single(cell.kind)).collect();
+        let mut last = History::default();
+        for version in single.iter().flat_map(|cell| &cell.versions) {
+            history.subtract([version.dot]);
+            last.insert_dot(version.dot);
+        }
+        let mut siblings = Vec::new();
+        for cell in &mut cells {
+            for version in cell.versions.drain(1..) {
+                siblings.push(Cell {
+                    kind: cell.kind,
+                    element: cell.element.clone(),
+                    versions: [version].into(),
+                });
+            }
+        }
+        cells.append(&mut siblings);
+        cells.sort_unstable_by_key(time_of);
+        let (mut slices, mut from) = (Vec::new(), Hlc(0));
+        let mut periods = chunks(&cells, limit).peekable();
+        while let Some(cells) = periods.next() {
+            let next = periods
+                .peek()
+                .and_then(|next| next.first())
+                .map_or(Hlc(u64::MAX), time_of);
+            let mut period = History::default();
+            for (actor, all) in history
+                .iter()
+                .filter(|(_, it)| it.from < next && it.to >= from)
+            {
+                period.insert(
+                    actor,
+                    Interval {
+                        from: all.from.max(from),
+                        to: all.to.min(Hlc(next.0 - 1)),
+                    },
+                );
+            }
+            slices.push(encode(&record_of(period, cells.to_vec()), &self.actors)?);
+            from = next;
+        }
+        if !single.is_empty() {
+            slices.push(encode(&Record::from_parts(last, single), &self.actors)?);
+        }
+        Ok(slices)
+    }
+}
+
+fn time_of(cell: &Cell) -> Hlc {
+    cell.versions
+        .first()
+        .map_or(Hlc(0), |version| version.dot.hlc)
+}
+
+/// Runs of cells that stay within `limit` bytes if possible. Neighbours with the same time stay together.
+fn chunks(cells: &[Cell], limit: usize) -> impl Iterator<Item = &[Cell]> {
+    let mut bytes = 0;
+    cells.chunk_by(move |cell, next| {
+        bytes += cell_bytes(cell);
+        let fits = bytes + cell_bytes(next) <= limit || time_of(cell) == time_of(next);
+        if !fits {
+            bytes = 0;
+        }
+        fits
+    })
+}
+
+/// Builds a record from cells of one version each, in the order of their times.
+fn record_of(mut history: History, mut cells: Vec<Cell>) -> Record {
+    // A backup of format 1 may have dots that only the floor of its source covered.
+    for version in cells.iter().flat_map(|cell| &cell.versions) {
+        if !history.covers(version.dot) {
+            history.insert_dot(version.dot);
+        }
+    }
+    cells.sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
+    cells.dedup_by(|next, first| {
+        let is_same = (next.kind, &next.element) == (first.kind, &first.element);
+        if is_same {
+            first.versions.append(&mut next.versions);
+        }
+        is_same
+    });
+    Record::from_parts(history, cells)
+}

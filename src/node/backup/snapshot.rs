@@ -1,0 +1,288 @@
+//! One node's part in a snapshot of the cluster (`protocol::snapshot`). The pause and the frozen partitions have
+//! leases, so a coordinator that dies leaves nothing behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::READINGS_MAX;
+use super::frozen::{Context, Frozen};
+use crate::env::clock::sleep;
+use crate::node::Node;
+use crate::node::keyspace::lazy_free::free;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::LedgerView;
+use crate::protocol::seat::Epoch;
+use crate::protocol::snapshot::{Answer, Frame, Step};
+use crate::protocol::transaction::TransactionId;
+use crate::protocol::transaction::ledger::Field;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, PartitionId};
+
+/// Frozen partitions are dropped if the coordinator is silent for this long.
+const LEASE_MS: u64 = 20_000;
+
+/// The size of a page, and of a piece of a collection. Pages share their link with writes, so they are small.
+const PAGE_BYTES: usize = 256 << 10;
+
+const POLL: Duration = Duration::from_millis(1);
+
+const TOO_SLOW: &str = "the pause ended before all nodes were ready";
+const BUSY: &str = "a long script is running";
+const GONE: &str = "the snapshot has expired, or the node has restarted";
+
+/// The partitions for which this node is authoritative, each with its epoch.
+type Seats = Vec<(PartitionId, Epoch)>;
+
+/// The coordinator's position in a snapshot that a client reads.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    pub(crate) id: u64,
+    /// The node that has frozen each partition.
+    pub(crate) seats: Vec<NodeIndex>,
+    pub(crate) next: PartitionId,
+    pub(crate) used_ms: u64,
+}
+
+struct Open {
+    partitions: BTreeMap<PartitionId, Frozen>,
+    renewed_ms: u64,
+}
+
+/// The snapshots in which this node takes part.
+#[derive(Default)]
+pub(crate) struct ClusterSnapshots {
+    /// When the pause ends, in [`Node::mono_ms`], or 0.
+    paused_until: AtomicU64,
+    /// The snapshot that has paused this node last, and the seats at that time.
+    paused_by: Mutex<Option<(u64, Seats)>>,
+    open: Mutex<BTreeMap<u64, Open>>,
+    /// The snapshots that this node coordinates, by client ID.
+    pub(crate) cursors: Mutex<BTreeMap<u64, Cursor>>,
+}
+
+impl std::fmt::Debug for ClusterSnapshots {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ClusterSnapshots").finish_non_exhaustive()
+    }
+}
+
+impl ClusterSnapshots {
+    /// Drops what has outlived its lease.
+    pub(crate) fn expire(&self, now_ms: u64) {
+        self.open
+            .lock()
+            .retain(|_, open| now_ms < open.renewed_ms + LEASE_MS);
+        let _guard = self.paused_by.lock();
+        if self.paused_until.load(Ordering::SeqCst) <= now_ms {
+            self.paused_until.store(0, Ordering::SeqCst);
+        }
+    }
+
+    /// The number of snapshots with unread partitions.
+    pub(crate) fn count(&self) -> usize {
+        self.open
+            .lock()
+            .values()
+            .filter(|open| !open.partitions.is_empty())
+            .count()
+    }
+
+    fn end_pause(&self, id: u64) {
+        let mut paused_by = self.paused_by.lock();
+        if paused_by.take_if(|it| it.0 == id).is_some() {
+            self.paused_until.store(0, Ordering::SeqCst);
+        }
+    }
+}
+
+impl Node {
+    /// Whether writes and the decisions of transactions must wait for a snapshot.
+    #[inline]
+    pub(crate) fn is_paused_for_snapshot(&self) -> bool {
+        self.has_pause_lease() && !is_planted(Wrong::SnapshotPausesNothing)
+    }
+
+    #[inline]
+    fn has_pause_lease(&self) -> bool {
+        let until = self.snapshots.paused_until.load(Ordering::Acquire);
+        until != 0 && self.mono_ms() < until
+    }
+
+    /// Runs one step of the snapshot `id`.
+    pub(crate) async fn snapshot_step(self: &Arc<Self>, id: u64, step: Step) -> Answer {
+        let snapshots = &self.snapshots;
+        let answer = match step {
+            Step::Pause { lease_ms } => self.pause_for(id, lease_ms).await,
+            Step::Freeze { decided } => self.freeze_after(id, decided.into_iter().collect()).await,
+            Step::Resume => {
+                let seats = self.paused_seats(id);
+                snapshots.end_pause(id);
+                seats.map(|_| Answer::Done)
+            }
+            Step::Read { partition } => {
+                let node = Arc::clone(self);
+                self.on_reader_thread(move || node.read_frozen(id, partition))
+                    .await
+            }
+            Step::Renew => {
+                if let Some(open) = snapshots.open.lock().get_mut(&id) {
+                    open.renewed_ms = self.mono_ms();
+                }
+                Ok(Answer::Done)
+            }
+            Step::Release => {
+                snapshots.end_pause(id);
+                free(snapshots.open.lock().remove(&id));
+                Ok(Answer::Done)
+            }
+        };
+        answer.unwrap_or_else(|reason| Answer::Refused { reason })
+    }
+
+    fn authoritative_seats(&self) -> Seats {
+        let view = self.view.load();
+        let ids = self.keyspace.partition_ids().filter(|id| self.vouches(*id));
+        ids.map(|id| (id, view.seats.promised(id))).collect()
+    }
+
+    /// Checks that the pause still lasts and that no seat has moved. A single node freezes atomically without a pause.
+    fn paused_seats(&self, id: u64) -> Result<Vec<PartitionId>, String> {
+        let paused_by = self.snapshots.paused_by.lock();
+        let lasts = self.has_pause_lease() || self.view.load().alone;
+        let (_, seats) = paused_by
+            .as_ref()
+            .filter(|it| it.0 == id && lasts)
+            .ok_or(TOO_SLOW)?;
+        if *seats != self.authoritative_seats() {
+            return Err("a seat has moved".to_owned());
+        }
+        Ok(seats.iter().map(|(id, _)| *id).collect())
+    }
+
+    fn begin_pause(&self, id: u64, lease_ms: u64) -> Result<(), String> {
+        // Such a hint may hold an acknowledged write that its seat lacks.
+        let (view, kept) = (self.view.load(), self.keyspace.handoff.kept());
+        let mut up = view.nodes.iter().filter(|it| it.reachable && !it.gone);
+        if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
+            return Err(format!(
+                "hints for {} have not been delivered yet",
+                owner.name
+            ));
+        }
+        let is_full = self.snapshots.count() >= READINGS_MAX;
+        let mut paused_by = self.snapshots.paused_by.lock();
+        if is_full || self.has_pause_lease() {
+            return Err("too many backups are in progress".to_owned());
+        }
+        *paused_by = Some((id, self.authoritative_seats()));
+        let until = self.mono_ms().saturating_add(lease_ms);
+        self.snapshots.paused_until.store(until, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn pause_for(&self, id: u64, lease_ms: u64) -> Result<Answer, String> {
+        self.begin_pause(id, lease_ms)?;
+        let (seats, mut decided) = (self.paused_seats(id)?, Vec::new());
+        // A decision checks the pause under its partition's lock, so none can follow this scan.
+        for partition in &seats {
+            for field in self.ledger_fields(id, *partition).await? {
+                if let Field::Decision { id, .. } = field {
+                    decided.push(id);
+                }
+            }
+        }
+        Ok(Answer::Paused { seats, decided })
+    }
+
+    async fn ledger_fields(&self, id: u64, at: PartitionId) -> Result<Vec<Field>, String> {
+        let keyspace = &self.keyspace;
+        loop {
+            {
+                let partition = keyspace.lock_unless_busy(at).map_err(|_| BUSY)?;
+                let ledger = LedgerView::of(keyspace, at, &partition);
+                if !matches!(ledger, LedgerView::Cold) {
+                    return Ok(ledger.entries().map(|(field, _)| field).collect());
+                }
+            }
+            self.paused_seats(id)?;
+            self.load(Database::INTERNAL, keyspace.ledger_key(at)).await;
+        }
+    }
+
+    async fn freeze_after(
+        &self,
+        id: u64,
+        decided: BTreeSet<TransactionId>,
+    ) -> Result<Answer, String> {
+        let seats = self.paused_seats(id)?;
+        let is_awaited = |field: &Field| {
+            matches!(field, Field::Intent { id } if decided.contains(id))
+                && !is_planted(Wrong::SnapshotIgnoresIntents)
+        };
+        for partition in &seats {
+            while self
+                .ledger_fields(id, *partition)
+                .await?
+                .iter()
+                .any(is_awaited)
+            {
+                if !self.has_pause_lease() {
+                    return Err("a decided transaction has not been applied yet".to_owned());
+                }
+                sleep(POLL).await;
+            }
+        }
+        self.freeze(id, &seats)
+    }
+
+    /// Holds all locks together, because a command that began before the pause may write in several partitions.
+    fn freeze(&self, id: u64, seats: &[PartitionId]) -> Result<Answer, String> {
+        let locks = seats.iter().map(|at| self.keyspace.lock_unless_busy(*at));
+        let mut locks = locks.collect::<Result<Vec<_>, _>>().map_err(|_| BUSY)?;
+        let context = Arc::new(Context::of(&self.keyspace));
+        let mut partitions = BTreeMap::new();
+        for (at, partition) in seats.iter().zip(&mut locks) {
+            partitions.insert(*at, Frozen::new(self, *at, partition, Arc::clone(&context)));
+        }
+        let markers = self.markers().into_iter();
+        drop(locks);
+        let renewed_ms = self.mono_ms();
+        self.snapshots.open.lock().insert(
+            id,
+            Open {
+                partitions,
+                renewed_ms,
+            },
+        );
+        let flushes = markers
+            .filter_map(|(database, marker)| Some((database, marker.iter().map(|it| it.1).max()?)));
+        Ok(Answer::Frozen {
+            flushes: flushes.collect(),
+        })
+    }
+
+    fn read_frozen(&self, id: u64, partition: PartitionId) -> Result<Answer, String> {
+        let all = &self.snapshots.open;
+        let frozen = all
+            .lock()
+            .get_mut(&id)
+            .and_then(|open| open.partitions.remove(&partition));
+        let (mut frozen, mut pieces, mut bytes) = (frozen.ok_or(GONE)?, Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(piece) = frozen.next(&self.keyspace, PAGE_BYTES)?
+        {
+            bytes += size_of_val(&piece) + piece.position.key.len() + piece.record.len();
+            pieces.push(piece);
+        }
+        let has_more = bytes >= PAGE_BYTES;
+        if has_more && let Some(open) = all.lock().get_mut(&id) {
+            open.partitions.insert(partition, frozen);
+        }
+        let frame = Frame::Pieces { pieces }.encode().into();
+        Ok(Answer::Page { frame, has_more })
+    }
+}

@@ -1,0 +1,240 @@
+//! Coordinates a snapshot of the cluster for one client, and reads it page by page (`protocol::snapshot`).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::commands::ring::name;
+use crate::env::clock::sleep;
+use crate::env::{rng, task};
+use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause};
+use crate::protocol::transaction::codec;
+use crate::replication::{Pass, rpc};
+use crate::resp::Value;
+use crate::types::{PartitionId, WallMs};
+use crate::worker::Worker;
+
+/// The longest pause on a LAN. Held writes notice its end within 10 ms.
+const PAUSE_MS: u64 = 150;
+
+/// The rounds, and the transactions that they wait for, take this many round trips.
+const ROUND_TRIPS: u64 = 6;
+
+/// Attempts go on for this long, which outlasts a failover. Writes run for at least `RETRY_MS` between two.
+const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_MS: u64 = 300;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(25);
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A snapshot that has been taken.
+pub(super) struct Taken {
+    pub(super) time: WallMs,
+    /// An upper bound on how long writes were held.
+    pause: Duration,
+}
+
+/// The nodes of one attempt.
+struct Round {
+    worker: Rc<Worker>,
+    id: u64,
+    nodes: Vec<NodeIndex>,
+}
+
+impl Round {
+    /// Runs a step on all nodes at once. Fails unless each of them succeeds.
+    async fn ask(&self, step: Step, timeout: Duration) -> Result<Vec<Answer>, String> {
+        let (worker, node) = (&self.worker, &self.worker.node);
+        let (deadline, mut pass) = (node.clock.now() + timeout, Pass::default());
+        let body = codec::encode(&(self.id, step.clone()));
+        for to in self.nodes.iter().filter(|to| **to != NodeIndex::ME) {
+            worker
+                .refreshed()
+                .inquire(*to, [rpc::SNAPSHOT, &body].into_iter(), &mut pass);
+            worker.want_fan_out();
+        }
+        let mut local = None;
+        if self.nodes.contains(&NodeIndex::ME) {
+            local = Some(node.snapshot_step(self.id, step).await);
+        }
+        if !pass.is_empty() {
+            worker.settle(&mut pass, deadline).await;
+        }
+        let mut remote = pass.take_answers().into_iter();
+        let answers = self.nodes.iter().map(|to| {
+            let answer = if *to == NodeIndex::ME {
+                local.take()
+            } else {
+                remote
+                    .next()
+                    .flatten()
+                    .and_then(|reply| codec::decode::<Answer>(rpc::bulk(&reply)?).ok())
+            };
+            let who = || node.view.load().node(*to).map(name).unwrap_or_default();
+            match answer {
+                Some(Answer::Refused { reason }) => Err(format!("{}: {reason}", who())),
+                Some(answer) => Ok(answer),
+                None => Err(format!("{} did not answer in time", who())),
+            }
+        });
+        answers.collect()
+    }
+
+    /// Runs the three rounds. Returns the node that has frozen each partition.
+    async fn freeze(&self) -> Result<(Vec<NodeIndex>, Taken), String> {
+        let node = &self.worker.node;
+        let lease_ms = PAUSE_MS + ROUND_TRIPS * node.view.load().round_trip_ms();
+        let (began, timeout) = (node.clock.now(), Duration::from_millis(2 * lease_ms));
+        let paused = self.ask(Step::Pause { lease_ms }, timeout).await?;
+        let paused = self.nodes.iter().copied().zip(paused);
+        let (seats, freeze) = after_pause(paused, node.keyspace.partition_count())?;
+        let time = node.clock.wall();
+        after_freeze(&self.ask(freeze, timeout).await?)?;
+        self.ask(Step::Resume, timeout).await?;
+        let pause = node.clock.now().saturating_duration_since(began);
+        Ok((seats, Taken { time, pause }))
+    }
+
+    /// Sends a step whose loss the leases make up for.
+    async fn notify(&self, step: Step) {
+        let _ = self.ask(step, RENEW_INTERVAL).await;
+    }
+
+    /// Renews the snapshot until its client has finished, left or gone idle.
+    async fn keep_alive(self, client: u64) {
+        let node = &self.worker.node;
+        let cursors = &node.snapshots.cursors;
+        let is_read = |it: &Cursor| it.id == self.id && node.mono_ms() < it.used_ms + SILENT_MS;
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            if node.clients.get(client).is_none()
+                || !cursors.lock().get(&client).is_some_and(is_read)
+            {
+                break;
+            }
+            self.notify(Step::Renew).await;
+        }
+        cursors.lock().retain(|_, cursor| cursor.id != self.id);
+        self.notify(Step::Release).await;
+    }
+}
+
+/// The reachable members. Each write is on W nodes, so fewer than W may be missing.
+fn participants(worker: &Worker) -> Result<Vec<NodeIndex>, String> {
+    let (whom, view) = (worker.refreshed().whom(), worker.node.view.load());
+    let down = whom.down.iter().filter_map(|at| view.node(*at));
+    let down: Vec<String> = down.filter(|it| !it.gone).map(name).collect();
+    if down.len() >= usize::from(view.w.max(1)) {
+        return Err(format!(
+            "too many nodes are unreachable: {}",
+            down.join(", ")
+        ));
+    }
+    Ok(whom.up)
+}
+
+/// Takes a snapshot, in place of the client's previous one. The error is the client's reply.
+pub(super) async fn take(worker: &Rc<Worker>, client: u64) -> Result<Taken, String> {
+    let node = &worker.node;
+    let deadline = node.clock.now() + PATIENCE;
+    let refusal = |reason: String| format!("{NO_INSTANT}{reason}");
+    node.snapshots.cursors.lock().remove(&client);
+    loop {
+        let (id, nodes) = (rng::random_u64(), participants(worker).map_err(refusal)?);
+        let round = Round {
+            worker: Rc::clone(worker),
+            id,
+            nodes,
+        };
+        let frozen = round.freeze().await;
+        match frozen {
+            Ok((seats, taken)) => {
+                tracing::info!(client, pause = ?taken.pause, "took a snapshot");
+                let cursor = Cursor {
+                    id,
+                    seats,
+                    next: PartitionId(0),
+                    used_ms: node.mono_ms(),
+                };
+                node.snapshots.cursors.lock().insert(client, cursor);
+                task::local("snapshot", round.keep_alive(client));
+                return Ok(taken);
+            }
+            Err(reason) => {
+                round.notify(Step::Release).await;
+                if node.clock.now() >= deadline {
+                    return Err(refusal(reason));
+                }
+                tracing::debug!(client, "retrying a snapshot: {reason}");
+                sleep(Duration::from_millis(RETRY_MS + id % RETRY_MS)).await;
+            }
+        }
+    }
+}
+
+/// The next page of the client's snapshot, as an encoded frame. `None` after the last. An error ends the snapshot.
+pub(super) async fn next_page(
+    worker: &Rc<Worker>,
+    client: u64,
+) -> Result<Option<Box<[u8]>>, String> {
+    let cursors = &worker.node.snapshots.cursors;
+    let place = cursors.lock().get(&client).map(|it| {
+        (
+            it.id,
+            it.next,
+            it.seats.get(usize::from(it.next.0)).copied(),
+        )
+    });
+    let (id, partition, seat) = place.ok_or(NO_SNAPSHOT)?;
+    let round = Round {
+        worker: Rc::clone(worker),
+        id,
+        nodes: seat.into_iter().collect(),
+    };
+    let answers = round.ask(Step::Read { partition }, READ_TIMEOUT).await;
+    let mut cursors = cursors.lock();
+    let end = match answers.map(|mut answers| answers.pop()) {
+        Ok(Some(Answer::Page { frame, has_more })) => {
+            if let Some(cursor) = cursors.get_mut(&client) {
+                cursor.next.0 += u16::from(!has_more);
+                cursor.used_ms = worker.node.mono_ms();
+            }
+            return Ok(Some(frame));
+        }
+        Ok(None) => Ok(None),
+        Ok(Some(_)) => Err("a node has sent an unexpected reply".to_owned()),
+        Err(reason) => Err(reason),
+    };
+    cursors.remove(&client);
+    end
+}
+
+/// The reply to RING BACKUP SNAPSHOT if `begins`, or else to RING BACKUP PAGE.
+pub(super) async fn reply(worker: &Rc<Worker>, client: u64, begins: bool) -> Value {
+    if !begins {
+        return match next_page(worker, client).await {
+            Ok(page) => page.map_or(Value::Null, |frame| Value::Bulk(frame.into_vec())),
+            Err(reason) => Value::Error(format!("ERR {reason}")),
+        };
+    }
+    let field = |name: &str, number: u64| (Value::Bulk(name.into()), Value::Integer(number as i64));
+    match take(worker, client).await {
+        Ok(Taken { time, pause }) => Value::Map(vec![
+            field("time_ms", time.0),
+            field("pause_us", pause.as_micros() as u64),
+        ]),
+        Err(error) => Value::Error(error),
+    }
+}
+
+/// Answers a coordinator's request.
+pub(super) async fn serve(worker: &Worker, body: &[u8]) -> Vec<u8> {
+    let answer = match codec::decode::<(u64, Step)>(body) {
+        Ok((id, step)) => worker.node.snapshot_step(id, step).await,
+        Err(_) => Answer::Refused {
+            reason: "malformed snapshot request".to_owned(),
+        },
+    };
+    codec::encode(&answer)
+}

@@ -1,0 +1,142 @@
+//! Backups while clients move jobs between lists with LMOVE. Each backup is restored and must show one instant: no job
+//! is missing, and no write is there without one that was acknowledged before it began. In a healthy cluster no job is
+//! doubled either.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::Run;
+use crate::env::net::simulated::Host;
+use crate::node::backup::{Frame, Piece};
+use crate::sim::link::Link;
+use crate::sim::reply::{Reply, words};
+
+const LISTS: usize = 6;
+const JOBS: usize = 30;
+
+/// Backups are taken back to back, so that outages meet all their phases. Only so many are restored.
+const BACKUPS_MAX: usize = 10;
+
+pub(super) async fn check(run: &Rc<Run>) {
+    for job in 0..JOBS {
+        run.must(&format!("RPUSH list:{} {job}", job % LISTS)).await;
+    }
+    let is_driving = Rc::new(Cell::new(true));
+    let (operator, is_running) = (Rc::clone(run), Rc::clone(&is_driving));
+    let backups = tokio::task::spawn_local(async move {
+        let mut backups = Vec::new();
+        while is_running.get() && backups.len() < BACKUPS_MAX {
+            // Clients pause during an outage, so each backup brings its own load.
+            let load: Vec<_> = (0..8)
+                .map(|_| tokio::task::spawn_local(burst(Rc::clone(&operator))))
+                .collect();
+            operator
+                .cluster
+                .wait_ms(10 + operator.below(40) as u64)
+                .await;
+            // A slow link makes one node freeze later than the others.
+            let node = operator.any_node();
+            let late = (node + 1) % operator.cluster.count;
+            operator.cluster.slow(node, late, operator.below(20) as u64);
+            let backup = back_up(node).await;
+            operator.cluster.slow(node, late, 0);
+            operator.require(
+                backup.is_some() || !operator.is_healthy,
+                "a healthy cluster takes a snapshot",
+                (),
+            );
+            backups.extend(backup);
+            for client in load {
+                client.await.expect("a client does not panic");
+            }
+            operator.cluster.wait_ms(operator.below(600) as u64).await;
+        }
+        backups
+    });
+    run.drive(4, step).await;
+    is_driving.set(false);
+    let mut backups = backups.await.expect("the operator does not panic");
+    let last = back_up(run.any_node()).await;
+    run.require(last.is_some(), "a healed cluster takes a snapshot", ());
+    backups.extend(last);
+    for (number, pieces) in (1..).zip(&backups) {
+        verify(run, number, pieces).await;
+    }
+}
+
+async fn burst(run: Rc<Run>) {
+    for _ in 0..4 {
+        step(&run, run.any_node()).await;
+    }
+}
+
+async fn step(run: &Run, node: Host) {
+    let (from, to, id) = (run.below(LISTS), run.below(LISTS), run.next_id());
+    if run.below(2) == 0 {
+        run.send(node, &format!("LMOVE list:{from} list:{to} LEFT RIGHT"))
+            .await;
+    } else if run
+        .send(node, &format!("SADD cause:{from} {id}"))
+        .await
+        .is_ok()
+    {
+        run.send(run.any_node(), &format!("SADD effect:{to} {id}"))
+            .await;
+    }
+}
+
+/// `None`: the backup has failed, and has said so.
+async fn back_up(node: Host) -> Option<Vec<Piece>> {
+    let (mut link, mut all) = (Link::to(node), Vec::new());
+    link.ask(&[words("RING BACKUP SNAPSHOT")]).await.ok()?;
+    loop {
+        let page = match link.ask(&[words("RING BACKUP PAGE")]).await.ok()?.pop()? {
+            Reply::Nil => return Some(all),
+            Reply::Bulk(text) => text.into_bytes(),
+            Reply::Bytes(bytes) => bytes,
+            _ => return None,
+        };
+        if let Frame::Pieces { pieces } = Frame::decode(&page)? {
+            all.extend(pieces);
+        }
+    }
+}
+
+/// Restores a backup with its number before each key, and reads it there.
+async fn verify(run: &Run, number: u8, pieces: &[Piece]) {
+    let (prefix, node, mut requests) = (number.to_string(), run.any_node(), Vec::new());
+    for piece in pieces {
+        let key = [prefix.as_bytes(), &piece.position.key].concat();
+        let request: [&[u8]; 5] = [b"RING", b"RESTORE", &key, &piece.record, b"REPLACE"];
+        requests.push(request.map(<[u8]>::to_vec).to_vec());
+    }
+    let replies = Link::to(node).ask(&requests).await;
+    let is_restored = replies
+        .as_ref()
+        .is_ok_and(|all| !all.iter().any(|it| matches!(it, Reply::Error(_))));
+    run.require(is_restored, "a backup can be restored", &replies);
+    let jobs = read(run, &format!("LRANGE {number}list:# 0 -1")).await;
+    let has_all = (0..JOBS).all(|job| jobs.contains(&job.to_string()));
+    run.require(
+        has_all && (jobs.len() == JOBS || !run.is_healthy),
+        "a backup has each job",
+        (number, &jobs),
+    );
+    let causes = read(run, &format!("SMEMBERS {number}cause:#")).await;
+    let mut effects = read(run, &format!("SMEMBERS {number}effect:#")).await;
+    effects.retain(|id| !causes.contains(id));
+    run.require(
+        effects.is_empty(),
+        "a backup has no write without the earlier ones",
+        (number, &effects),
+    );
+}
+
+/// Runs a command with each list's number in place of `#`.
+async fn read(run: &Run, command: &str) -> Vec<String> {
+    let commands: Vec<String> = (0..LISTS)
+        .map(|list| command.replace('#', &list.to_string()))
+        .collect();
+    let responses = run.pipeline(run.any_node(), &commands).await;
+    responses.iter().flat_map(super::Response::items).collect()
+}
