@@ -1,6 +1,7 @@
 //! `dynamo admin`: runs one verb against a running cluster. It prints text or JSON, and its exit code reports the
 //! cluster's health. `cli::arguments` puts the words in the order that clap needs.
 
+mod archive;
 mod backup;
 mod command;
 mod copies;
@@ -31,8 +32,8 @@ use super::client::{Client, Connector, TlsArgs};
 use super::show;
 use crate::resp::{ErrorCode, Value};
 use crate::tls::{Failure, PLAIN_TEXT_ERROR};
+pub(super) use archive::verify;
 pub(super) use doctor::Diagnosis;
-pub(super) use restore::verify;
 
 /// The timeout for connecting and logging in. It is short, so that a dead machine or a hung process is found quickly.
 const GREETING: Duration = Duration::from_secs(5);
@@ -93,6 +94,11 @@ pub struct AdminArgs {
 }
 
 impl AdminArgs {
+    /// Whether standard output carries a backup, so that reports go to standard error.
+    fn streams_data(&self) -> bool {
+        matches!(&self.verb, Verb::Backup(it) if archive::is_stream(&it.dir))
+    }
+
     /// Uses the port of `dynamo -p PORT admin`, unless the flags after `admin` have an address.
     pub(super) fn or_port(self, port: Option<u16>) -> Self {
         let port = self.port.or(port.filter(|_| self.addr.is_none()));
@@ -212,7 +218,7 @@ fn present(status: &Value) -> anyhow::Result<Vec<&Value>> {
 
 pub(super) fn admin(args: &AdminArgs) -> anyhow::Result<ExitCode> {
     match run(args) {
-        Err(error) if args.json => fail_as_json(format!("{error:#}")),
+        Err(error) if args.json && !args.streams_data() => fail_as_json(format!("{error:#}")),
         done => done,
     }
 }
@@ -272,25 +278,43 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         Verb::Undrain { node: name } => node.ring("UNDRAIN", name),
         Verb::Lost { node: name, anyway } => node.ring("LOST", [name].into_iter().chain(anyway)),
         Verb::Repair { what } => node.ring("REPAIR", what),
-        Verb::Backup { dir, node: only } => {
-            let copied = backup::backup(access, address, dir, only.is_some())?;
-            report(&copied.answer(dir), copied.is_incomplete())
+        Verb::Backup(it) => {
+            let copied = backup::backup(access, address, it)?;
+            say_summarized(args, copied.answer(&it.dir), &copied.summary())?;
+            Ok(degraded(copied.is_degraded()))
         }
-        Verb::Restore { dir, anew } => {
-            let mut client = access.connect_first(address)?;
-            let outcome = restore::restore(&mut client, dir, anew.is_some())?;
-            if let Some(advice) = outcome.advice().filter(|_| !args.json && anew.is_none()) {
-                progress::note(&advice);
-            }
-            report(&outcome.answer(), outcome.is_incomplete())
+        Verb::Restore(it) => {
+            let outcome = restore::restore(access, address, it)?;
+            say_summarized(args, outcome.answer(), &outcome.summary())?;
+            Ok(degraded(outcome.is_incomplete()))
         }
         Verb::Import(it) => {
             let done = import::import(access, address, it)?;
             report(&done.summary, done.has_skipped)
         }
-        Verb::Export(it) => report(&export::export(access, address, it)?, false),
+        Verb::Export(it) => {
+            let (summary, is_degraded) = export::export(access, address, it)?;
+            report(&summary, is_degraded)
+        }
         Verb::Other(words) => node.pass_through(words),
     }
+}
+
+/// Prints figures, and the sentences that explain them.
+fn say_summarized(args: &AdminArgs, mut figures: Value, summary: &str) -> std::io::Result<()> {
+    let text = if args.json {
+        if let Value::Map(fields) = &mut figures {
+            fields.push((Value::Bulk("summary".into()), Value::Bulk(summary.into())));
+        }
+        show::json(&figures)
+    } else {
+        format!("{}\n\n{summary}", show::table(&figures).trim_end())
+    };
+    if args.streams_data() {
+        progress::note(&text);
+        return Ok(());
+    }
+    say(&text)
 }
 
 fn say(text: &str) -> std::io::Result<()> {

@@ -110,6 +110,17 @@ fn check_backup(out: &mut impl Write, directory: &Path) -> anyhow::Result<()> {
         out,
         "{shown}: a complete backup of {records} ({of}), finished {finished}"
     )?;
+    match found.instant {
+        Some(time) => writeln!(out, "It shows the cluster as of {time}.")?,
+        None => writeln!(out, "It is not of one instant.")?,
+    }
+    if let Some((_, base)) = found.base {
+        writeln!(
+            out,
+            "It is incremental. A restore also needs its base {}, which was not checked.",
+            base.display()
+        )?;
+    }
     Ok(())
 }
 

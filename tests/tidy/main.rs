@@ -200,6 +200,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "glob",
             "types",
             "tls",
             "env",

@@ -1,479 +1,293 @@
-//! `dynamo admin backup DIR`: copies a running cluster, or one node's data, into a local directory.
-//!
-//! Each partition is read from its seat, which has every acknowledged write. If no owner is authoritative, enough
-//! owners are read to cover all such writes. If one replica knows that another's record is deleted, the backup records
-//! that too.
-//!
-//! The directory has the commit log's format (`docs/internals/log-format.md`), so the same checks detect damage. A
-//! finished backup always ends with an end marker.
+//! `dynamo admin backup`: writes a snapshot of the cluster, or its difference from an earlier backup. If the cluster
+//! cannot take a snapshot, `owners` reads the partitions one by one, and the result says so.
 
 mod copied;
+mod owners;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 
 pub(super) use self::copied::Copied;
-use super::progress::{Progress, size};
-use super::{Access, functions, present, users};
+use super::archive::{
+    BEGINS, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INSTANT, Keys, SINCE, Writer, is_stream,
+};
+use super::progress::{Progress, note, size};
+use super::{Access, functions, users};
 use crate::cli::client::Client;
 use crate::env::directory::create_durably;
 use crate::env::{Clock, rng};
-use crate::node::backup::Claims;
-use crate::resp::Value;
-use crate::store::disk::RealDisk;
-use crate::store::log::{Body, Entries, Log, LogConfig, SavedRef, append_about};
-use crate::types::{PartitionId, SLOTS, slot_of};
+use crate::node::backup::{Collector, Frame, NO_INSTANT, SavedKey};
+use crate::resp::{ErrorCode, Value};
+use crate::types::WallMs;
 
-/// The first words of a backup's first entry.
-pub(super) const BEGINS: [&[u8]; 2] = [b"backup", b"1"];
-
-/// The first word of a backup's last entry.
-pub(super) const ENDS: &[u8] = b"end";
-
-/// Appears in the last entry if data may be missing. The next word lists the affected partitions, and the rest name the
-/// nodes whose hints were not read.
-pub(super) const INCOMPLETE: &[u8] = b"incomplete";
-
-struct Node {
-    /// This node's entry in the first node's RING STATUS.
-    told: Value,
-    name: String,
-    address: String,
-    client: Option<Client>,
-    /// A connection attempt failed, so the node is not retried for every partition.
-    is_away: bool,
+/// Copy the cluster's data, as it is at one instant, to a directory on this machine or to standard output.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(after_help = "Examples:
+  dynamo admin backup monday
+  dynamo admin backup tuesday --since monday
+  dynamo admin backup - | zstd > monday.zst
+  dynamo admin backup monday-n1 --node -h n1")]
+pub(in crate::cli) struct BackupArgs {
+    /// A new or empty directory, or `-` for standard output.
+    pub(super) dir: PathBuf,
+    /// Copy only the data of the node that receives the command. Also written `--node`.
+    #[arg(value_name = "node", value_parser = ["node"], ignore_case = true, hide_possible_values = true)]
+    node: Option<String>,
+    /// Write only the keys that were changed or deleted after this earlier backup.
+    #[arg(long, value_name = "BACKUP", conflicts_with = "node")]
+    since: Option<PathBuf>,
 }
 
-struct Backup<'a> {
-    log: Log<RealDisk>,
-    nodes: Vec<Node>,
-    access: &'a Access,
-    /// The claims collected from hints, for partitions that have not been read yet.
-    hinted: BTreeMap<PartitionId, Claims>,
-    copied: Copied,
-    progress: Progress,
-    partition_count: usize,
-}
+/// A node has failed while its part of the snapshot was read. A new snapshot can do without it.
+#[derive(Debug, thiserror::Error)]
+#[error("the snapshot was lost: {0}")]
+struct Lost(String);
 
 fn word(answer: &Value, field: &str) -> String {
     answer.field(field).map(Value::plain).unwrap_or_default()
 }
 
-/// Backs up the cluster or, with `only_here`, only the node at `address`.
-pub(super) fn backup(
-    access: &Access,
-    address: &str,
-    directory: &Path,
-    only_here: bool,
-) -> anyhow::Result<Copied> {
-    let shown = directory.display();
-    let is_new = std::fs::read_dir(directory).map_or(true, |mut all| all.next().is_none());
-    ensure!(is_new, "{shown} is not empty; nothing was changed");
-    let mut client = access.connect_first(address)?;
-    let (status, map) = (
-        client.ask(&["RING", "STATUS"])?,
-        client.ask(&["RING", "MAP"])?,
-    );
-    let known = present(&status)?;
-    let Value::Array(map) = map else {
-        bail!("this server does not support RING MAP");
-    };
-    let place = |(place, node): (usize, &&Value)| Node {
-        told: (*node).clone(),
-        name: word(node, "name"),
-        // The given address may differ from the one that the node advertises.
-        address: if place == 0 {
-            address.to_owned()
-        } else {
-            access.address_of(node)
-        },
-        client: None,
-        is_away: false,
-    };
-    let disk = create_durably(directory).and_then(|()| RealDisk::open_directory(directory));
-    let log = Log::open(
-        disk.with_context(|| format!("cannot create {shown}"))?,
-        LogConfig {
-            salt: rng::random_u64() as u32,
-            now: Clock::System.wall(),
-            ..LogConfig::default()
-        },
-    );
-    let mut backup = Backup {
-        log: log?.0,
-        nodes: known.iter().enumerate().map(place).collect(),
-        access,
-        hinted: BTreeMap::new(),
-        copied: Copied::default(),
-        progress: Progress::start(),
-        partition_count: map.len(),
-    };
-    let of = if only_here {
-        word(&status, "node")
+/// Backs up the cluster of the node at `address`.
+pub(super) fn backup(access: &Access, address: &str, args: &BackupArgs) -> anyhow::Result<Copied> {
+    let (directory, shown) = (&args.dir, args.dir.display());
+    if is_stream(directory) {
+        ensure!(
+            !io::stdout().is_terminal(),
+            "a backup is binary; redirect standard output to a file or a pipe"
+        );
     } else {
-        "cluster".to_owned()
+        let is_new = fs::read_dir(directory).map_or(true, |mut all| all.next().is_none());
+        ensure!(is_new, "{shown} is not empty; nothing was changed");
+    }
+    let base = args
+        .since
+        .as_ref()
+        .map(|it| Chain::open(it, &[]))
+        .transpose()?;
+    let mut backup = Backup {
+        access,
+        address,
+        args,
+        client: access.connect_first(address)?,
     };
-    let words = [word(&status, "cluster"), of.clone()];
-    let words = words.iter().map(String::as_bytes);
-    backup.say(&BEGINS.into_iter().chain(words).collect::<Vec<_>>())?;
-    for code in functions::codes(&mut client)? {
-        backup.say(&[&functions::BEGINS[..], &[&code]].concat())?;
+    if is_stream(directory) {
+        return backup.write(base.as_ref(), &mut io::stdout().lock());
     }
-    // After the libraries, because POLICY SET checks its merge function.
-    backup.policies(&client.ask(&["POLICY", "LIST"])?)?;
-    for user in users::entries(&client.ask(&["ACL", "LIST"])?) {
-        backup.say(&user)?;
-    }
-    // Each write reached W owners, so any N − W + 1 owners include one that has it.
-    let number = |field: &str| {
-        let text = word(&status, field);
-        let first = text.split(' ').next().and_then(|text| text.parse().ok());
-        first.unwrap_or(1_usize)
+    let path = directory.join(FILE_NAME);
+    let mut attempt = || -> anyhow::Result<Copied> {
+        let create = |()| {
+            File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&path)
+        };
+        let mut file = create_durably(directory)
+            .and_then(create)
+            .with_context(|| format!("cannot create {shown}"))?;
+        // The first error is the one to report.
+        let copied = backup
+            .write(base.as_ref(), &mut file)
+            .inspect_err(|_| drop(fs::remove_file(&path)))?;
+        file.sync_all()?;
+        File::open(directory)?.sync_all()?;
+        Ok(copied)
     };
-    let w = number("w");
-    let enough = number("n").saturating_sub(w) + 1;
-    let partitions = map.len().clamp(1, usize::from(SLOTS)) as u16;
-    // Read hints first. Otherwise a hint could be delivered and deleted after its owner was read.
-    backup.hints(&known, only_here, w, partitions)?;
-    for row in &map {
-        backup.partition(row, only_here.then_some(of.as_str()), enough)?;
+    match attempt() {
+        Err(error) if error.is::<Lost>() => {
+            note(&format!("{error}; starting again"));
+            attempt()
+        }
+        done => done,
     }
-    backup.finish()
+}
+
+struct Backup<'a> {
+    access: &'a Access,
+    address: &'a str,
+    args: &'a BackupArgs,
+    client: Client,
 }
 
 impl Backup<'_> {
-    fn say(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
-        let mut entry = Vec::new();
-        append_about(&mut entry, words);
-        self.log.append_group(Clock::System.wall(), 1, &entry)?;
-        Ok(())
-    }
-
-    /// Saves the conflict policies as POLICY SET commands.
-    fn policies(&mut self, list: &Value) -> anyhow::Result<()> {
-        let Value::Map(policies) = list else {
-            return Ok(());
-        };
-        for (prefix, policy) in policies {
-            let (Value::Bulk(prefix), Value::Map(fields)) = (prefix, policy) else {
-                continue;
-            };
-            // `conflict` comes first and `function` next. POLICY SET takes both without their names.
-            let words = fields.iter().flat_map(|(name, value)| {
-                let name = Some(name.plain()).filter(|it| it != "conflict" && it != "function");
-                name.into_iter().chain([value.plain()])
-            });
-            let rest: Vec<String> = words.collect();
-            let before = [&b"POLICY"[..], b"SET", prefix].into_iter();
-            let all = before.chain(rest.iter().map(String::as_bytes));
-            self.say(&all.collect::<Vec<_>>())?;
-        }
-        Ok(())
-    }
-
-    fn partition(&mut self, row: &Value, only: Option<&str>, enough: usize) -> anyhow::Result<()> {
-        let id = PartitionId(row.count("partition") as u16);
-        let Some(Value::Array(owners)) = row.field("owners") else {
+    fn write(&mut self, base: Option<&Chain>, out: &mut dyn Write) -> anyhow::Result<Copied> {
+        let (mut progress, status) = (Progress::start(), self.client.ask(&["RING", "STATUS"])?);
+        let (cluster, base_keys) = (word(&status, "cluster"), base.map(Chain::keys).transpose()?);
+        ensure!(
+            base.is_none_or(|it| it.newest.found.of.first() == Some(&cluster)),
+            "the backup given with --since is of another cluster; take a full backup"
+        );
+        let Value::Array(map) = self.client.ask(&["RING", "MAP"])? else {
             bail!("this server does not support RING MAP");
         };
-        let mut owners: Vec<String> = owners.iter().map(Value::plain).collect();
-        if let Some(only) = only {
-            owners.retain(|owner| owner == only);
-            if owners.is_empty() {
-                return Ok(());
+        let only = self.args.node.is_some().then(|| word(&status, "node"));
+        let out = &mut Writer::new(out)?;
+        out.about(&[
+            BEGINS,
+            b"2",
+            cluster.as_bytes(),
+            only.as_deref().unwrap_or("cluster").as_bytes(),
+        ])?;
+        self.definitions(out)?;
+        let mut copied = self.take_snapshot()?;
+        if let Some(time) = copied.instant {
+            let id = format!("{:016x}", rng::random_u64());
+            out.about(&[INSTANT, id.as_bytes(), time.0.to_string().as_bytes()])?;
+            if let (Some(base), Some(path)) = (base, &self.args.since) {
+                let path = std::path::absolute(path)?;
+                out.about(&[
+                    SINCE,
+                    base.newest.found.id.as_bytes(),
+                    path.as_os_str().as_encoded_bytes(),
+                ])?;
+                copied.since = Some(path);
+            }
+            copied.partitions = map.len() as u64;
+            self.read_snapshot(base_keys, out, &mut progress)?;
+        } else {
+            owners::copy(
+                (self.access, self.address),
+                (&status, map.as_slice()),
+                only.as_deref(),
+                out,
+                &mut copied,
+            )?;
+        }
+        finish(out, &copied)?;
+        (copied.records, copied.bytes) = (out.records, out.bytes);
+        copied.elapsed_ms = progress.elapsed_ms();
+        Ok(copied)
+    }
+
+    fn take_snapshot(&mut self) -> anyhow::Result<Copied> {
+        let mut copied = Copied::default();
+        if self.args.node.is_some() {
+            "it is of one node".clone_into(&mut copied.why_no_instant);
+            return Ok(copied);
+        }
+        match self.client.call(&["RING", "BACKUP", "SNAPSHOT"])? {
+            Value::Error(text) if ErrorCode::of(&text) == ErrorCode::NoPerm => bail!("{text}"),
+            Value::Error(text) => {
+                let reason = text.strip_prefix(NO_INSTANT);
+                copied.is_refused = reason.is_some();
+                reason
+                    .unwrap_or("a member runs an older release")
+                    .clone_into(&mut copied.why_no_instant);
+            }
+            taken => {
+                copied.instant = Some(WallMs(taken.count("time_ms") as u64));
+                copied.pause_ms = (taken.count("pause_us") as u64).div_ceil(1_000);
             }
         }
-        let seat = word(row, "seat");
-        owners.sort_by_key(|owner| *owner != seat);
-        self.copied.partitions += 1;
-        let mut claims = self.hinted.remove(&id).unwrap_or_default();
-        let mut copies = 0;
-        for owner in owners {
-            claims.begin();
-            // A backup of one node treats that node as authoritative.
-            let see = |saved: &SavedRef<'_>, vouches: bool| {
-                claims.see(saved, vouches || only.is_some());
-            };
-            let Some(page) = self.copy(&owner, &id.0.to_string(), see)? else {
-                continue;
-            };
-            let stands = quorum_weight(&page, enough);
-            // Ignore the floor of a node that has lost data: the lost records would look deleted.
-            if stands > 0
-                && let Some(Value::Bulk(floor)) = page.field("floor")
-            {
-                claims.know(floor);
-            }
-            copies += stands;
-            if copies >= enough {
-                break;
-            }
+        Ok(copied)
+    }
+
+    /// Saves the libraries, policies and users as commands.
+    fn definitions(&mut self, out: &mut Writer<'_>) -> anyhow::Result<()> {
+        for code in functions::codes(&mut self.client)? {
+            out.about(&[&functions::BEGINS[..], &[&code]].concat())?;
         }
-        let (dead, count) = claims.dead();
-        self.append(count, &dead)?;
-        if copies < enough && (only.is_none() || copies == 0) {
-            self.copied.incomplete.push(u64::from(id.0));
+        // After the libraries, because POLICY SET checks its merge function.
+        policies(out, &self.client.ask(&["POLICY", "LIST"])?)?;
+        for user in users::entries(&self.client.ask(&["ACL", "LIST"])?) {
+            out.about(&user)?;
         }
         Ok(())
     }
 
-    /// Copies the hints of every reachable node, even if the first node considers it down. An acknowledged write may
-    /// exist only on an unreachable owner and on a fallback.
-    fn hints(
+    fn read_snapshot(
         &mut self,
-        known: &[&Value],
-        only_here: bool,
-        w: usize,
-        partitions: u16,
+        mut base: Option<Keys<'_>>,
+        out: &mut Writer<'_>,
+        progress: &mut Progress,
     ) -> anyhow::Result<()> {
-        let all = if only_here { 1 } else { known.len() };
-        let mut hinted: BTreeMap<PartitionId, Claims> = BTreeMap::new();
-        let mut unread = Vec::new();
-        for node in known.iter().take(all) {
-            let name = word(node, "name");
-            let see = |saved: &SavedRef<'_>, _: bool| {
-                let id = slot_of(saved.key).partition(partitions);
-                hinted.entry(id).or_default().see(saved, false);
-            };
-            if self.copy(&name, "HINTS", see)?.is_none() {
-                let is_silent = word(node, "status").contains("unreachable");
-                unread.push((name, is_silent));
-            }
-        }
-        self.hinted = hinted;
-        self.copied.unread_hints = missed(unread, w);
-        // The failure may have been brief, so try each node once more.
-        self.nodes.iter_mut().for_each(|node| node.is_away = false);
-        Ok(())
-    }
-
-    /// Copies a partition or the hints from a node, and returns the last page. Calls `see` with each record and whether
-    /// the node is authoritative. Returns `None` if a read fails. The records copied until then stay, which is harmless
-    /// because a restore merges records.
-    fn copy(
-        &mut self,
-        from: &str,
-        what: &str,
-        mut see: impl FnMut(&SavedRef<'_>, bool),
-    ) -> anyhow::Result<Option<Value>> {
-        let Some(place) = self.nodes.iter().position(|node| node.name == from) else {
-            return Ok(None);
-        };
-        let mut what = what;
+        let (mut collector, mut read) = (Collector::default(), 0);
         loop {
-            let asked = match self.nodes.get_mut(place) {
-                Some(node) if !node.is_away => ask(node, self.access, what),
-                _ => return Ok(None),
+            let page = match self.client.call(&["RING", "BACKUP", "PAGE"])? {
+                Value::Null => break,
+                Value::Error(text) => return Err(Lost(text.replacen("ERR ", "", 1)).into()),
+                page => page,
             };
-            let page = match asked {
-                Ok(page) => page,
-                Err(error) => {
-                    let problem = format!("{from}: {error:#}");
-                    if !self.copied.problems.contains(&problem) {
-                        self.copied.problems.push(problem);
+            let Some(Frame::Pieces { pieces }) = page.as_bulk().and_then(Frame::decode) else {
+                bail!("the node has sent an invalid page");
+            };
+            for piece in pieces {
+                read += u64::from(piece.is_last);
+                if let Some(base) = &mut base {
+                    if let Some(key) = collector.add(piece) {
+                        write_changes(base, Some(key), out)?;
                     }
-                    return Ok(None);
+                } else {
+                    out.piece(piece)?;
                 }
-            };
-            let Some(Value::Bulk(entries)) = page.field("entries") else {
-                bail!("{from} does not support RING BACKUP");
-            };
-            for entry in Entries::new(entries) {
-                let saved = match entry.map(|entry| entry.body) {
-                    Ok(Body::Opaque(bytes)) => SavedRef::parse(bytes),
-                    _ => None,
-                };
-                let saved = saved.with_context(|| format!("{from} sent an invalid record"))?;
-                see(&saved, page.count("vouches") == 1);
             }
-            self.append(page.count("records") as u32, entries)?;
-            if page.count("more") == 0 {
-                return Ok(Some(page));
-            }
-            what = "NEXT";
-        }
-    }
-
-    /// Appends records to the backup. A disk error fails the backup.
-    fn append(&mut self, count: u32, entries: &[u8]) -> anyhow::Result<()> {
-        if count > 0 {
-            let now = Clock::System.wall();
-            self.log.append_group(now, count, entries)?;
-            self.log.seal_if_full()?;
-            let (copied, all) = (&mut self.copied, self.partition_count);
-            copied.records += u64::from(count);
-            copied.bytes += entries.len() as u64;
-            self.progress.show(|| {
-                let (partition, records, size) =
-                    (copied.partitions, copied.records, size(copied.bytes));
-                format!("backing up: partition {partition} of {all}, {records} records, {size}")
+            progress.show(|| {
+                format!(
+                    "backing up: {read} records read, {} written",
+                    size(out.bytes)
+                )
             });
         }
-        Ok(())
-    }
-
-    fn finish(mut self) -> anyhow::Result<Copied> {
-        let records = self.copied.records.to_string();
-        let mut words = vec![ENDS, records.as_bytes()];
-        let incomplete: Vec<String> = self.copied.incomplete.iter().map(u64::to_string).collect();
-        let (incomplete, unread) = (incomplete.join(" "), self.copied.unread_hints.clone());
-        if self.copied.is_incomplete() {
-            words.extend([INCOMPLETE, incomplete.as_bytes()]);
-            words.extend(unread.iter().map(String::as_bytes));
-        }
-        self.say(&words)?;
-        self.log.seal()?;
-        self.copied.elapsed_ms = self.progress.elapsed_ms();
-        Ok(self.copied)
+        base.map_or(Ok(()), |mut base| write_changes(&mut base, None, out))
     }
 }
 
-/// How much the sender of `page` counts towards the `enough` replicas that must be read.
-fn quorum_weight(page: &Value, enough: usize) -> usize {
-    match (page.count("vouches"), page.count("lacks")) {
-        (1, _) => enough,
-        (_, lacks) => usize::from(lacks == 0),
-    }
-}
-
-/// Returns the nodes whose unread hints make the backup incomplete. `unread` pairs each node with whether it was known
-/// to be down. Each write is on W nodes, so nodes that are down do not matter if fewer than W are unread.
-fn missed(unread: Vec<(String, bool)>, w: usize) -> BTreeSet<String> {
-    let may_be_all = unread.len() >= w;
-    let missed = unread.into_iter();
-    let missed = missed.filter(|(_, is_silent)| may_be_all || !is_silent);
-    missed.map(|(name, _)| name).collect()
-}
-
-/// Requests the next page from a node, connecting if necessary.
-fn ask(node: &mut Node, access: &Access, what: &str) -> anyhow::Result<Value> {
-    let client = match &mut node.client {
-        Some(client) => client,
-        none => {
-            let connected = access.connect_to(&node.told, &node.address);
-            node.is_away = connected.is_err();
-            none.insert(connected?)
-        }
+/// Writes the deletes of the base's keys before `next`, and then `next` if it has changed. `None` stands for the end.
+fn write_changes(
+    base: &mut Keys<'_>,
+    next: Option<SavedKey>,
+    out: &mut Writer<'_>,
+) -> anyhow::Result<()> {
+    let mut write = |key: Option<SavedKey>| {
+        key.into_iter()
+            .flat_map(SavedKey::into_pieces)
+            .try_for_each(|it| out.piece(it))
     };
-    let page = client.ask(&["RING", "BACKUP", what]);
-    if page.is_err() {
-        // The connection may be in the middle of a reply.
-        node.client = None;
+    let position = next.as_ref().map(|key| &key.position);
+    while let Some(gone) = base.next_if(|at| position.is_none_or(|next| at < next))? {
+        write(gone.change_to(None)?)?;
     }
-    page
+    let old = base.next_if(|at| Some(at) == position)?;
+    match old {
+        Some(old) => write(old.change_to(next)?),
+        None => write(next),
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::{TcpListener, TcpStream};
-
-    use super::*;
-    use crate::cli::admin::verify;
-    use crate::cli::client::parse;
-    use crate::env::task::thread;
-    use crate::store::log::append_saved;
-    use crate::types::Database;
-
-    const STATUS: &str = "%5\r\n+cluster\r\n+c\r\n+node\r\n+n1\r\n+n\r\n+1\r\n+w\r\n+1\r\n\
-                          +nodes\r\n*1\r\n%1\r\n+name\r\n+n1\r\n";
-    const MAP: &str = "*1\r\n%3\r\n+partition\r\n:0\r\n+owners\r\n*1\r\n+n1\r\n+seat\r\n+n1\r\n";
-
-    /// The header of a standalone record with one actor.
-    const BY_ONE: [u8; 10] = [1, 1, 7, 7, 7, 7, 7, 7, 7, 7];
-    /// A string that this actor wrote at time 5. `PAST` covers all its writes up to time 9.
-    const STRING: [u8; 15] = [1, 1, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, b'v'];
-    const PAST: [u8; 7] = [1, 0, 1, 0, 3, 9, 0];
-
-    /// A page from an authoritative node.
-    fn page(records: usize, floor: &[u8], entries: &[u8]) -> Vec<u8> {
-        let numbers = format!("+more\r\n:0\r\n+vouches\r\n:1\r\n+records\r\n:{records}\r\n");
-        let mut page = [&b"%5\r\n"[..], numbers.as_bytes()].concat();
-        for (name, bytes) in [("floor", floor), ("entries", entries)] {
-            page.extend_from_slice(format!("+{name}\r\n${}\r\n", bytes.len()).as_bytes());
-            page.extend_from_slice(bytes);
-            page.extend_from_slice(b"\r\n");
-        }
-        page
+fn finish(out: &mut Writer<'_>, copied: &Copied) -> anyhow::Result<()> {
+    out.about(&[FINISHED, Clock::System.wall().0.to_string().as_bytes()])?;
+    let incomplete: Vec<String> = copied.incomplete.iter().map(u64::to_string).collect();
+    let (records, incomplete) = (out.records.to_string(), incomplete.join(" "));
+    let mut words = vec![ENDS, records.as_bytes()];
+    if copied.is_incomplete() {
+        words.extend([INCOMPLETE, incomplete.as_bytes()]);
+        words.extend(copied.unread_hints.iter().map(String::as_bytes));
     }
+    out.about(&words)
+}
 
-    /// The replies of a single node that holds only a hint, for a key that it knows to be deleted.
-    fn answer(command: &str) -> Vec<u8> {
-        match command {
-            "RING, STATUS" => STATUS.into(),
-            "RING, MAP" => MAP.into(),
-            "FUNCTION, LIST, WITHCODE" => b"*0\r\n".to_vec(),
-            "RING, BACKUP, HINTS" => {
-                let (mut entries, record) = (Vec::new(), [&BY_ONE[..], &STRING].concat());
-                append_saved(&mut entries, Database(0), b"k", &record);
-                page(1, &[], &entries)
-            }
-            "RING, BACKUP, 0" => page(0, &[&BY_ONE[..], &PAST].concat(), &[]),
-            _ => b"+OK\r\n".to_vec(),
-        }
-    }
-
-    fn serve(mut stream: TcpStream) {
-        let (mut arrived, mut chunk) = (Vec::new(), [0; 1024]);
-        while let Ok(count @ 1..) = stream.read(&mut chunk) {
-            arrived.extend_from_slice(&chunk[..count]);
-            while let Some((command, taken)) = parse(&arrived).expect("a command") {
-                arrived.drain(..taken);
-                let answer = answer(&command.plain());
-                stream.write_all(&answer).expect("a client that waits");
-            }
-        }
-    }
-
-    /// Hints must be read first, so that the owners can show which hinted records are deleted.
-    #[test]
-    fn a_backup_records_that_a_hinted_key_was_deleted() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
-        let accept = move || {
-            for stream in listener.incoming() {
-                let stream = stream.expect("a client");
-                thread("client", move || serve(stream)).expect("a thread");
-            }
+/// Saves the conflict policies as POLICY SET commands.
+fn policies(out: &mut Writer<'_>, list: &Value) -> anyhow::Result<()> {
+    let Value::Map(policies) = list else {
+        return Ok(());
+    };
+    for (prefix, policy) in policies {
+        let (Value::Bulk(prefix), Value::Map(fields)) = (prefix, policy) else {
+            continue;
         };
-        thread("node", accept).expect("a thread");
-        let directory = tempfile::tempdir().expect("a directory");
-        let copied = backup(&Access::default(), &address, directory.path(), false);
-        let copied = copied.expect("a backup");
-        assert!(!copied.is_incomplete(), "{copied:?}");
-        let found = verify(directory.path()).expect("whole");
-        assert_eq!((copied.records, found.records), (2, 2));
+        // `conflict` comes first and `function` next. POLICY SET takes both without their names.
+        let words = fields.iter().flat_map(|(name, value)| {
+            let name = Some(name.plain()).filter(|it| it != "conflict" && it != "function");
+            name.into_iter().chain([value.plain()])
+        });
+        let rest: Vec<String> = words.collect();
+        let before = [&b"POLICY"[..], b"SET", prefix].into_iter();
+        let all = before.chain(rest.iter().map(String::as_bytes));
+        out.about(&all.collect::<Vec<_>>())?;
     }
-
-    /// A node that has lost its disk must not count towards the replicas that cover every write.
-    #[test]
-    fn the_copy_of_a_node_that_lacks_data_counts_for_nothing() {
-        let page = |fields: &[(&str, i64)]| {
-            let fields = fields.iter();
-            let fields =
-                fields.map(|(name, it)| (Value::Simple((*name).to_owned()), Value::Integer(*it)));
-            quorum_weight(&Value::Map(fields.collect()), 2)
-        };
-        assert_eq!(page(&[("vouches", 1), ("lacks", 0)]), 2);
-        assert_eq!(page(&[("vouches", 0), ("lacks", 0)]), 1);
-        assert_eq!(page(&[("vouches", 0), ("lacks", 1)]), 0);
-        assert_eq!(page(&[("vouches", 0)]), 1, "a node of the version before");
-    }
-
-    /// If an owner and a fallback are both down, a write that only they hold is missing from the backup.
-    #[test]
-    fn w_unreachable_nodes_make_a_backup_incomplete() {
-        let missed = |unread: &[(&str, bool)], w| {
-            let unread = unread.iter();
-            let unread = unread.map(|(name, is_silent)| ((*name).to_owned(), *is_silent));
-            let missed = missed(unread.collect(), w).into_iter();
-            missed.collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(missed(&[("a", true), ("f", true)], 2), "a f");
-        assert_eq!(missed(&[("a", true)], 2), "", "a dead node");
-        assert_eq!(missed(&[("a", true)], 1), "a");
-        assert_eq!(missed(&[("a", false)], 2), "a", "it should have answered");
-    }
+    Ok(())
 }

@@ -13,15 +13,15 @@ use super::Access;
 use super::import::journal::POSITION;
 use super::import::replica::Replica;
 use super::progress::{Observed, Progress, note, size, summary};
+use crate::node::backup::NO_INSTANT;
 use crate::rdb;
-use crate::rdb::file::{ERROR_FIELD, Item, SIBLINGS_FIELD, read_file};
+use crate::rdb::file::{ERROR_FIELD, INSTANT_FIELD, Item, SCAN_FIELD, SIBLINGS_FIELD, read_file};
 use crate::resp::Value;
 use crate::types::Printable;
 
 /// Write all databases and function libraries of the cluster to an RDB file that Redis 7.0 or later loads.
 ///
-/// The cluster keeps serving, and each key is saved as it is at some moment of the export. Of a key with siblings, the
-/// value that wins is saved.
+/// The cluster keeps serving, and the file shows one instant. Of a key with siblings, the value that wins is saved.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin export dump.rdb
@@ -35,8 +35,12 @@ pub(in crate::cli) struct ExportArgs {
     force: bool,
 }
 
-/// Exports the cluster of the node at `address`, and returns a summary.
-pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyhow::Result<Value> {
+/// Exports the cluster of the node at `address`. Returns a summary, and whether the cluster failed to take a snapshot.
+pub(super) fn export(
+    access: &Access,
+    address: &str,
+    args: &ExportArgs,
+) -> anyhow::Result<(Value, bool)> {
     let (path, shown) = (&args.file, args.file.display());
     ensure!(
         args.force || !path.exists(),
@@ -47,7 +51,10 @@ pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyho
         path.is_file() || !path.exists(),
         "{shown} is not a regular file"
     );
-    let replica = Replica::request_snapshot(access.connect_first(address)?)?;
+    let mut client = access.connect_first(address)?;
+    // An older node refuses this, and scans anyway.
+    client.call(&["REPLCONF", "dynamo-scan", "1"])?;
+    let replica = Replica::request_snapshot(client)?;
     let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
     let mut options = File::options();
     let file = options.write(true).create_new(true).mode(0o600);
@@ -64,9 +71,10 @@ pub(super) fn export(access: &Access, address: &str, args: &ExportArgs) -> anyho
     saved.context("the export has failed")
 }
 
-fn save(mut replica: Replica, file: &File) -> anyhow::Result<Value> {
+fn save(mut replica: Replica, file: &File) -> anyhow::Result<(Value, bool)> {
     let (mut progress, mut out, bytes) = (Progress::start(), BufWriter::new(file), Cell::new(0));
     let (mut keys, mut libraries, mut siblings, mut has_field_deadlines) = (0, 0, 0, false);
+    let (mut is_instant, mut refusal) = (false, None::<String>);
     let copy = |part: &[u8]| {
         bytes.set(bytes.get() + part.len() as u64);
         out.write_all(part)
@@ -89,6 +97,12 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<Value> {
             Item::Aux(name, reason) if name == ERROR_FIELD.as_bytes() => {
                 bail!("{}", Printable::new(reason))
             }
+            Item::Aux(name, _) if name == INSTANT_FIELD.as_bytes() => is_instant = true,
+            Item::Aux(name, reason) if name == SCAN_FIELD.as_bytes() => {
+                refusal = reason
+                    .strip_prefix(NO_INSTANT.as_bytes())
+                    .map(|it| Printable::new(it).to_string());
+            }
             Item::Aux(..) | Item::Skipped(_) | Item::SkippedKey { .. } => {}
         }
         progress.show(|| format!("exporting: {keys} keys, {}", size(bytes.get())));
@@ -99,13 +113,23 @@ fn save(mut replica: Replica, file: &File) -> anyhow::Result<Value> {
     if has_field_deadlines {
         note("some hash fields have TTLs, so only Redis 7.4 or later loads this file");
     }
-    Ok(summary(&[
+    if !is_instant {
+        let reason = refusal
+            .as_deref()
+            .unwrap_or("a member runs an older release");
+        note(&format!(
+            "the file is not of one instant ({reason}), so data that moved between keys may be missing or doubled"
+        ));
+    }
+    let figures = summary(&[
         ("keys", keys),
         ("keys_with_siblings", siblings),
         ("libraries", libraries),
         ("bytes", bytes.get()),
         ("elapsed_ms", progress.elapsed_ms()),
-    ]))
+        ("one_instant", is_instant.into()),
+    ]);
+    Ok((figures, refusal.is_some()))
 }
 
 /// Gives the complete file its name, durably.

@@ -1,11 +1,11 @@
 //! The verbs of `dynamo admin`, with their help. The node validates the operands of those that it runs.
 
-use std::path::PathBuf;
-
 use clap::Subcommand;
 
+use super::backup::BackupArgs;
 use super::export::ExportArgs;
 use super::import::ImportArgs;
+use super::restore::RestoreArgs;
 use super::top::TopArgs;
 
 /// Formats the examples in a verb's help.
@@ -120,24 +120,8 @@ pub(super) enum Verb {
         #[arg(required = true, allow_hyphen_values = true)]
         what: Vec<String>,
     },
-    /// Copy the cluster's data to a directory on this machine.
-    #[command(after_help = examples!("backup monday", "backup monday-n1 node -h n1"))]
-    Backup {
-        /// A new or empty directory.
-        dir: PathBuf,
-        /// Copy only the data of the node that receives the command.
-        #[arg(value_name = "node", value_parser = ["node"], ignore_case = true, hide_possible_values = true)]
-        node: Option<String>,
-    },
-    /// Merge a backup into a running cluster.
-    #[command(after_help = examples!("restore monday", "restore monday anew"))]
-    Restore {
-        /// The directory of the backup.
-        dir: PathBuf,
-        /// Write each missing key as a new write, even if it was deleted after the backup.
-        #[arg(value_name = "anew", value_parser = ["anew"], ignore_case = true, hide_possible_values = true)]
-        anew: Option<String>,
-    },
+    Backup(BackupArgs),
+    Restore(RestoreArgs),
     Import(ImportArgs),
     Export(ExportArgs),
     /// Any other Redis command.

@@ -210,7 +210,15 @@ fn a_backup_that_missed_the_owners_is_incomplete() {
         let mut at = nodes.iter().map(|node| field(node, "address"));
         at.all(|at| matches!(at, Some(Reply::Bulk(Some(at))) if at == said.as_bytes()))
     });
+    // A snapshot travels over the peer links, so it needs no client address.
+    says(port, &["backup", &path("snapshot")], 0);
+    cluster.kill(1);
+    cluster.kill(2);
     let told = says(port, &["backup", &path("backup")], 2);
+    assert!(
+        told.contains("not of one instant (too many nodes are unreachable"),
+        "{told}"
+    );
     assert!(
         told.contains("set client.advertise on the intended node"),
         "{told}"
@@ -249,11 +257,14 @@ fn an_oversized_record_is_reported_before_the_restore_starts() {
     let server = start("first");
     let mut wire = server.connect();
     assert_eq!(wire.ask("SET small v").unwrap(), Reply::ok());
-    for field in 0..6 {
-        let (name, value) = (format!("f{field}"), vec![b'v'; 500_000]);
-        let reply = wire.call(&[b"HSET", b"long", name.as_bytes(), &value]);
-        assert_eq!(reply.unwrap(), Reply::Integer(1));
-    }
+    assert_eq!(
+        wire.ask("CONFIG SET client.max_bulk_bytes 4mb").unwrap(),
+        Reply::ok()
+    );
+    assert_eq!(
+        wire.ask("SETRANGE long 2999999 v").unwrap(),
+        Reply::Integer(3_000_000)
+    );
     says(server.port, &["backup", &backup], 0);
     let other = start("second");
     let mut wire = other.connect();
@@ -265,19 +276,19 @@ fn an_oversized_record_is_reported_before_the_restore_starts() {
     let raised = wire.ask("CONFIG SET client.max_bulk_bytes 4mb").unwrap();
     assert_eq!(raised, Reply::ok());
     says(other.port, &["restore", &backup], 0);
-    assert_eq!(wire.ask("HLEN long").unwrap(), Reply::Integer(6));
+    assert_eq!(wire.ask("STRLEN long").unwrap(), Reply::Integer(3_000_000));
 }
 
 /// Checks that a corrupt, truncated or empty backup is rejected, with the damage's position, before any write.
 fn refuses_damage(whole: &Path, copy: &Path, port: u16) {
     type Damage = fn(&mut Vec<u8>);
     let damages: [(Damage, &str); 3] = [
+        (|bytes| bytes[5_000] ^= 1, "damaged in the frame at byte "),
         (
-            |bytes| bytes[5_000] ^= 1,
-            "log-0000000000000001.seg, offset ",
+            |bytes| bytes.truncate(60_000),
+            "truncated or damaged after byte ",
         ),
-        (|bytes| bytes.truncate(60_000), "log-0000000000000001.seg"),
-        (Vec::clear, "log-0000000000000001.seg"),
+        (Vec::clear, "contains no backup"),
     ];
     for (damage, place) in damages {
         let _ = fs::remove_dir_all(copy);
@@ -285,7 +296,7 @@ fn refuses_damage(whole: &Path, copy: &Path, port: u16) {
         for entry in fs::read_dir(whole).unwrap() {
             let path = entry.unwrap().path();
             let mut bytes = fs::read(&path).unwrap();
-            if path.ends_with("log-0000000000000001.seg") {
+            if path.ends_with("backup.dyn") {
                 damage(&mut bytes);
             }
             fs::write(copy.join(path.file_name().unwrap()), bytes).unwrap();

@@ -1,16 +1,18 @@
 //! The result of a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use crate::node::status::doctor::words::{counted, size};
 use crate::resp::Value;
+use crate::types::WallMs;
 
 /// The result of a backup.
 #[derive(Debug, Default)]
 pub(in crate::cli::admin) struct Copied {
     pub(super) records: u64,
     pub(super) partitions: u64,
-    /// The total size of the records.
+    /// The size of the file.
     pub(super) bytes: u64,
     pub(super) elapsed_ms: u64,
     /// Partitions of which too few owners could be read: acknowledged writes may be missing.
@@ -19,12 +21,51 @@ pub(in crate::cli::admin) struct Copied {
     pub(super) unread_hints: BTreeSet<String>,
     /// Why nodes could not be read.
     pub(super) problems: Vec<String>,
+    /// The time of the snapshot, or else why there is none.
+    pub(super) instant: Option<WallMs>,
+    pub(super) why_no_instant: String,
+    /// The cluster supports snapshots, and could not take one.
+    pub(super) is_refused: bool,
+    pub(super) pause_ms: u64,
+    /// The base of an incremental backup.
+    pub(super) since: Option<PathBuf>,
 }
 
 impl Copied {
     /// Whether acknowledged writes may be missing.
     pub(in crate::cli::admin) fn is_incomplete(&self) -> bool {
         !self.incomplete.is_empty() || !self.unread_hints.is_empty()
+    }
+
+    /// Whether the backup is worse than a healthy cluster's.
+    pub(in crate::cli::admin) fn is_degraded(&self) -> bool {
+        self.is_refused || self.is_incomplete()
+    }
+
+    /// Says what the backup holds.
+    pub(in crate::cli::admin) fn summary(&self) -> String {
+        let saved = format!(
+            "Saved {} ({})",
+            counted(self.records, "record"),
+            size(self.bytes)
+        );
+        let missing = if self.is_incomplete() {
+            " Acknowledged writes may be missing."
+        } else {
+            ""
+        };
+        match (self.instant, &self.since) {
+            (Some(time), Some(base)) => format!(
+                "{saved}: the changes since {}, as of {time}.",
+                base.display()
+            ),
+            (Some(time), None) => format!("{saved} as of {time}."),
+            (None, _) => format!(
+                "{saved} in a full backup that is not of one instant ({}). Data that moved between partitions \
+                 meanwhile may be missing or doubled.{missing}",
+                self.why_no_instant
+            ),
+        }
     }
 
     /// The report, to be printed as text or JSON.
@@ -39,6 +80,8 @@ impl Copied {
                 "incomplete",
                 Value::Array(self.incomplete.iter().map(|id| number(*id)).collect()),
             ),
+            ("one_instant", number(self.instant.is_some().into())),
+            ("pause_ms", number(self.pause_ms)),
             ("partitions", number(self.partitions)),
             (
                 "problems",

@@ -1,0 +1,323 @@
+//! Opens and verifies a backup of any format. `docs/internals/backups.md` describes the formats.
+
+mod chain;
+mod file;
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Read};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+
+pub(super) use self::chain::{Chain, Keys};
+use self::file::Reader;
+pub(super) use self::file::{FILE_NAME, Writer};
+use crate::env::rng;
+use crate::node::backup::{Frame, Piece, Position, SavedValue};
+use crate::store::disk::RealDisk;
+use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, replay, report};
+use crate::types::{MAX_BULK_BYTES, PartitionId, Token, WallMs};
+
+/// The first words of the metadata frames.
+pub(super) const BEGINS: &[u8] = b"backup";
+pub(super) const INSTANT: &[u8] = b"instant";
+pub(super) const SINCE: &[u8] = b"since";
+pub(super) const FINISHED: &[u8] = b"finished";
+pub(super) const ENDS: &[u8] = b"end";
+
+/// Appears in the last frame if data may be missing. The next word lists the affected partitions, and the rest name the
+/// nodes whose hints were not read.
+pub(super) const INCOMPLETE: &[u8] = b"incomplete";
+
+/// Every node accepts a record of this size. A restore cuts larger collections into slices.
+pub(super) const SMALL_BYTES: usize = 512 << 10;
+
+const TRUNCATED: &str = "it is truncated: it was not finished, or files are missing";
+
+/// The summary of a verified backup.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Found {
+    pub(in crate::cli) records: u64,
+    /// The source: the cluster's ID, then `cluster` or a node's name.
+    pub(in crate::cli) of: Vec<String>,
+    /// Partitions of which acknowledged writes may be missing.
+    pub(in crate::cli) incomplete: Vec<String>,
+    /// Nodes whose hints may be missing.
+    pub(in crate::cli) unread_hints: Vec<String>,
+    /// When its last entry was written.
+    pub(in crate::cli) finished: WallMs,
+    /// The time of its snapshot, if it is of one instant.
+    pub(in crate::cli) instant: Option<WallMs>,
+    /// The ID and the path of its base, if it is incremental.
+    pub(in crate::cli) base: Option<(String, PathBuf)>,
+    pub(super) id: String,
+    /// The size and key of the longest string or element that a node can be configured to accept.
+    pub(super) longest: (usize, String),
+    /// The commands that create its libraries, policies and users.
+    pub(super) commands: Vec<Vec<Vec<u8>>>,
+    /// The number of records according to the last frame.
+    ends: Option<u64>,
+}
+
+enum Source {
+    /// Format 1: a directory in the format of the commit log.
+    Log(RealDisk),
+    File(File),
+}
+
+/// A verified backup.
+pub(super) struct Archive {
+    path: PathBuf,
+    source: Source,
+    pub(super) found: Found,
+}
+
+/// Verifies the entire backup, without its bases. The error names the damage and its position.
+pub(in crate::cli) fn verify(path: &Path) -> anyhow::Result<Found> {
+    Ok(Archive::open(path)?.found)
+}
+
+/// Whether the path stands for standard input or output.
+pub(super) fn is_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+impl Archive {
+    fn open(path: &Path) -> anyhow::Result<Self> {
+        let name = if is_stream(path) {
+            Path::new("standard input")
+        } else {
+            path
+        };
+        let mut found = Found::default();
+        let source = Source::open(path).and_then(|source| found.read(&source).map(|()| source));
+        let source =
+            source.with_context(|| format!("cannot use the backup in {}", name.display()))?;
+        Ok(Self {
+            path: name.to_owned(),
+            source,
+            found,
+        })
+    }
+}
+
+impl Source {
+    fn open(path: &Path) -> anyhow::Result<Self> {
+        if is_stream(path) {
+            ensure!(!io::stdin().is_terminal(), "it is a terminal");
+            return Self::spool(io::stdin().lock());
+        }
+        Ok(if path.join(FILE_NAME).is_file() {
+            Self::File(File::open(path.join(FILE_NAME))?)
+        } else if path.is_dir() {
+            Self::Log(RealDisk::open_directory(path)?)
+        } else if path.is_file() {
+            Self::File(File::open(path)?)
+        } else {
+            Self::spool(File::open(path)?)?
+        })
+    }
+
+    /// Copies a pipe to a nameless file, because a restore verifies all of a backup before it writes any.
+    fn spool(mut pipe: impl Read) -> anyhow::Result<Self> {
+        let directory = std::env::temp_dir();
+        let path = directory.join(format!("dynamo-{:016x}", rng::random_u64()));
+        let mut copy = || -> io::Result<File> {
+            let mut file = File::options()
+                .read(true)
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&path)?;
+            fs::remove_file(&path)?;
+            // The reader rejects anything else, so an endless pipe of other data fills no disk.
+            io::copy(&mut pipe.by_ref().take(64), &mut file)?;
+            if Reader::new(&file).is_ok() {
+                io::copy(&mut pipe, &mut file)?;
+            }
+            Ok(file)
+        };
+        let failure = || {
+            format!(
+                "cannot copy it to {}; set TMPDIR to a directory with room",
+                directory.display()
+            )
+        };
+        copy().map(Self::File).with_context(failure)
+    }
+
+    fn for_each(&self, mut visit: impl FnMut(Frame) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let mut done = Ok(());
+        match self {
+            Self::File(file) => {
+                let mut reader = Reader::new(file)?;
+                while let Some(frame) = reader.frame()? {
+                    visit(frame)?;
+                }
+            }
+            Self::Log(disk) => replay(disk, 1, &mut |_, entry| {
+                if done.is_ok()
+                    && let Some(frame) = frame_of(&entry)
+                {
+                    done = visit(frame);
+                }
+            })?,
+        }
+        done
+    }
+}
+
+/// A whole record of a backup that has no order.
+pub(super) fn piece_of(saved: &SavedRef<'_>) -> Piece {
+    let position = Position {
+        partition: PartitionId(0),
+        database: saved.database,
+        token: Token(0),
+        key: saved.key.into(),
+    };
+    Piece {
+        position,
+        record: saved.record.into(),
+        is_last: true,
+        is_deleted: false,
+    }
+}
+
+fn frame_of(entry: &EntryRef<'_>) -> Option<Frame> {
+    match (entry.kind, entry.body) {
+        (EntryKind::SAVED, Body::Opaque(bytes)) => Some(Frame::Pieces {
+            pieces: vec![piece_of(&SavedRef::parse(bytes)?)],
+        }),
+        (EntryKind::ABOUT, Body::Opaque(bytes)) => Some(Frame::About {
+            words: about(bytes)?.into_iter().map(Box::from).collect(),
+        }),
+        _ => None,
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+impl Found {
+    fn read(&mut self, source: &Source) -> anyhow::Result<()> {
+        if let Source::Log(disk) = source {
+            let log = report(disk, &LogConfig::default())?;
+            if !log.damage.is_empty() {
+                let damage: Vec<String> = log.damage.iter().map(ToString::to_string).collect();
+                bail!("it is damaged: {}", damage.join("; "));
+            }
+            ensure!(log.recovery.torn_bytes == 0, TRUNCATED);
+            self.finished = log.recovery.last_good_time;
+        }
+        source.for_each(|frame| match frame {
+            Frame::About { words } => {
+                self.see_words(&words.iter().map(|word| &**word).collect::<Vec<_>>())
+            }
+            Frame::Pieces { pieces } => pieces.iter().try_for_each(|piece| self.see_piece(piece)),
+        })?;
+        ensure!(
+            !self.of.is_empty(),
+            "it contains no backup that this version can read"
+        );
+        ensure!(self.ends == Some(self.records), TRUNCATED);
+        Ok(())
+    }
+
+    fn see_words(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
+        match words {
+            [BEGINS, b"1" | b"2", of @ ..] => self.of = of.iter().map(|word| text(word)).collect(),
+            [INSTANT, id, time] => {
+                (self.id, self.instant) = (text(id), Some(WallMs(text(time).parse()?)));
+            }
+            [SINCE, id, path] => self.base = Some((text(id), text(path).into())),
+            [FINISHED, time] => self.finished = WallMs(text(time).parse()?),
+            [ENDS, count, rest @ ..] => {
+                self.ends = text(count).parse().ok();
+                if let [INCOMPLETE, partitions, nodes @ ..] = rest {
+                    self.incomplete = text(partitions)
+                        .split_whitespace()
+                        .map(str::to_owned)
+                        .collect();
+                    self.unread_hints = nodes.iter().map(|word| text(word)).collect();
+                }
+            }
+            _ => self
+                .commands
+                .push(words.iter().map(|word| word.to_vec()).collect()),
+        }
+        Ok(())
+    }
+
+    fn see_piece(&mut self, piece: &Piece) -> anyhow::Result<()> {
+        self.records += u64::from(piece.is_last);
+        if piece.record.len() > SMALL_BYTES {
+            let element = SavedValue::of(&[&piece.record])?.largest_element();
+            self.see_length(element.unwrap_or(piece.record.len()), &piece.position.key);
+        }
+        Ok(())
+    }
+
+    fn see_length(&mut self, bytes: usize, key: &[u8]) {
+        if bytes > self.longest.0 && bytes <= MAX_BULK_BYTES {
+            self.longest = (bytes, text(key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+
+    #[test]
+    fn a_version_1_backup_verifies_unless_truncated() {
+        let fixture = Path::new(FIXTURES).join("backup-v1");
+        let found = verify(&fixture).expect("whole");
+        assert_eq!((found.records, found.of[1].as_str()), (11, "cluster"));
+        let directory = tempfile::tempdir().expect("a directory");
+        let refused = |text: &str| {
+            let error = verify(directory.path()).expect_err("not whole");
+            assert!(format!("{error:#}").contains(text), "{error:#}");
+        };
+        refused("contains no backup");
+        let name = "log-0000000000000001.seg";
+        let bytes = fs::read(fixture.join(name)).expect("the fixture");
+        for length in [200, 700, bytes.len() - 1] {
+            fs::write(directory.path().join(name), &bytes[..length]).expect("written");
+            refused("is truncated");
+        }
+    }
+
+    #[test]
+    fn a_version_2_backup_is_refused_if_any_byte_is_changed_or_missing() {
+        let fixture = Path::new(FIXTURES).join("backup-v2/increment");
+        assert_eq!(Chain::open(&fixture, &[]).expect("whole").bases.len(), 1);
+        let bytes = fs::read(fixture).expect("the fixture");
+        let is_accepted = |bytes: &[u8]| {
+            Found::default()
+                .read(&Source::spool(bytes).expect("a file"))
+                .is_ok()
+        };
+        assert!(is_accepted(&bytes));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(!is_accepted(&changed) && !is_accepted(&bytes[..at]), "{at}");
+        }
+    }
+
+    /// One string of the maximum length must not prevent the restore of other keys.
+    #[test]
+    fn a_record_above_the_hard_limit_does_not_count_as_the_longest() {
+        let mut found = Found::default();
+        for (bytes, key) in [(7, "a"), (MAX_BULK_BYTES + 24, "bitmap"), (5, "b")] {
+            found.see_length(bytes, key.as_bytes());
+        }
+        assert_eq!(found.longest, (7, "a".to_owned()));
+        found.see_length(MAX_BULK_BYTES, b"c");
+        assert_eq!(found.longest.1, "c");
+    }
+}

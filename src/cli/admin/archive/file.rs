@@ -1,0 +1,150 @@
+//! The file of a backup, format 2: a magic line, then frames. It can be written to a pipe.
+//!
+//! ```text
+//!   length 4 | CRC-32 of this payload and all before it 4 | payload
+//! ```
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::FileExt as _;
+
+use anyhow::{Context as _, ensure};
+use crc32fast::Hasher;
+
+use crate::node::backup::{Frame, Piece};
+
+/// The file's name in a backup directory.
+pub(in crate::cli::admin) const FILE_NAME: &str = "backup.dyn";
+
+const MAGIC: [u8; 16] = *b"dynamo backup 2\n";
+
+/// A frame ends with the piece that reaches this size.
+const FRAME_BYTES: usize = 256 << 10;
+
+const CANNOT_WRITE: &str = "cannot write the backup";
+
+pub(in crate::cli::admin) struct Writer<'a> {
+    out: BufWriter<&'a mut dyn Write>,
+    checksum: Hasher,
+    /// The pieces of the next frame, and their size.
+    pieces: Vec<Piece>,
+    piece_bytes: usize,
+    pub(in crate::cli::admin) records: u64,
+    pub(in crate::cli::admin) bytes: u64,
+}
+
+impl<'a> Writer<'a> {
+    pub(in crate::cli::admin) fn new(out: &'a mut dyn Write) -> anyhow::Result<Self> {
+        let mut out = BufWriter::new(out);
+        out.write_all(&MAGIC)?;
+        Ok(Self {
+            out,
+            checksum: Hasher::new(),
+            pieces: Vec::new(),
+            piece_bytes: 0,
+            records: 0,
+            bytes: MAGIC.len() as u64,
+        })
+    }
+
+    pub(in crate::cli::admin) fn about(&mut self, words: &[&[u8]]) -> anyhow::Result<()> {
+        self.end_frame()?;
+        let words = words.iter().map(|word| Box::from(*word)).collect();
+        self.frame(&Frame::About { words })?;
+        self.out.flush().context(CANNOT_WRITE)
+    }
+
+    pub(in crate::cli::admin) fn piece(&mut self, piece: Piece) -> anyhow::Result<()> {
+        self.records += u64::from(piece.is_last);
+        self.piece_bytes += piece.position.key.len() + piece.record.len();
+        self.pieces.push(piece);
+        if self.piece_bytes >= FRAME_BYTES {
+            self.end_frame()?;
+        }
+        Ok(())
+    }
+
+    fn end_frame(&mut self) -> anyhow::Result<()> {
+        self.piece_bytes = 0;
+        let pieces = std::mem::take(&mut self.pieces);
+        if pieces.is_empty() {
+            return Ok(());
+        }
+        self.frame(&Frame::Pieces { pieces })
+    }
+
+    fn frame(&mut self, frame: &Frame) -> anyhow::Result<()> {
+        let payload = frame.encode();
+        self.checksum.update(&payload);
+        let header = [
+            u32::try_from(payload.len())?,
+            self.checksum.clone().finalize(),
+        ]
+        .map(u32::to_le_bytes);
+        for part in [header.as_flattened(), payload.as_slice()] {
+            self.out.write_all(part).context(CANNOT_WRITE)?;
+            self.bytes += part.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Reader<'a> {
+    file: &'a File,
+    offset: u64,
+    length: u64,
+    checksum: Hasher,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(file: &'a File) -> anyhow::Result<Self> {
+        let (length, mut magic) = (file.metadata()?.len(), [0; MAGIC.len()]);
+        let offset = MAGIC.len() as u64;
+        if length >= offset {
+            file.read_exact_at(&mut magic, 0)?;
+        }
+        ensure!(
+            magic == MAGIC,
+            "it contains no backup that this version can read; if it is compressed, unpack it first"
+        );
+        Ok(Self {
+            file,
+            offset,
+            length,
+            checksum: Hasher::new(),
+        })
+    }
+
+    pub(super) fn frame(&mut self) -> anyhow::Result<Option<Frame>> {
+        let start = self.offset;
+        if start == self.length {
+            return Ok(None);
+        }
+        let (length, checksum) = (self.number()?, self.number()?);
+        let payload = self.bytes(length)?;
+        self.checksum.update(&payload);
+        let is_intact = self.checksum.clone().finalize() == checksum;
+        let frame = is_intact.then(|| Frame::decode(&payload)).flatten();
+        ensure!(
+            frame.is_some(),
+            "it is damaged in the frame at byte {start}"
+        );
+        Ok(frame)
+    }
+
+    fn number(&mut self) -> anyhow::Result<u32> {
+        Ok(u32::from_le_bytes(self.bytes(4)?.as_slice().try_into()?))
+    }
+
+    fn bytes(&mut self, count: u32) -> anyhow::Result<Vec<u8>> {
+        let start = self.offset;
+        self.offset += u64::from(count);
+        ensure!(
+            self.offset <= self.length,
+            "it is truncated or damaged after byte {start}"
+        );
+        let mut bytes = vec![0; count as usize];
+        self.file.read_exact_at(&mut bytes, start)?;
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,283 @@
+//! Turns the keys of a backup into requests, and counts their results. Every request can safely be sent again.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+
+use super::outcome::Outcome;
+use super::{Mode, RestoreArgs};
+use crate::cli::admin::archive::SMALL_BYTES;
+use crate::cli::client::{Client, request};
+use crate::env::Clock;
+use crate::node::backup::{NO_SNAPSHOT, SavedValue};
+use crate::resp::{ErrorCode, MAX_REQUEST_BYTES, Value};
+use crate::types::{MAX_BULK_BYTES, Printable};
+
+/// Limits of one pipelined batch: commands here, bytes below.
+const BATCH: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The size of a slice of a large collection. A seat writes a slice under one lock.
+const SLICE_BYTES: usize = 4 << 20;
+
+/// A slice takes longer than the usual request.
+const TIMEOUT_MS: &str = "10000";
+
+/// Delay before a request that was rejected, or whose outcome is unknown, is retried.
+const PAUSE: Duration = Duration::from_millis(200);
+const TRIES: usize = 300;
+
+const INTERRUPTED: &str = "the restore was interrupted, and it is safe to run it again";
+
+/// Adds a reply to the outcome.
+type Count = fn(&mut Outcome, &Value);
+
+pub(super) struct Sender<'c> {
+    client: &'c mut Client,
+    slice_bytes: usize,
+    /// The selected database.
+    database: Option<u8>,
+    /// The requests of the next batch, and their size.
+    waiting: Vec<(Vec<u8>, Count)>,
+    bytes: usize,
+    pub(super) outcome: Outcome,
+}
+
+impl<'c> Sender<'c> {
+    pub(super) fn new(
+        client: &'c mut Client,
+        args: &RestoreArgs,
+        bulk_bytes: usize,
+    ) -> anyhow::Result<Self> {
+        // A user who may not run this gets the default timeout.
+        client.call(&["QUORUM", "TIMEOUT", TIMEOUT_MS])?;
+        // No snapshot is open, so a cluster that knows the newer options of RING RESTORE says so.
+        let probe = client.call(&["RING", "BACKUP", "PAGE"])?;
+        let is_current =
+            probe.plain().contains(NO_SNAPSHOT) || probe.code() == Some(ErrorCode::NoPerm);
+        if !is_current && (args.replace || args.dry_run) {
+            bail!("--replace and --dry-run need release 0.3.0 or later on every member");
+        }
+        let can_slice = is_current || args.mode() == Mode::Merge;
+        Ok(Self {
+            client,
+            slice_bytes: if can_slice {
+                SLICE_BYTES.min(bulk_bytes / 2)
+            } else {
+                usize::MAX
+            },
+            database: None,
+            waiting: Vec::new(),
+            bytes: 0,
+            outcome: Outcome {
+                mode: args.mode(),
+                is_dry_run: args.dry_run,
+                ..Outcome::default()
+            },
+        })
+    }
+
+    pub(super) fn finish(mut self) -> anyhow::Result<Outcome> {
+        self.flush()?;
+        Ok(self.outcome)
+    }
+
+    /// Restores a key from its records. A merge takes one at a time.
+    pub(super) fn put(
+        &mut self,
+        database: u8,
+        key: &[u8],
+        records: Vec<Vec<u8>>,
+        is_deleted: bool,
+    ) -> anyhow::Result<()> {
+        if self.database.replace(database) != Some(database) {
+            self.call(&[b"SELECT", database.to_string().as_bytes()])?;
+        }
+        let (mode, is_dry_run) = (self.outcome.mode, self.outcome.is_dry_run);
+        if is_deleted && mode == Mode::Replace {
+            let command: &[u8] = if is_dry_run { b"EXISTS" } else { b"DEL" };
+            return self.queue(&[command, key], count_deleted);
+        }
+        let (value, now) = (SavedValue::of(&records)?, Clock::System.wall());
+        if mode != Mode::Merge && !value.is_live(now) {
+            self.outcome.dead += 1;
+            return Ok(());
+        }
+        let option: &[&[u8]] = match (mode, is_dry_run) {
+            (Mode::Merge, false) => &[],
+            (Mode::Merge, true) => &[b"DRYRUN"],
+            (Mode::Anew, false) => &[b"ANEW"],
+            (Mode::Replace, false) => &[b"REPLACE"],
+            (_, true) => return self.queue(&[b"EXISTS", key], count_existing),
+        };
+        let is_large =
+            records.iter().map(Vec::len).sum::<usize>() > self.slice_bytes.max(SMALL_BYTES);
+        let is_divisible = || {
+            value
+                .largest_element()
+                .is_some_and(|it| it < MAX_BULK_BYTES)
+        };
+        if is_large && is_divisible() && (mode == Mode::Merge || !value.shows_string(now)) {
+            drop(records);
+            self.flush()?;
+            let reply = if mode == Mode::Merge {
+                self.merge_slices(key, value, option)
+            } else {
+                self.write_slices(key, value)
+            };
+            let partly = || format!("{} may be restored only in part", Printable::new(key));
+            count_restored(&mut self.outcome, &reply.with_context(partly)?);
+            return Ok(());
+        }
+        let words = restore_words(key, &records, option);
+        if !fits_hard_limits(words.iter().map(|word| word.len())) {
+            self.outcome.too_long.push(key.to_vec());
+            return Ok(());
+        }
+        self.queue(&words, count_restored)
+    }
+
+    fn merge_slices(
+        &mut self,
+        key: &[u8],
+        value: SavedValue,
+        option: &[&[u8]],
+    ) -> anyhow::Result<Value> {
+        let mut replies = Vec::new();
+        for slice in value.merge_slices(self.slice_bytes)? {
+            replies.push(self.call(&restore_words(key, &[slice], option))?.plain());
+        }
+        let result = ["forgotten", "taken"]
+            .into_iter()
+            .find(|it| replies.iter().any(|reply| reply == it));
+        Ok(Value::Simple(result.unwrap_or("known").to_owned()))
+    }
+
+    fn write_slices(&mut self, key: &[u8], value: SavedValue) -> anyhow::Result<Value> {
+        if self.outcome.mode == Mode::Anew && self.call(&[b"EXISTS", key])? == Value::Integer(1) {
+            return Ok(Value::Simple("known".to_owned()));
+        }
+        let deadline = value.deadline();
+        let slices = value.element_slices(Clock::System.wall(), self.slice_bytes)?;
+        self.call(&[b"DEL", key])?;
+        for (index, slice) in slices.into_iter().enumerate() {
+            self.call(&restore_words(key, &[slice], &[b"APPEND"]))?;
+            if index == 0 {
+                // A policy may have given the new key a TTL.
+                self.call(&[b"PERSIST", key])?;
+            }
+        }
+        if let Some(at) = deadline {
+            self.call(&[b"PEXPIREAT", key, at.0.to_string().as_bytes()])?;
+        }
+        Ok(Value::Simple("taken".to_owned()))
+    }
+
+    fn queue(&mut self, words: &[&[u8]], count: Count) -> anyhow::Result<()> {
+        if self.waiting.len() >= BATCH || self.bytes >= BATCH_BYTES {
+            self.flush()?;
+        }
+        let request = request(words);
+        self.bytes += request.len();
+        self.waiting.push((request, count));
+        Ok(())
+    }
+
+    /// Runs one command, after all that are queued.
+    fn call(&mut self, words: &[&[u8]]) -> anyhow::Result<Value> {
+        self.flush()?;
+        self.queue(words, |_, _| {})?;
+        self.flush()
+    }
+
+    /// Sends the queued requests, and retries those that get a transient error. Returns the last reply.
+    fn flush(&mut self) -> anyhow::Result<Value> {
+        self.outcome.bytes += std::mem::take(&mut self.bytes) as u64;
+        let (mut why, mut last) = (String::new(), Value::Null);
+        for _ in 0..TRIES {
+            let sent = std::mem::take(&mut self.waiting);
+            let requests: Vec<&[u8]> = sent.iter().map(|it| it.0.as_slice()).collect();
+            self.client.send(&requests.concat()).context(INTERRUPTED)?;
+            for (request, count) in sent {
+                match self.client.receive().context(INTERRUPTED)? {
+                    Value::Error(text) if ErrorCode::of(text.as_str()).is_transient() => {
+                        self.waiting.push((request, count));
+                        why = text;
+                    }
+                    Value::Error(text) => bail!("{text}"),
+                    reply => {
+                        count(&mut self.outcome, &reply);
+                        last = reply;
+                    }
+                }
+            }
+            if self.waiting.is_empty() {
+                return Ok(last);
+            }
+            sleep(PAUSE);
+        }
+        bail!(
+            "the cluster rejected the restore: {why}; {} records were restored so far, and it is safe to run it \
+             again",
+            self.outcome.taken
+        )
+    }
+}
+
+fn restore_words<'a>(key: &'a [u8], records: &'a [Vec<u8>], option: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let mut words: Vec<&[u8]> = vec![b"RING", b"RESTORE", key];
+    words.extend(records.iter().map(Vec::as_slice));
+    words.extend_from_slice(option);
+    words
+}
+
+fn count_restored(outcome: &mut Outcome, reply: &Value) {
+    match reply.plain().as_str() {
+        "taken" => outcome.taken += 1,
+        "forgotten" => outcome.forgotten += 1,
+        _ => outcome.known += 1,
+    }
+}
+
+fn count_deleted(outcome: &mut Outcome, reply: &Value) {
+    match reply {
+        Value::Integer(0) => outcome.dead += 1,
+        _ => outcome.deleted += 1,
+    }
+}
+
+fn count_existing(outcome: &mut Outcome, reply: &Value) {
+    let exists = *reply == Value::Integer(1);
+    if exists && outcome.mode == Mode::Anew {
+        outcome.known += 1;
+    } else {
+        outcome.taken += 1;
+        outcome.overwritten += u64::from(exists);
+    }
+}
+
+/// Whether any configuration accepts a request with arguments of these lengths. A value near the maximum length yields
+/// a record above it, and several records of a key may be too large together.
+fn fits_hard_limits(mut lengths: impl Iterator<Item = usize>) -> bool {
+    // Allowance for the line with the argument count, and for each argument's length line.
+    const LINES_BYTES: usize = 16;
+    let all = lengths.try_fold(LINES_BYTES, |all, length| {
+        (length <= MAX_BULK_BYTES).then_some(all + LINES_BYTES + length)
+    });
+    all.is_some_and(|all| all <= MAX_REQUEST_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_above_the_hard_limit_are_skipped() {
+        let is_taken = |copies: &[usize]| fits_hard_limits(copies.iter().copied());
+        assert!(is_taken(&[7, MAX_BULK_BYTES]));
+        assert!(!is_taken(&[7, MAX_BULK_BYTES + 1]));
+        // Records of one key, each small enough on its own.
+        assert!(is_taken(&[400 << 20; 2]) && !is_taken(&[400 << 20; 3]));
+    }
+}
