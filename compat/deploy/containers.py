@@ -152,6 +152,16 @@ def make_pod(node: Container, name: str, objects: dict, pod: dict) -> None:
     node.volume = mounts["data"]
 
 
+def check_cron_job(job: Container, objects: dict, names: str) -> None:
+    pod = objects["CronJob", "shop-dynamo-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    claim, *secrets = pod["volumes"]
+    assert ("PersistentVolumeClaim", claim["persistentVolumeClaim"]["claimName"]) in objects
+    make_pod(job, "backup", "", objects, pod | {"volumes": secrets})
+    job.seal(job.volume, names)
+    assert "a complete backup" in job.run(*pod["containers"][0]["command"], *job.arguments)
+    assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1
+
+
 def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
     objects = render(directory, tools, ["--set-json", 'settings={"storage.cache_bytes": 100000000}', *tls])
@@ -187,5 +197,7 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     address = ["--addr", f"rediss://shop-dynamo-0.{domain}:6379", "--cacert", "/etc/dynamo/tls/ca.crt"]
     until_one_cluster(nodes, ["dynamo", "admin", *(address if uses_tls else [])])
     until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
+    objects = render(directory, tools, ["--set", "backup.enabled=true", *tls]) | objects
+    check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
     assert [node.stop() for node in nodes] == [0, 0, 0]
     assert all(json.loads(line)["message"] for node in nodes for line in node.log.read_text().splitlines())

@@ -9,6 +9,24 @@ from pathlib import Path
 from containers import DEPLOY
 from sandbox import TIMEOUT_S, Host, run, until
 
+BACKUP = "/lib/systemd/system/dynamo-backup"
+
+
+def check_backups(host: Host) -> None:
+    """The timer's service keeps the newest backups, and deletes none after a failure."""
+    unit = configparser.ConfigParser(interpolation=None)
+    unit.read_string(host.run("cat", f"{BACKUP}.service"))
+    command = unit["Service"]["ExecStart"]
+    directory = host.path(f"/var/lib/{unit['Service']['StateDirectory']}")
+    old = [directory / f"dynamo-2001010{day}T030000Z" for day in (1, 2, 3)]
+    for backup in old:
+        backup.mkdir(parents=True)
+    assert host.attempt("env", "KEEP=2", "OPTIONS=--user nobody", "sh", "-c", command).returncode == 1
+    assert sorted(directory.glob("dynamo-*")) == old
+    host.run("env", "KEEP=2", "sh", "-c", command)
+    kept, new = sorted(directory.glob("dynamo-*"))
+    assert kept == old[-1] and (new / "backup.dyn").exists()
+
 
 def check(directory: Path, binary: Path) -> None:
     # Compressing a debug build takes long.
@@ -19,7 +37,7 @@ def check(directory: Path, binary: Path) -> None:
     assert "systemctl enable" in host.run("dpkg", "--install", "/dynamo.deb")
     unit_file = "/lib/systemd/system/dynamo.service"
     if shutil.which("systemd-analyze"):
-        verified = host.attempt("systemd-analyze", "verify", unit_file)
+        verified = host.attempt("systemd-analyze", "verify", unit_file, f"{BACKUP}.timer", f"{BACKUP}.service")
         assert verified.returncode == 0 and "dynamo" not in verified.stderr, verified.stderr
     else:
         print("note    systemd-analyze is not installed, so the unit was not verified")
@@ -51,6 +69,7 @@ def check(directory: Path, binary: Path) -> None:
     start()
     notified("READY=1\n", "STATUS=ready\n")
     host.run("dynamo", "admin", "set", "key", "kept")
+    check_backups(host)
     host.run("dynamo", "admin", "config", "set", "slowlog.max_len", "77")
     host.run("dynamo", "admin", "config", "rewrite")
     host.run(*service["ExecReload"].replace("$MAINPID", str(host.process.pid)).split())

@@ -37,6 +37,16 @@ resources:
   limits:
     memory: 1Gi
 
+# A CronJob that writes full backups to a volume of its own, and keeps the newest.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  keep: 14
+  # Room for one more backup than it keeps.
+  size: 150Gi
+  storageClass: ""
+  resources: {}
+
 clusterDomain: cluster.local
 
 podAnnotations:
