@@ -1,6 +1,7 @@
 //! How much memory the process may use: the machine's, or the lowest limit of its cgroup and that cgroup's ancestors.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::OnceLock;
 
 /// Assumed where the system reports nothing.
@@ -9,7 +10,19 @@ const UNKNOWN_BYTES: u64 = 1 << 30;
 /// The memory available to this process, read once.
 pub(crate) fn machine_memory() -> u64 {
     static BYTES: OnceLock<u64> = OnceLock::new();
-    *BYTES.get_or_init(|| available(&|path| std::fs::read_to_string(path).ok()))
+    *BYTES.get_or_init(|| {
+        let of_macos = cfg!(target_os = "macos")
+            .then(|| printed_number("/usr/sbin/sysctl", &["-n", "hw.memsize"]));
+        of_macos
+            .flatten()
+            .unwrap_or_else(|| available(&|path| std::fs::read_to_string(path).ok()))
+    })
+}
+
+/// The number that a program prints. macOS has no /proc, and its system call needs unsafe code.
+fn printed_number(program: &str, arguments: &[&str]) -> Option<u64> {
+    let output = Command::new(program).args(arguments).output().ok()?;
+    str::from_utf8(&output.stdout).ok()?.trim().parse().ok()
 }
 
 fn available(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
@@ -116,6 +129,13 @@ mod tests {
             let found = files.find(|(name, _)| Path::new(name) == path);
             found.map(|(_, text)| (*text).to_owned())
         })
+    }
+
+    #[test]
+    fn a_program_can_report_the_memory() {
+        assert_eq!(printed_number("echo", &["17179869184"]), Some(16 << 30));
+        assert_eq!(printed_number("echo", &["unknown oid"]), None);
+        assert_eq!(printed_number("/nowhere/sysctl", &[]), None);
     }
 
     #[test]
