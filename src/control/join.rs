@@ -84,6 +84,7 @@ pub(crate) async fn enter(
         founds: false,
         founded: None,
         described: None,
+        message: None,
         seeds: Seeds::new(known.as_ref().map(|known| known.cluster)),
         outcome: known.map(Outcome::Known),
     };
@@ -109,6 +110,7 @@ pub(crate) async fn enter(
         if way.outcome.is_some() && lifecycle.phase() != Phase::Waiting {
             break;
         }
+        way.report_waiting();
         let until = lifecycle.deadline().unwrap_or_default();
         let input = match way.answer(until).await {
             Some(told) => {
@@ -218,6 +220,8 @@ struct JoinDriver<'a> {
     /// The parameters of the cluster that answered last.
     founded: Option<Founded>,
     described: Option<MemberEntry>,
+    /// The lifecycle's latest message for the operator.
+    message: Option<String>,
     seeds: Seeds,
 }
 
@@ -235,6 +239,19 @@ impl JoinDriver<'_> {
             hlc: self.hlc.max(Hlc::from_wall(self.clock.wall())),
             versions: VERSIONS,
             secrets: Secrets::of(self.config),
+        }
+    }
+
+    /// Gives `/readyz` and systemd the reasons why the node has no cluster yet.
+    fn report_waiting(&self) {
+        let reasons = self
+            .message
+            .clone()
+            .into_iter()
+            .chain(self.seeds.failures());
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        if !reasons.is_empty() {
+            service::waiting(&reasons);
         }
     }
 
@@ -270,7 +287,7 @@ impl JoinDriver<'_> {
             }
             Effect::Say(text) => {
                 tracing::warn!("{text}");
-                service::waiting(&text);
+                self.message = Some(text);
             }
             Effect::Stop { reason } => return Err(JoinError::Refused(reason)),
             Effect::Serve

@@ -82,6 +82,13 @@ impl Seeds {
         self.met.take()
     }
 
+    /// The seeds whose last request has failed, each with the cause.
+    pub(super) fn failures(&self) -> impl Iterator<Item = String> {
+        self.failed
+            .iter()
+            .map(|(address, reason)| format!("seed {address}: {reason}"))
+    }
+
     /// Sends a join request to an address, unless one is in progress.
     pub(super) fn ask(&mut self, address: String, entry: MemberEntry, mut local: Local) {
         if !self.under_way.insert(address.clone()) {
@@ -116,6 +123,9 @@ impl Seeds {
             // The task is cancelled only when the runtime shuts down.
             let Ok((address, told)) = asked else { continue };
             self.under_way.remove(&address);
+            if told.is_ok() {
+                self.failed.remove(&address);
+            }
             match told {
                 Ok(Progress::Answered(told)) => return told,
                 Ok(Progress::Resolved(addresses, asker)) => {
@@ -132,7 +142,11 @@ impl Seeds {
     }
 
     fn failed(&mut self, address: String, error: &DialError, is_client_port: bool) {
-        let reason = error.to_string();
+        let reason = if is_client_port {
+            "this is a client port, not a peer port".to_owned()
+        } else {
+            error.to_string()
+        };
         if self.failed.get(&address) == Some(&reason) {
             return;
         }

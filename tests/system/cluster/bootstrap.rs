@@ -142,3 +142,30 @@ fn contradicting_arguments_are_refused() {
         assert!(!status.success() && output.contains(cause), "{output}");
     }
 }
+
+#[test]
+fn readyz_names_an_unreachable_seed_and_a_wrong_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let launch = |name: &str| {
+        let launch = Launch::memory(&directory.path().join(name));
+        launch
+            .set(&format!("peer.secret={name}"))
+            .set("http.enabled=true")
+    };
+    let seed = launch("seed");
+    let address = format!("127.0.0.1:{}", seed.port + 10_000);
+    let joiners = [("joins", "0"), ("bootstraps", "2")].map(|(name, count)| {
+        let launch = launch(name).flag("--seed").flag(&address);
+        launch.flag("--bootstrap-expect").flag(count).spawn()
+    });
+    let name = |cause: &str| {
+        until(cause, &joiners.each_ref(), |server| {
+            let text = readiness(server).unwrap_or_default().1;
+            text.split_once(&address)
+                .is_some_and(|(_, rest)| rest.contains(cause))
+        });
+    };
+    name("Connection refused");
+    let _seed = seed.start();
+    name("secret");
+}
