@@ -1,6 +1,7 @@
 //! Rearranges the command line for clap, which cannot express these rules:
 //!
 //! - `--bind` takes several addresses, some of which start with `-`.
+//! - Every directive of a redis.conf is a flag, and may share one word with its values.
 //! - `dynamo admin -h HOST` names a host, and `-h` alone asks for help.
 //! - An admin verb may be in any case, and its operands may start with `-`.
 //! - The last word of `restore DIR anew` and its like may be written as a flag.
@@ -8,10 +9,13 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
 
 use clap::{Arg, Command};
 
-use crate::config::bind_address;
+use crate::config::encoding::escaped;
+use crate::config::{FlagValues, bind_address};
+use crate::resp::split_words;
 
 type Words = VecDeque<OsString>;
 
@@ -29,6 +33,8 @@ pub(super) struct Arranged {
     pub(super) words: Vec<OsString>,
     /// `dynamo admin` was given `--json`, so a usage error is JSON too.
     pub(super) is_json: bool,
+    /// The flags of redis-server that clap does not know, each as a name and its values.
+    pub(super) directives: Vec<Vec<String>>,
 }
 
 fn text(word: &OsString) -> &str {
@@ -42,6 +48,9 @@ pub(super) fn arrange(cli: &Command, words: impl IntoIterator<Item = OsString>) 
     arranged.words.extend(rest.pop_front());
     let mut command = cli;
     while let Some(word) = rest.pop_front() {
+        if option(&[command], "--set").is_some() && arranged.directive(command, &word, &mut rest) {
+            continue;
+        }
         if word == "--bind" && rest.front().is_some_and(is_address) {
             while let Some(address) = rest.pop_front_if(|it| is_address(it)) {
                 arranged
@@ -90,6 +99,40 @@ pub(super) fn is_long_option(command: &Command, word: &str) -> bool {
 }
 
 impl Arranged {
+    /// Takes a flag of redis-server with its values. False: the word is left to clap.
+    fn directive(&mut self, command: &Command, word: &OsString, rest: &mut Words) -> bool {
+        let flag = text(word).strip_prefix("--").unwrap_or_default();
+        let (name, attached) = flag.split_at(flag.find([' ', '=']).unwrap_or(flag.len()));
+        let name = name.to_ascii_lowercase();
+        let Some(values) = FlagValues::of(&name).filter(|_| !is_long_option(command, text(word)))
+        else {
+            return false;
+        };
+        if attached.starts_with(' ') {
+            let Some(words) = split_words(word.as_encoded_bytes()) else {
+                return false;
+            };
+            words
+                .into_iter()
+                .rev()
+                .for_each(|it| rest.push_front(OsString::from_vec(it)));
+            return true;
+        }
+        let mut words = vec![name];
+        words.extend(attached.strip_prefix('=').map(str::to_owned));
+        let belongs = |next: &str, is_first: bool| match values {
+            _ if next.starts_with("--") || option(&[command], next).is_some() => false,
+            FlagValues::One => is_first,
+            FlagValues::Numbers => next.split_whitespace().all(|it| it.parse::<f64>().is_ok()),
+            FlagValues::Words => true,
+        };
+        while let Some(next) = rest.pop_front_if(|it| belongs(text(it), words.len() == 1)) {
+            words.push(escaped(next.as_encoded_bytes()));
+        }
+        self.directives.push(words);
+        true
+    }
+
     /// Appends `VERB OPTIONS -- OPERANDS`, or `OPTIONS -- COMMAND ARGUMENTS`.
     fn admin(&mut self, admin: &Command, mut rest: Words) {
         let find_verb = |word: &OsString| admin.find_subcommand(word.to_ascii_lowercase());
@@ -204,6 +247,32 @@ mod tests {
 
     use super::*;
     use crate::cli::Cli;
+
+    #[test]
+    fn a_directive_takes_only_its_own_values() {
+        for (typed, directives, others) in [
+            ("--save,60,1,--hz,5,a.conf", "save,60,1 hz,5", "a.conf"),
+            (
+                "check,--save,--hz=5,--save,,a.conf",
+                "save hz,5 save,",
+                "check,a.conf",
+            ),
+            ("--user,a,-@all,-p,1", "user,a,-@all", "-p,1"),
+            ("--save 60 1,--port 1", "save,60,1", "--port,1"),
+            (
+                "--requirepass,--hz,--seeed,n1",
+                "",
+                "--requirepass,--hz,--seeed,n1",
+            ),
+            ("admin,map,--user,a", "", "admin,map,--user,a"),
+        ] {
+            let words = format!("dynamo,{typed}");
+            let arranged = arrange(&Cli::command(), words.split(',').map(OsString::from));
+            let taken: Vec<_> = arranged.directives.iter().map(|it| it.join(",")).collect();
+            assert_eq!(taken.join(" "), directives);
+            assert_eq!(arranged.words[1..].join(",".as_ref()), others);
+        }
+    }
 
     #[test]
     fn each_line_is_arranged_into_one_that_clap_accepts() {

@@ -51,7 +51,7 @@ fn check_configuration(
 ) -> anyhow::Result<()> {
     let (loaded, converted) = serve::configuration(args)?;
     let file = args.file.as_ref().or(args.config.as_ref());
-    let has_flags = !serve::flags(args).is_empty();
+    let has_flags = !serve::flags(args).is_empty() || !args.redis.directives.is_empty();
     if let Some(converted) = converted.filter(|_| file.is_some() || has_flags) {
         out.write_all(converted.as_bytes())?;
         *out = Box::new(io::stderr());

@@ -4,10 +4,12 @@ mod tls;
 
 use std::io::{ErrorKind, Read, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use rustls::ClientConnection;
+use socket2::Socket;
 
 pub(super) use self::tls::{Connector, TlsArgs};
 use crate::resp::{ParseError, Value, request_of};
@@ -103,7 +105,7 @@ fn connect_to_any(
 
 /// A connection to a node.
 pub(super) struct Client {
-    stream: TcpStream,
+    stream: Socket,
     tls: Option<Box<ClientConnection>>,
     arrived: Vec<u8>,
 }
@@ -116,9 +118,14 @@ impl Client {
         patience: Duration,
     ) -> anyhow::Result<Self> {
         let failed = || format!("cannot reach {address}");
-        let found = address.to_socket_addrs().with_context(failed)?;
-        let stream = connect_to_any(found, patience).with_context(failed)?;
-        stream.set_nodelay(true)?;
+        let stream = if address.starts_with('/') {
+            Socket::from(UnixStream::connect(address).with_context(failed)?)
+        } else {
+            let found = address.to_socket_addrs().with_context(failed)?;
+            let stream = connect_to_any(found, patience).with_context(failed)?;
+            stream.set_nodelay(true)?;
+            Socket::from(stream)
+        };
         let mut client = Self {
             stream,
             tls: None,

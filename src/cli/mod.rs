@@ -27,7 +27,8 @@ const SERVER_EXAMPLES: &str = "\
 Examples:
   dynamo -p 7001 --dir d1 --maxmemory 1gb
   dynamo dynamo.toml --seed n1
-  dynamo /etc/redis/redis.conf";
+  dynamo /etc/redis/redis.conf
+  dynamo --appendonly yes --save 60 1    (each directive of a redis.conf is a flag)";
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
@@ -174,7 +175,7 @@ const TOOL_LOG_LEVEL: &str = "warn";
 /// Runs the command line.
 pub fn run() -> anyhow::Result<ExitCode> {
     let arranged = arguments::arrange(&Cli::command(), std::env::args_os());
-    let cli = match Cli::try_parse_from(arranged.words) {
+    let mut cli = match Cli::try_parse_from(arranged.words) {
         Ok(cli) => cli,
         Err(error) if arranged.is_json && error.use_stderr() => {
             let text = error.to_string();
@@ -182,14 +183,14 @@ pub fn run() -> anyhow::Result<ExitCode> {
             let words = reason.trim_start_matches("error:").split_whitespace();
             return admin::fail_as_json(words.collect::<Vec<&str>>().join(" "));
         }
-        Err(mut error) => {
-            redis_flags::advise(&mut error);
+        Err(error) => {
             // The output may be closed.
             let _ = error.print();
             // clap's own exit code is 2, which means "degraded" here.
             return Ok(ExitCode::from(u8::from(error.use_stderr())));
         }
     };
+    cli.server.redis.directives = arranged.directives;
     match cli.verb {
         None => serve::serve(&cli.server)?,
         Some(Verb::Server(args)) => serve::serve(&serve::merged(cli.server, args))?,

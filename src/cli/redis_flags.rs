@@ -3,11 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::config::{Idle, settings};
-
-/// Each flag is short for one `--set`.
+/// Each named flag is short for one `--set`.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct RedisFlags {
     /// Addresses to listen on for clients, separated by spaces or commas.
@@ -25,6 +22,9 @@ pub(super) struct RedisFlags {
     /// Also listen for clients on this Unix socket.
     #[arg(long, value_name = "PATH")]
     unixsocket: Option<PathBuf>,
+    /// All other directives, each with its values. `arguments` takes them out before clap runs.
+    #[arg(skip)]
+    pub(super) directives: Vec<Vec<String>>,
 }
 
 impl RedisFlags {
@@ -36,6 +36,7 @@ impl RedisFlags {
             maxmemory: self.maxmemory.or(earlier.maxmemory),
             requirepass: self.requirepass.or(earlier.requirepass),
             unixsocket: self.unixsocket.or(earlier.unixsocket),
+            directives: [earlier.directives, self.directives].concat(),
         }
     }
 
@@ -53,25 +54,4 @@ impl RedisFlags {
         all.into_iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", value?)))
     }
-}
-
-/// Adds advice to the error for another of redis-server's flags.
-pub(super) fn advise(error: &mut clap::Error) {
-    let name = match (error.kind(), error.get(ContextKind::InvalidArg)) {
-        (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => {
-            flag.trim_start_matches('-')
-        }
-        _ => return,
-    };
-    let is_directive = ["appendonly", "save", "daemonize", "logfile", "replicaof"].contains(&name);
-    let advice = if settings::find(name).is_some() {
-        format!("write '--set {name}=VALUE'")
-    } else if is_directive || Idle::find(name).is_some() {
-        format!("'{name}' is read only from a redis.conf; see docs/configuration.md for its effect")
-    } else {
-        return;
-    };
-    error.remove(ContextKind::SuggestedArg);
-    let advice = ContextValue::StyledStrs(vec![advice.into()]);
-    error.insert(ContextKind::Suggested, advice);
 }

@@ -75,7 +75,9 @@ pub(super) fn flags(args: &ServerArgs) -> Vec<String> {
 pub(super) fn configuration(args: &ServerArgs) -> anyhow::Result<(Loaded, Option<String>)> {
     let file = args.file.as_deref().or(args.config.as_deref());
     let variables = environment()?.into_iter();
-    let (mut loaded, converted) = load_and_convert(file, variables, &flags(args))?;
+    let (mut loaded, converted) =
+        load_and_convert(file, variables, &args.redis.directives, &flags(args))?;
+    acl::check_disabled_commands(&loaded.config).map_err(anyhow::Error::msg)?;
     let warning = acl::check_file(&loaded.config).map_err(anyhow::Error::msg)?;
     loaded.warnings.extend(warning);
     Ok((loaded, converted))
@@ -219,8 +221,10 @@ fn banner(config: &Config, http: Option<SocketAddr>, view: &View) -> String {
         ("rediss", config.client.tls_port, " --tls"),
     ];
     let open = ports.iter().filter(|(_, port, _)| *port != 0);
+    let socket = Some(&config.client.unix_socket).filter(|path| !path.is_empty());
     let urls: Vec<String> = open
         .map(|(scheme, port, flag)| format!("{scheme}://{host}:{port} (redis-cli{flag} -p {port})"))
+        .chain(socket.map(|path| format!("{path} (redis-cli -s {path})")))
         .collect();
     let http = http.map_or("off".to_owned(), |address| {
         let scheme = if config.http.tls { "https" } else { "http" };

@@ -104,7 +104,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         out: &mut Vec<u8>,
     ) -> Ended {
         // A request that has been reported has been checked too: this is a part of it, a retry or a forwarded copy.
-        if self.node.users.are_in_use() && !session.is_reported {
+        if self.node.users.need_checks() && !session.is_reported {
             return self.execute_guarded(session, placed, out);
         }
         self.execute_permitted(session, placed, out)

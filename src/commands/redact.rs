@@ -10,7 +10,12 @@ use crate::resp::{Argv, OwnedArgv};
 const REDACTED: &[u8] = b"(redacted)";
 
 /// Settings whose values are redacted.
-const SECRET_SETTINGS: [&str; 3] = ["client.password", "peer.secret", "peer.other_secret"];
+const SECRET_SETTINGS: [&str; 4] = [
+    "client.password",
+    "client.users",
+    "peer.secret",
+    "peer.other_secret",
+];
 
 /// An unknown name counts as secret. It may be a misspelt `requirepass`, or Redis's `masterauth`.
 fn is_secret_setting(name: &str) -> bool {

@@ -31,10 +31,10 @@ fn of_bind(bind: &str) -> &str {
 }
 
 /// The `given` port or, if it is 0, an offset from the client port, so that several nodes can share a host. `None` on
-/// overflow.
+/// overflow, and without a client port.
 fn port_or(given: u16, client: u16, above: u16) -> Option<u16> {
     match given {
-        0 => client.checked_add(above),
+        0 => client.checked_add(above).filter(|_| client != 0),
         port => Some(port),
     }
 }

@@ -58,6 +58,10 @@ pub struct ClientConfig {
     pub enable_debug: bool,
     /// The file of ACL LOAD and ACL SAVE; empty: none.
     pub(crate) acl_file: String,
+    /// Users, as lines of an ACL file.
+    pub(crate) users: String,
+    /// The commands that no client may run, in lower case.
+    pub(crate) disabled_commands: Vec<String>,
     /// Entries that ACL LOG keeps.
     pub(crate) acl_log_max_len: u32,
     /// A new user may use all channels.
@@ -97,6 +101,8 @@ impl Default for ClientConfig {
             max_bulk_bytes: 512 * 1024 * 1024,
             enable_debug: false,
             acl_file: String::new(),
+            users: String::new(),
+            disabled_commands: Vec::new(),
             acl_log_max_len: 128,
             acl_all_channels: false,
         }

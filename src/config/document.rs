@@ -31,7 +31,7 @@ A setting has the same name everywhere. Later rows override earlier ones:
 |---|---|
 | File: `dynamo FILE` or `--config FILE` | `n = 3` under `[cluster]`. [dynamo.toml](../dynamo.toml) has all defaults. A [redis.conf](#redisconf) works too |
 | Environment | `DYNAMO_CLUSTER_N=3` |
-| Flag | `--set cluster.n=3`. Redis's `-p`, `--bind`, `--dir`, `--maxmemory`, `--requirepass` and `--unixsocket` work too |
+| Flag | `--set cluster.n=3`. [redis-server's flags](#redisconf) work too |
 | Command | `CONFIG SET cluster.n 3` |
 
 An unknown name in the file or a flag prevents startup. `dynamo check FILE` reports all problems at once.
@@ -64,7 +64,13 @@ converts it. The output includes the password and any flags, but not the environ
 redis.conf. A file is read as TOML if it is named `*.toml` or starts with `[section]` or `key =`.
 
 Quoting, `include` and paths relative to `dir` work as in Redis. A directive in a Redis name column above sets that
-setting, and so does a setting's own name, as in `peer.seeds n1 n2`. These directives differ:
+setting, and so does a setting's own name, as in `peer.seeds n1 n2`. A limit above dynamo's, such as `databases 32`, is
+lowered with a warning.
+
+Each directive is also a flag: `dynamo --appendonly yes --save 60 1`. A path in a flag is relative to the working
+directory. `--set` overrides these flags.
+
+These directives differ from Redis:
 
 | Directive | Effect |
 |---|---|
@@ -73,6 +79,9 @@ setting, and so does a setting's own name, as in `peer.seeds n1 n2`. These direc
 | `save`, `appendonly` | Every write goes to the commit log. Only `save \"\"` without `appendonly yes` and with an evicting `maxmemory-policy` selects the memory engine |
 | `appendfsync no` | Applies only with `save \"\"`, because Redis fsyncs its snapshots. Otherwise `everysec` applies |
 | `maxmemory`, `maxmemory-policy` | The disk engine limits its memory and evicts nothing |
+| `user` | Adds to `client.users`. Like an [ACL file](acl.md#the-acl-file), the lines apply at the first start. To apply a change, restart the node and run ACL LOAD |
+| `rename-command NAME \"\"` | Adds to `client.disabled_commands`. COMMAND still lists the command |
+| `port 0` with only `unixsocket` | The peer and HTTP ports stay closed too, unless `peer.port` or `http.port` is set. `dynamo admin --addr /PATH` connects to the socket |
 | `tls-port` | Clients need a certificate unless `tls-auth-clients` says otherwise, as in Redis |
 | `tls-cluster`, `tls-replication` | `peer.tls` is on if either is |
 | `enable-debug-command local` | The same as `no` |
@@ -82,8 +91,7 @@ One warning names all directives that have no effect. These prevent startup, bec
 
 | Directive | Use instead |
 |---|---|
-| `rename-command` | An [ACL rule](users.md) that denies the command |
-| `user` | The same lines in an `aclfile`. The line that Redis's CONFIG REWRITE adds for an unchanged default user is accepted |
+| `rename-command` with a new name | An [ACL rule](users.md) that denies the command |
 | `replicaof`, `slaveof` | `dynamo admin import` to copy a Redis, or `--seed` to join a cluster |
 | `cluster-enabled yes` | `--seed`, and `client.cluster_port` for cluster clients |
 | `sentinel` | `client.sentinel_names` |

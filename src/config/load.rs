@@ -32,23 +32,25 @@ pub fn load(
     environment: impl Iterator<Item = (String, String)>,
     flags: &[String],
 ) -> Result<Loaded, LoadError> {
-    load_and_convert(file, environment, flags).map(|(loaded, _)| loaded)
+    load_and_convert(file, environment, &[], flags).map(|(loaded, _)| loaded)
 }
 
 /// Like [`load`]. Unless the file is TOML, also returns a dynamo.toml that is equivalent to the file and the flags.
-/// It leaves out the environment, where secrets are kept so that they are in no file.
+/// It leaves out the environment, where secrets are kept so that they are in no file. `directives` are
+/// flags in the syntax of redis-server.
 pub(crate) fn load_and_convert(
     file: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
+    directives: &[Vec<String>],
     flags: &[String],
 ) -> Result<(Loaded, Option<String>), LoadError> {
     let mut config = Config::default();
     let (mut problems, mut warnings) = (Vec::new(), Vec::new());
-    let mut is_toml = false;
+    let (mut is_toml, mut redis_text) = (false, None);
     if let Some(path) = file {
         match encoding::read(path) {
             Ok((text, _)) if redis_conf::is_redis_conf(path, &text) => {
-                warnings = redis_conf::apply(&mut config, path, &text, &mut problems);
+                redis_text = Some(text);
             }
             Ok((text, _)) => {
                 is_toml = true;
@@ -63,8 +65,10 @@ pub(crate) fn load_and_convert(
         }
         config.file = std::path::absolute(path).ok();
     }
+    let redis_file = file.zip(redis_text.as_deref());
+    let translation = redis_conf::apply(&mut config, redis_file, directives, &mut problems);
     let without_environment = (!is_toml).then(|| config.clone());
-    for (variable, text) in environment {
+    for (variable, text) in environment.filter(|(name, _)| !translation.overridden.contains(name)) {
         match super::environment::apply(&mut config, &variable, &text) {
             Ok(warning) => warnings.extend(warning),
             Err(problem) => problems.push(problem),
@@ -87,6 +91,7 @@ pub(crate) fn load_and_convert(
     if !problems.is_empty() {
         return Err(LoadError(problems));
     }
+    warnings.extend(translation.warnings(&config));
     warnings.extend(config.secret_warnings());
     warnings.extend(rules::warnings(&config));
     // The quorums apply only if this node creates a cluster, which is not known yet.
@@ -331,7 +336,7 @@ mod tests {
             lines,
             [
                 "d.toml:1: port must be written as `port` under the [client] section",
-                "d.toml:3: client.port = x: must be a port from 1 to 65535, or 0 with client.tls_port",
+                "d.toml:3: client.port = x: must be a port from 1 to 65535, or 0 with client.tls_port or client.unix_socket",
                 "d.toml:6: unknown setting storage.durabilty; did you mean storage.durability?",
                 "d.toml:7: policy.\"a:\".conflict = maybe: must be lww or siblings",
                 "d.toml:9: policy.\"b:\".rr: unknown key; a policy has conflict, r, w, dw, ttl and reads",

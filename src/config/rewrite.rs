@@ -125,6 +125,7 @@ fn quoted(text: &str) -> String {
     for character in text.chars() {
         match character {
             '"' | '\\' => out.extend(['\\', character]),
+            '\n' => out.push_str("\\n"),
             control if control.is_control() => {
                 // Writing to a string does not fail.
                 let _ = write!(out, "\\U{:08X}", u32::from(control));
@@ -217,7 +218,7 @@ mod tests {
         assert_eq!(
             rewritten(text, &wanted).as_deref(),
             Ok("# ours\n[client]  # the port\nprotected_mode = false\n\
-                password = \"a\\\"b\\\\\\U0000000A#\"\nport = 7000 # mine\n\
+                password = \"a\\\"b\\\\\\n#\"\nport = 7000 # mine\n\
                 timeout_seconds = 9 # idle\n\n[storage]\nengine = 'memory'\n\n\
                 [slowlog]\nmax_len = 7\n")
         );

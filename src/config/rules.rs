@@ -20,7 +20,16 @@ pub fn problems(config: &Config) -> Vec<String> {
             config.peer.bind
         ));
     }
-    if config.peer_port().is_none() && !config.peer.seeds.is_empty() {
+    if !config.client.users.is_empty() && !config.client.acl_file.is_empty() {
+        found.push(
+            "client.users (`user` lines) and client.acl_file (aclfile) are both set: use one"
+                .to_owned(),
+        );
+    }
+    let lacks_peer_port = config.peer_port().is_none() && !config.peer.seeds.is_empty();
+    if lacks_peer_port && config.client_port() == 0 {
+        found.push("peer.port: must be set to join a cluster without a client port".to_owned());
+    } else if lacks_peer_port {
         found.push(format!(
             "peer.port = 0: client.port = {} + 10000 is not a valid port; set peer.port",
             config.client_port()
@@ -47,7 +56,7 @@ pub fn problems(config: &Config) -> Vec<String> {
     }
     if config.http.enabled {
         match config.http_port() {
-            None => found.push(format!(
+            None if config.client_port() != 0 => found.push(format!(
                 "http.port = 0: client.port = {} + 2000 is not a valid port; set http.port, or set http.enabled \
                  = false",
                 config.client_port()
@@ -57,7 +66,7 @@ pub fn problems(config: &Config) -> Vec<String> {
                     "http.port = {port}: already used as the client port"
                 ));
             }
-            Some(_) => {}
+            _ => {}
         }
     }
     found
@@ -67,8 +76,9 @@ fn tls_problems(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let (client, tls) = (&config.client, &config.tls);
     match client.tls_port {
-        0 if client.port == 0 => {
-            found.push("client.port = 0: must be a port from 1 to 65535, unless client.tls_port is set".to_owned());
+        0 if client.port == 0 && client.unix_socket.is_empty() => {
+            found.push("client.port = 0: must be a port from 1 to 65535, unless client.tls_port or \
+                        client.unix_socket is set".to_owned());
         }
         0 => {}
         port if port == client.port => found.push(format!(
@@ -122,7 +132,13 @@ pub fn quorum_problems(config: &Config) -> Vec<String> {
 /// Warnings that do not prevent the node from starting.
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
-    let open = config.client.password.is_empty();
+    let mut users = config.client.users.lines();
+    let default_user = users.find(|line| line.split_whitespace().nth(1) == Some("default"));
+    if default_user.is_some() && !config.client.password.is_empty() {
+        found.push("client.password (requirepass) does not apply, because a `user default` line replaces it".to_owned());
+    }
+    let has_nopass = |line: &str| line.split_whitespace().any(|rule| rule == "nopass");
+    let open = default_user.map_or(config.client.password.is_empty(), has_nopass);
     if open && !config.serves_only_loopback() {
         found.push(if config.client.protected_mode {
             "client.bind is not limited to loopback and client.password is empty: protected mode refuses all \

@@ -1,5 +1,5 @@
 //! The value of `--addr`: `HOST[:PORT]`, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]` as in redis-cli.
-//! No error quotes the value, which may hold a password.
+//! A Unix socket is `/PATH` or `unix:///PATH`. No error quotes the value, which may hold a password.
 
 use std::net::Ipv6Addr;
 
@@ -15,7 +15,7 @@ const USAGE: &str = "invalid address: write HOST[:PORT] or redis[s]://[[USER:]PA
 /// The parts of an address.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Url {
-    /// `host:port`.
+    /// `host:port`, or the absolute path of a Unix socket.
     pub(super) address: String,
     pub(super) is_tls: bool,
     pub(super) user: Option<String>,
@@ -25,6 +25,13 @@ pub(super) struct Url {
 
 impl Url {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let path = text.strip_prefix("unix://").unwrap_or(text);
+        if path.starts_with('/') {
+            return Ok(Self {
+                address: path.to_owned(),
+                ..Self::default()
+            });
+        }
         let (is_tls, rest) = match text.split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("redis") => (false, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("rediss") => (true, rest),
@@ -56,6 +63,13 @@ impl Url {
 
     /// Applies `--host` and `--port`.
     pub(super) fn overridden(self, host: Option<&str>, port: Option<u16>) -> anyhow::Result<Self> {
+        if self.address.starts_with('/') {
+            ensure!(
+                host.is_none() && port.is_none(),
+                "a Unix socket takes neither -h nor -p"
+            );
+            return Ok(self);
+        }
         let (own_host, own_port) = self.address.rsplit_once(':').context(USAGE)?;
         let port = port.map_or_else(|| own_port.parse(), Ok)?;
         let address = match host {

@@ -1,7 +1,6 @@
 //! TLS for the connections of `admin` and `demo`, with the flags of redis-cli.
 
 use std::io::ErrorKind;
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +10,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
+use socket2::Socket;
 
 use crate::tls::{Failure, Identity, Trust, host_of, provider, read_roots, server_name};
 
@@ -102,7 +102,7 @@ impl Connector {
     /// Runs the handshake, within the socket's timeouts.
     pub(super) fn handshake(
         &self,
-        mut socket: &TcpStream,
+        mut socket: &Socket,
         address: &str,
     ) -> anyhow::Result<ClientConnection> {
         let name = server_name(self.name.as_deref().unwrap_or_else(|| host_of(address)))?;

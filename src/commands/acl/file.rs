@@ -1,4 +1,4 @@
-//! The ACL file: ACL LOAD, ACL SAVE, and the first users of a new cluster.
+//! The ACL file: ACL LOAD, ACL SAVE, and the first users of a new cluster. `client.users` can take the file's place.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -20,16 +20,31 @@ const NO_FILE: CommandError = CommandError::text(
     "ERR This instance is not configured to use an ACL file. Set client.acl_file. ACL SETUSER saves users without one.",
 );
 
-/// The users of the file. The error names the file and the line.
+/// The name of the file or setting that has the users, if there is one.
+fn source(config: &Config) -> Option<&str> {
+    match config.client.acl_file.as_str() {
+        "" => (!config.client.users.is_empty()).then_some("client.users"),
+        path => Some(path),
+    }
+}
+
+/// The configured users. The error names the file and the line.
 fn read(config: &Config) -> Result<Changes, String> {
     let path = &config.client.acl_file;
-    let text = encoding::read_bytes(Path::new(path)).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => format!("the ACL file {path} does not exist"),
-        _ => format!("cannot read the ACL file {path}: {error}"),
-    })?;
+    let text = if path.is_empty() {
+        config.client.users.clone().into_bytes()
+    } else {
+        encoding::read_bytes(Path::new(path)).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => format!("the ACL file {path} does not exist"),
+            _ => format!("cannot read the ACL file {path}: {error}"),
+        })?
+    };
     let (mut users, editor) = (Changes::new(), editor(config));
     for (number, line) in (1..).zip(encoding::lines(&text)) {
-        let failed = |why: &str| format!("{path}:{number}: {why}");
+        let failed = |why: &str| match path.as_str() {
+            "" => format!("client.users: `user` line {number}: {why}"),
+            path => format!("{path}:{number}: {why}"),
+        };
         let mut words = words(line);
         let name = match (words.next(), words.next()) {
             (None | Some([b'#', ..]), _) => continue,
@@ -47,10 +62,9 @@ fn read(config: &Config) -> Result<Changes, String> {
 
 /// Checks that the ACL file, if there is one, could give a new cluster its users. Returns a warning, if any.
 pub(crate) fn check_file(config: &Config) -> Result<Option<String>, String> {
-    let path = &config.client.acl_file;
-    if path.is_empty() {
+    let Some(path) = source(config) else {
         return Ok(None);
-    }
+    };
     let users: Vec<User> = read(config)?.into_values().flatten().collect();
     let warning = users
         .is_empty()
@@ -76,9 +90,9 @@ fn replace_users(node: &Node, users: Changes) -> Result<Option<u64>, String> {
 /// the cluster's users apply: an old file must not bring a deleted user back.
 pub(crate) fn load_at_start(node: &Node, founds: bool) -> Result<(), String> {
     let config = node.config.load();
-    if config.client.acl_file.is_empty() {
+    let Some(file) = source(&config) else {
         return Ok(());
-    }
+    };
     let users = read(&config)?;
     if (founds || node.view.load().alone) && !node.users.are_in_use() {
         return replace_users(node, users).map(drop);
@@ -89,7 +103,7 @@ pub(crate) fn load_at_start(node: &Node, founds: bool) -> Result<(), String> {
     };
     if with_deletions(node, users).iter().any(differs) {
         tracing::warn!(
-            file = config.client.acl_file,
+            file,
             "the ACL file differs from the users that this node knows, and the cluster's users apply; ACL LOAD \
              applies the file, and ACL SAVE overwrites it"
         );
@@ -99,7 +113,7 @@ pub(crate) fn load_at_start(node: &Node, founds: bool) -> Result<(), String> {
 
 pub(super) fn load(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let config = context.node.config.load();
-    if config.client.acl_file.is_empty() {
+    if source(&config).is_none() {
         return Err(NO_FILE);
     }
     let users = read(&config).map_err(|why| format!("ERR {why}; no user was changed"))?;

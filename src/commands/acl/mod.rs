@@ -44,6 +44,25 @@ pub(crate) fn catalog() -> &'static Catalog {
     &CATALOG
 }
 
+/// Refuses a misspelled name, which would leave its command enabled.
+pub(crate) fn check_disabled_commands(config: &Config) -> Result<(), String> {
+    let is_command = |name: &str| {
+        !name.contains(['|', '@'])
+            && (Registry::get().find(name.as_bytes()).is_some() || foreign::is_foreign(name))
+    };
+    match config
+        .client
+        .disabled_commands
+        .iter()
+        .find(|name| !is_command(name))
+    {
+        Some(name) => Err(format!(
+            "client.disabled_commands (rename-command): no such command: {name}"
+        )),
+        None => Ok(()),
+    }
+}
+
 fn editor(config: &Config) -> Editor<'_> {
     Editor {
         catalog: catalog(),

@@ -370,3 +370,26 @@ fn rules_about_absent_commands_are_kept_and_rules_about_databases_are_refused() 
         assert!(reply.contains(&format!("'{rule}': {reason}")), "{reply}");
     }
 }
+
+#[test]
+fn a_disabled_command_is_unknown_to_clients_transactions_and_scripts() {
+    let mut config = Config::default();
+    (config.storage.engine, config.client.disabled_commands) =
+        (Engine::Memory, vec!["del".to_owned()]);
+    let mut bench = Bench::of(config);
+    for (line, wanted) in [
+        ("SET a 1", "+OK"),
+        ("Del a", "-ERR unknown command 'Del'"),
+        ("MULTI", "+OK"),
+        ("DEL a", "-ERR unknown command"),
+        ("EXEC", "-EXECABORT"),
+        (
+            "EVAL redis.call(ARGV[1],KEYS[1]) 1 a del",
+            "-ERR Unknown Redis command",
+        ),
+        ("UNLINK a", ":1"),
+    ] {
+        let reply = bench.run(line);
+        assert!(reply.starts_with(wanted), "{line}: {reply}");
+    }
+}

@@ -47,5 +47,5 @@ pub(crate) fn admit_to_batch(
     // Dispatch has chosen this worker for the first script. Another one may need a script worker.
     (argv.get(1) == first.get(1) || scripting::is_quick(node, command, argv))
         && (is_spread || placement(node, command, argv) == Placement::Buffered)
-        && (!node.users.are_in_use() || guard::try_admit(node, session, (command, argv)))
+        && (!node.users.need_checks() || guard::try_admit(node, session, (command, argv)))
 }

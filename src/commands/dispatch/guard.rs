@@ -1,8 +1,10 @@
-//! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users.
+//! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users, or
+//! the node has disabled commands.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Instant;
 
+use super::unknown::unknown_command;
 use super::{Dispatch, Ended, known};
 use crate::acl::Reason;
 use crate::commands::acl::{self, Origin};
@@ -33,15 +35,22 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             || !session.authenticated
             || count(login, self.instant);
         // Dispatch rejects an unknown or malformed call itself.
-        if let Ok(command) = known::look_up(argv)
+        let refusal = if self.node.users.is_disabled(argv) {
+            Some((None, unknown_command(argv)))
+        } else if let Ok(command) = known::look_up(argv)
             && known::check(session, command, argv).is_ok()
             && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
         {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }
+            Some((Some(command), error))
+        } else {
+            None
+        };
+        if let Some((command, error)) = refusal {
             let start = out.len();
-            let ended = self.refuse(session, Some(command), &error, out);
+            let ended = self.refuse(session, command, &error, out);
             session.settle_reply(start, out);
             super::end_caching(session, argv);
             return ended;
@@ -54,7 +63,10 @@ impl<E: Elsewhere> Dispatch<'_, E> {
 
 /// Counts a script if its user may run it now. A refusal leaves no trace, because dispatch repeats the check.
 pub(super) fn try_admit(node: &Node, session: &mut Session, call: (&Command, Argv<'_>)) -> bool {
-    if !acl::permits(node, session, call) || session.handle.killed.load(Acquire) {
+    if node.users.is_disabled(call.1)
+        || !acl::permits(node, session, call)
+        || session.handle.killed.load(Acquire)
+    {
         return false;
     }
     let login = &session.login;

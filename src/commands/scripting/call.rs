@@ -214,7 +214,7 @@ impl Calls<'_, '_> {
 
     /// Runs a command, and returns the offset of its reply.
     fn command(&mut self, argv: Argv<'_>, mut now: Instant) -> Result<usize, CommandError> {
-        let command = looked_up(argv)?;
+        let command = looked_up(self.context.node, argv)?;
         let Context { node, session, .. } = &mut *self.context;
         acl::refresh(node, session);
         acl::check((node, session), (command, argv), Origin::Script)?;

@@ -11,7 +11,7 @@ use crate::resp::split_words;
 /// One line.
 #[derive(Debug)]
 pub(super) struct Directive {
-    /// `FILE:LINE`.
+    /// `FILE:LINE`, or [`Self::FLAGS`].
     pub(super) place: String,
     /// In lower case.
     pub(super) name: String,
@@ -20,6 +20,9 @@ pub(super) struct Directive {
 }
 
 impl Directive {
+    /// The place of a directive on the command line.
+    pub(super) const FLAGS: &str = "flags";
+
     /// The only argument.
     pub(super) fn value(&self) -> Result<&str, &'static str> {
         match self.arguments.as_slice() {
@@ -61,14 +64,21 @@ pub(in crate::config) fn is_redis_conf(path: &Path, text: &str) -> bool {
     !(has_extension("toml") || first.starts_with('[') || is_assignment)
 }
 
-/// Returns the directives of a file and of those that it includes, and the directory that `dir` has chosen.
+/// Returns the directives of a file, of flags and of the files that they include, and the directory that `dir` has
+/// chosen.
 pub(super) fn parse(
-    path: &Path,
-    text: &str,
+    file: Option<(&Path, &str)>,
+    flags: &[Vec<String>],
     problems: &mut Vec<String>,
 ) -> (Vec<Directive>, PathBuf) {
     let mut parser = Parser::default();
-    parser.file(path, text);
+    if let Some((path, text)) = file {
+        parser.file(path, text);
+    }
+    for words in flags {
+        let added = super::flags::directive(words).and_then(|it| parser.add(it));
+        parser.problems.extend(added.err());
+    }
     problems.append(&mut parser.problems);
     (parser.directives, parser.directory)
 }
@@ -107,6 +117,10 @@ impl Parser {
         if !is_name(&directive.name) || directive.arguments.is_empty() {
             return Err("expected a directive and its value, as in `port 6379`".to_owned());
         }
+        self.add(directive)
+    }
+
+    fn add(&mut self, directive: Directive) -> Result<(), String> {
         if directive.name == "include" {
             let included = self.include(&directive);
             return included.map_err(|reason| format!("include: {reason}"));

@@ -9,7 +9,13 @@ use crate::config::{ClientAuth, Config, Durability, Engine, PeerTls, rewrite};
 /// The settings and the warnings, or the problems.
 fn translate(text: &str) -> Result<(Config, String), String> {
     let (mut config, mut problems) = (Config::default(), Vec::new());
-    let warnings = super::apply(&mut config, Path::new("r.conf"), text, &mut problems);
+    let warnings = super::apply(
+        &mut config,
+        Some((Path::new("r.conf"), text)),
+        &[],
+        &mut problems,
+    )
+    .warnings(&config);
     if problems.is_empty() {
         Ok((config, warnings.join("\n")))
     } else {
@@ -151,10 +157,12 @@ fn an_unsafe_or_malformed_line_is_an_error_without_its_values() {
         ("SLAVEOF 10.0.0.1 6379", "dynamo admin import"),
         ("cluster-enabled yes", "client.cluster_port"),
         ("min-replicas-to-write 1", "cluster.w"),
-        ("user app on >hunter2 ~* +@all", "aclfile"),
-        ("user default off", "aclfile"),
-        ("user default on >hunter2 ~* &* +@all", "aclfile"),
-        ("user default on nopass ~* &* +@all -flushall", "aclfile"),
+        (
+            "user app on '~a hunter2'",
+            "cannot be empty or contain spaces",
+        ),
+        ("databases 0", "from 1 to 16"),
+        ("port 70000", "must be a port"),
         ("requirepas hunter2", "did you mean requirepass?"),
         ("rename_command CONFIG hunter2", "mean rename-command?"),
         ("client.pasword hunter2", "did you mean client.password?"),
@@ -175,12 +183,61 @@ fn an_unsafe_or_malformed_line_is_an_error_without_its_values() {
 
 #[test]
 fn the_user_line_of_config_rewrite_is_accepted() {
-    assert!(translate("user default on nopass sanitize-payload ~* &* +@all").is_ok());
+    let users = |text: &str| settings(text).client.users;
+    assert_eq!(
+        users("user default on nopass sanitize-payload ~* &* +@all"),
+        ""
+    );
     let hash_of_x = "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881";
     let user = format!("user default on #{hash_of_x} ~* &* alldbs +@all");
-    assert!(translate(&format!("{user}\nrequirepass x")).is_ok());
-    assert!(translate(&format!("{user}\nrequirepass y")).is_err());
-    assert!(translate(&user).is_err());
+    assert_eq!(users(&format!("{user}\nrequirepass x")), "");
+    assert_eq!(users(&format!("{user}\nrequirepass y")), user);
+    assert_eq!(users("user default on >x ~* &* alldbs +@all"), user);
+}
+
+#[test]
+fn a_limit_above_ours_is_capped_with_a_warning() {
+    let (config, warnings) =
+        translate("databases 4\ndatabases 32\nproto-max-bulk-len 1gb\nmaxclients 4000000").unwrap();
+    let client = config.client;
+    assert_eq!(
+        (client.databases, client.max_bulk_bytes, client.max_clients),
+        (16, 512 << 20, 1_000_000)
+    );
+    assert!(
+        warnings.starts_with("r.conf: databases 32 is above dynamo's limit, so 16 applies"),
+        "{warnings}"
+    );
+    assert_eq!(warnings.lines().count(), 3);
+}
+
+#[test]
+fn flags_continue_the_file_and_override_the_environment() {
+    let load = |text: &str, flags: &[&str]| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        let flags: Vec<Vec<String>> = flags
+            .iter()
+            .map(|it| it.split(' ').map(str::to_owned).collect())
+            .collect();
+        let environment = [("DYNAMO_CLIENT_TIMEOUT_SECONDS".to_owned(), "2".to_owned())];
+        load_and_convert(Some(file.path()), environment.into_iter(), &flags, &[])
+            .unwrap()
+            .0
+            .config
+    };
+    let file = "timeout 1\nmaxmemory-policy allkeys-lru";
+    assert_eq!(load(file, &[]).client.timeout_seconds, 2);
+    assert_eq!(load(file, &["timeout 3"]).client.timeout_seconds, 3);
+    assert_eq!(load(file, &["save"]).storage.engine, Engine::Memory);
+    assert_eq!(
+        load(file, &["save", "appendonly yes"]).storage.engine,
+        Engine::Fjall
+    );
+    let toml = "[storage]\ndurability = 'os'\neviction = 'allkeys-lru'";
+    for flag in ["save", "save 60 1"] {
+        assert_eq!(load(toml, &[flag]).storage, load(toml, &[]).storage);
+    }
 }
 
 #[test]
@@ -188,12 +245,13 @@ fn the_converted_file_has_the_same_settings_and_the_original_is_not_rewritten() 
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "bind 127.0.0.1 -::1\nrequirepass \"a\\\"\\n\\\\é\"\nmaxmemory 1g\nproto-max-bulk-len 2mb\nsave ''\n\
                 maxmemory-policy allkeys-lfu\nprotected-mode no\nnotify-keyspace-events KEA\nnode.capacity 0.5\n\
-                slowlog-log-slower-than -1\nclient.sentinel_names a b\nstorage.reserve_bytes 0\n";
+                slowlog-log-slower-than -1\nclient.sentinel_names a b\nstorage.reserve_bytes 0\n\
+                user a on '>b c'\nuser d\nrename-command KEYS ''\n";
     std::fs::write(file.path(), text).unwrap();
     let environment = [("DYNAMO_PEER_SECRET".to_owned(), "hunter2".to_owned())];
     let flags = ["client.port=7".to_owned()];
     let (loaded, converted) =
-        load_and_convert(Some(file.path()), environment.into_iter(), &flags).unwrap();
+        load_and_convert(Some(file.path()), environment.into_iter(), &[], &flags).unwrap();
     let converted = converted.unwrap();
     assert!(!converted.contains("hunter2"), "{converted}");
     let (mut config, mut problems) = (Config::default(), Vec::new());

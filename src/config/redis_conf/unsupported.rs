@@ -1,20 +1,12 @@
 //! The directives that prevent startup, because a node without them would be less protected or would serve other data
 //! than the file intends.
 
-use sha2::{Digest as _, Sha256};
-
 use super::syntax::Directive;
 use crate::config::Config;
 use crate::config::settings::{self, SETTINGS};
-use crate::types::hex;
 
 /// Directives, the value with which they are harmless, and the advice for any other value.
 const UNSUPPORTED: &[(&[&str], Option<&str>, &str)] = &[
-    (
-        &["rename-command"],
-        None,
-        "every client could run the command; deny it in an aclfile instead, as in `user default ... -flushall`",
-    ),
     (
         &["loadmodule"],
         None,
@@ -56,9 +48,6 @@ pub(super) fn check(directive: &Directive, config: &Config) -> Result<(), String
     let advice = match (row, name) {
         (Some((_, Some(harmless), _)), _) if directive.is(harmless) => return Ok(()),
         (Some((_, _, advice)), _) => *advice,
-        (None, "user") if !is_plain_default_user(directive, &config.client.password) => {
-            "move the user lines unchanged to a file of their own, and name it with `aclfile FILE`"
-        }
         (None, "tls-protocols") if config.client.tls_port != 0 && !allows_tls_1_2(directive) => {
             "the node accepts both TLSv1.2 and TLSv1.3; remove the line if that is acceptable"
         }
@@ -72,28 +61,23 @@ fn allows_tls_1_2(directive: &Directive) -> bool {
     protocols.is_empty() || protocols.contains("tlsv1.2")
 }
 
-/// Whether a `user` line only restates `requirepass`. Redis's CONFIG REWRITE adds such a line to every file.
-fn is_plain_default_user(directive: &Directive, password: &str) -> bool {
-    let login = match password {
-        "" => "nopass".to_owned(),
-        password => format!("#{}", hex(&Sha256::digest(password))),
-    };
-    let words = directive.arguments.iter().map(String::as_str);
-    let without_effect = ["sanitize-payload", "skip-sanitize-payload", "alldbs"];
-    let words = words.filter(|word| !without_effect.contains(word));
-    words.eq(["default", "on", login.as_str(), "~*", "&*", "+@all"])
-}
-
 /// Refuses a likely typo: ignoring `requirepas` would leave the node open.
 fn check_spelling(name: &str) -> Result<(), String> {
     if name.contains('.') {
         return Err(settings::unknown(name));
     }
+    if super::flags::is_known(name) {
+        return Ok(());
+    }
     let aliases = SETTINGS.iter().flat_map(|setting| setting.aliases);
     let unsupported = UNSUPPORTED.iter().flat_map(|row| row.0);
-    let mut known = aliases
-        .chain(unsupported)
-        .chain(&["include", "user", "appendonly", "save"]);
+    let mut known = aliases.chain(unsupported).chain(&[
+        "include",
+        "user",
+        "rename-command",
+        "appendonly",
+        "save",
+    ]);
     let is_near = |known: &&&str| {
         let most = if known.len() < 8 { 1 } else { 2 };
         (1..=most).contains(&strsim::damerau_levenshtein(known, name))

@@ -95,7 +95,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.port",
         aliases: &["port"],
         default: "6379",
-        allowed: "a port from 1 to 65535, or 0 with client.tls_port",
+        allowed: "a port from 1 to 65535, or 0 with client.tls_port or client.unix_socket",
         doc: "Port for Redis clients without TLS. 0 closes it, and the default peer and HTTP ports then follow \
               client.tls_port.",
         get: |c| c.client.port.to_string(),
@@ -327,6 +327,31 @@ pub(super) const ROWS: &[Setting] = &[
         put: |c, text| {
             text.clone_into(&mut c.client.acl_file);
             Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.users",
+        default: "\"\"",
+        doc: "The lines of an ACL file, instead of client.acl_file.",
+        get: |c| c.client.users.clone(),
+        put: |c, text| {
+            text.clone_into(&mut c.client.users);
+            Some(())
+        },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.disabled_commands",
+        default: "[]",
+        allowed: "a list of command names",
+        doc: "Commands that are unknown to this node's clients and to the scripts that it runs. Use the same list on \
+              all nodes.",
+        get: |c| c.client.disabled_commands.join(" "),
+        put: |c, text| {
+            let names: Vec<_> = list(text).map(str::to_ascii_lowercase).collect();
+            let is_valid = names.concat().bytes().all(|byte| byte.is_ascii_graphic());
+            is_valid.then(|| c.client.disabled_commands = names)
         },
         ..PLAIN
     },

@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -20,6 +20,7 @@ use crate::acl::{Catalog, DEFAULT, History, User, Version};
 use crate::env::Clock;
 use crate::membership::{Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
+use crate::resp::Argv;
 use crate::session::{Account, ClientKind, Denials};
 use crate::types::NodeId;
 
@@ -35,8 +36,12 @@ const FORWARDED_MAX: usize = 1_024;
 /// All users, and what this node has denied them.
 #[derive(Debug)]
 pub(crate) struct Users {
-    /// Counts changes. 0: the cluster has never had users, and commands need no check.
+    /// Counts changes. 0: the cluster has never had users.
     generation: AtomicU64,
+    /// There are users or disabled commands. It is the only field that a command reads otherwise.
+    needs_checks: AtomicBool,
+    /// `client.disabled_commands`, which no user may run.
+    disabled_commands: Vec<String>,
     pub(crate) default: Arc<Account>,
     /// Held during a whole change.
     histories: Mutex<BTreeMap<String, History>>,
@@ -48,10 +53,12 @@ pub(crate) struct Users {
     pub(crate) denials: Denials,
 }
 
-impl Default for Users {
-    fn default() -> Self {
+impl Users {
+    pub(crate) fn new(disabled_commands: Vec<String>) -> Self {
         Self {
             generation: AtomicU64::new(0),
+            needs_checks: AtomicBool::new(!disabled_commands.is_empty()),
+            disabled_commands,
             default: Arc::new(Account::new(User::initial(), 0)),
             histories: Mutex::default(),
             accounts: Mutex::default(),
@@ -60,9 +67,22 @@ impl Default for Users {
             denials: Denials::default(),
         }
     }
-}
 
-impl Users {
+    #[inline]
+    pub(crate) fn need_checks(&self) -> bool {
+        self.needs_checks.load(Acquire)
+    }
+
+    /// Whether a request names a disabled command.
+    #[inline]
+    pub(crate) fn is_disabled(&self, argv: Argv<'_>) -> bool {
+        let is_named = |name: &String| {
+            argv.get(0)
+                .is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        self.disabled_commands.iter().any(is_named)
+    }
+
     #[inline]
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Acquire)
@@ -287,6 +307,7 @@ impl UserEdit<'_> {
             }
             users.update(name, history, self.catalog);
         }
+        users.needs_checks.store(true, Release);
         users.generation.fetch_add(1, Release);
         for handle in self.node.clients.all() {
             if handle.account().is_some_and(|account| account.is_deleted()) {

@@ -83,11 +83,31 @@ fn users_of_a_redis_conf_are_enforced_or_prevent_the_start() {
     let (conf, data) = (root.path().join("redis.conf"), root.path().join("data"));
     let launch = launch_as(&data, &[conf.to_str().unwrap()]);
     let users = "user default on nopass ~* +@all -flushall\n";
-    fs::write(&conf, format!("rename-command CONFIG \"\"\n{users}")).unwrap();
-    let (status, output) = launch.start_refused();
-    assert_eq!(status.code(), Some(1));
-    assert_eq!(reasons(&output).len(), 2, "{output}");
+    for (line, reason) in [
+        ("rename-command FLUSHAL ''", "no such command: flushal"),
+        ("user app db=1", "'db=1': dynamo cannot restrict"),
+        ("aclfile users.acl", "are both set"),
+    ] {
+        fs::write(&conf, format!("{users}{line}")).unwrap();
+        let (status, output) = launch.start_refused();
+        assert_eq!(status.code(), Some(1));
+        assert!(
+            reasons(&output).len() == 1 && output.contains(reason),
+            "{output}"
+        );
+    }
     assert!(!data.exists());
+
+    fs::write(&conf, format!("{users}user app on '>a b' '(~app:* +set)'")).unwrap();
+    let server = launch.start();
+    let mut wire = server.connect();
+    assert!(wire.ask("FLUSHALL").unwrap().is_error());
+    assert_eq!(wire.ask("ACL LOAD").unwrap(), Reply::ok());
+    assert_eq!(wire.call(&[b"AUTH", b"app", b"a b"]).unwrap(), Reply::ok());
+    assert_eq!(wire.ask("SET app:1 1").unwrap(), Reply::ok());
+    assert!(wire.ask("SET other 1").unwrap().is_error());
+    server.kill();
+    fs::remove_dir_all(&data).unwrap();
 
     fs::write(root.path().join("users.acl"), users).unwrap();
     let text = format!("dir '{}'\naclfile users.acl\n", root.path().display());
@@ -99,16 +119,18 @@ fn users_of_a_redis_conf_are_enforced_or_prevent_the_start() {
 #[test]
 fn the_flags_of_redis_server_work() {
     let data = directory();
-    let flags = "--bind localhost 127.0.0.1 -::1 --requirepass -pw --maxmemory 1.5gb";
+    let flags = "--bind localhost 127.0.0.1 -::1 --requirepass -pw --maxmemory 1.5gb --appendonly yes --save 60 1 \
+                 --appendfsync always";
     let server = launch_as(data.path(), &flags.split(' ').collect::<Vec<_>>()).start();
     let wire = &mut server.connect();
     assert_eq!(wire.ask("AUTH -pw").unwrap(), Reply::ok());
     assert_eq!(setting(wire, "bind"), "localhost 127.0.0.1 -::1");
     assert_eq!(setting(wire, "maxmemory"), "1610612736");
+    assert_eq!(setting(wire, "appendfsync"), "always");
     assert_eq!(setting(wire, "dir"), data.path().to_str().unwrap());
     for (word, advice) in [
-        ("--maxmemory-policy", "--set maxmemory-policy=VALUE"),
-        ("--appendonly", "redis.conf"),
+        ("--maxmemory-policy", "needs a value"),
+        ("--appendonyl", "unexpected argument"),
         ("admn", "no such file or command"),
     ] {
         let (status, output) = launch_as(data.path(), &[word]).start_refused();

@@ -68,3 +68,18 @@ fn a_live_socket_and_a_regular_file_are_refused_and_kept() {
     UnixStream::connect(&live).unwrap();
     assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
 }
+
+#[test]
+fn a_socket_needs_no_port() {
+    let data = directory();
+    let socket = data.path().join("s");
+    let launch = launch(&data.path().join("data"), &socket).set("http.enabled=true");
+    let server = launch.set("client.port=0").spawn();
+    server.expect_output("peers    off: see peer.port\nmetrics  off");
+    assert_eq!(talk(&socket, "SET k kept"), "+OK\r\n+OK\r\n");
+    let got = super::dynamo(&["admin", "--addr", socket.to_str().unwrap(), "GET", "k"]);
+    assert!(
+        String::from_utf8_lossy(&got.stdout).contains("kept"),
+        "{got:?}"
+    );
+}

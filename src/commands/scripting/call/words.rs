@@ -3,13 +3,14 @@
 use mlua::{MultiValue, Value};
 
 use crate::commands::{Command, CommandError, Flag, Registry};
+use crate::node::Node;
 use crate::resp::number::format_double;
 use crate::resp::{Argv, ArgvBuilder};
 
-pub(super) fn looked_up(argv: Argv<'_>) -> Result<&'static Command, CommandError> {
+pub(super) fn looked_up(node: &Node, argv: Argv<'_>) -> Result<&'static Command, CommandError> {
     let registry = Registry::get();
     let command = argv.get(0).and_then(|name| registry.find(name));
-    let Some(mut command) = command else {
+    let Some(mut command) = command.filter(|_| !node.users.is_disabled(argv)) else {
         return Err(CommandError::text(
             "ERR Unknown Redis command called from script",
         ));
