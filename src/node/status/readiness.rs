@@ -58,6 +58,11 @@ impl Node {
                 "repairing: {lacking} partitions are being rebuilt from other owners"
             ));
         }
+        if is_replacing(&view) {
+            return Err(
+                "replacing a former member of this name: its data has not arrived yet".to_owned(),
+            );
+        }
         if others_are_warm(&view) {
             return Err(
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
@@ -98,6 +103,14 @@ fn ownerless_in_minority(view: &View, answers: impl Fn(&Known) -> bool) -> usize
         .iter()
         .filter(|route| !route.owners.iter().any(is_up))
         .count()
+}
+
+/// Whether this node has a former member's name, and is not in the layout that reads use yet. It could serve by
+/// forwarding. But the cluster may be a copy short, and an orchestrator stops the next node once this one is ready.
+fn is_replacing(view: &View) -> bool {
+    view.nodes.split_first().is_some_and(|(me, others)| {
+        !me.member && !me.gone && others.iter().any(|other| other.name == me.name)
+    })
 }
 
 /// Whether this node coordinates any partition. A node that refuses writes does so only if no other owner can.
@@ -165,6 +178,17 @@ mod tests {
         let owners = owners.iter().map(|owner| NodeIndex(*owner));
         Arc::make_mut(&mut view.routes)[0].owners = owners.collect();
         view
+    }
+
+    #[test]
+    fn a_replacement_is_not_ready_until_it_is_read() {
+        let mut view = three(&[1, 2]);
+        (view.nodes[0].name, view.nodes[0].member) = ("n3".to_owned(), false);
+        assert!(!is_replacing(&view), "an added node takes no copy away");
+        (view.nodes[2].name, view.nodes[2].gone) = ("n3".to_owned(), true);
+        assert!(is_replacing(&view));
+        view.nodes[0].member = true;
+        assert!(!is_replacing(&view));
     }
 
     #[test]

@@ -103,10 +103,15 @@ fn one_cluster_forms_and_outlives_the_disk_of_its_founder() {
     let second = launches[(founder + 1) % 3].spawn();
     waits(&wiped, "to admit this node");
     let third = launches[(founder + 2) % 3].spawn();
-    until_owners(&[&wiped, &second, &third]);
+    // A disruption budget lets the next node stop from this moment on.
+    until("it is ready", &[&wiped], |it| {
+        readiness(it).is_some_and(|(status, _)| status == 200)
+            && TcpStream::connect(("127.0.0.1", it.port)).is_ok()
+    });
     assert_eq!(identity(&launches[founder]).cluster, cluster);
     let local = wiped.connect().ask("GETVERSIONS key LOCAL").unwrap();
     assert_eq!(super::nodes::siblings(local), ["value"]);
+    until_owners(&[&wiped, &second, &third]);
 
     let fourth = launches[3].spawn();
     until_owners(&[&wiped, &second, &third, &fourth]);
