@@ -118,7 +118,7 @@ def tls_secret(directory: Path, names: list[str]) -> dict:
     return {"data": {name: base64.b64encode((directory / name).read_bytes()) for name in files}}
 
 
-def make_pod(node: Container, name: str, objects: dict, pod: dict) -> None:
+def make_pod(node: Container, name: str, zone: str, objects: dict, pod: dict) -> None:
     """Does what the kubelet does with the pod's environment, arguments and Secret volumes."""
     (container,) = pod["containers"]
     security = pod["securityContext"]
@@ -134,6 +134,8 @@ def make_pod(node: Container, name: str, objects: dict, pod: dict) -> None:
                 value = expand(value)
             case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
                 value = name
+            case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}}:
+                value = zone
             case {"valueFrom": {"configMapKeyRef": source}}:
                 value = objects["ConfigMap", source["name"]]["data"][source["key"]]
             case {"valueFrom": {"secretKeyRef": source}}:
@@ -164,7 +166,8 @@ def check_cron_job(job: Container, objects: dict, names: str) -> None:
 
 def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
-    objects = render(directory, tools, ["--set-json", 'settings={"storage.cache_bytes": 100000000}', *tls])
+    values = ["--set-json", 'settings={"storage.cache_bytes": 100000000}', "--set", "preStopSeconds=0"]
+    objects = render(directory, tools, [*values, *tls])
     stateful_set = objects["StatefulSet", "shop-dynamo"]["spec"]
     headless = objects["Service", stateful_set["serviceName"]]["spec"]
     assert stateful_set["podManagementPolicy"] == "Parallel" and headless["publishNotReadyAddresses"]
@@ -178,8 +181,8 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     pod = stateful_set["template"]["spec"]
     pods = {f"shop-dynamo-{n}": Container(directory, binary) for n in range(stateful_set["replicas"])}
     names = "".join(f"{node.address} {name}.{domain} {domain}\n" for name, node in pods.items())
-    for name, node in pods.items():
-        make_pod(node, name, objects, pod)
+    for (name, node), zone in zip(pods.items(), ("east", "west", ""), strict=True):
+        make_pod(node, name, zone, objects, pod)
         node.seal(node.volume, names)
     (container,) = pod["containers"]
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
@@ -199,5 +202,8 @@ def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
     until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
     objects = render(directory, tools, ["--set", "backup.enabled=true", *tls]) | objects
     check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
+    status = json.loads(nodes[0].attempt("dynamo", "admin", *(address if uses_tls else []), "--json", "status").stdout)
+    assert sorted(node["zone"] for node in status["nodes"]) == ["default", "east", "west"], status
+    nodes[0].run(*container["lifecycle"]["preStop"]["exec"]["command"])
     assert [node.stop() for node in nodes] == [0, 0, 0]
     assert all(json.loads(line)["message"] for node in nodes for line in node.log.read_text().splitlines())

@@ -86,3 +86,23 @@ def check(directory: Path, binary: Path) -> None:
     host.run("dpkg", "--purge", "dynamo")
     assert not host.path("/usr/bin/dynamo").exists() and not host.path("/etc/dynamo/dynamo.toml").exists()
     assert host.path("/var/lib/dynamo/node.toml").exists()
+
+
+def check_recipe(directory: Path, binary: Path) -> None:
+    """Runs the manual's commands for a distribution without dpkg."""
+    host, root = Host(directory), DEPLOY.parent
+    run("mount", "--bind", binary, host.write("/target/dist/dynamo", ""))
+    for name in "dynamo.toml", "deploy/dynamo.service":
+        host.write(name, (root / name).read_text())
+    block = (root / "docs/install.md").read_text().split("On another distribution")[1].split("```")[1]
+    *steps, last = (line.removeprefix("# ") for line in block.splitlines()[1:])
+    host.run("sh", "-ec", "\n".join(steps))
+    assert last == "systemctl enable --now dynamo"
+    unit = configparser.ConfigParser(interpolation=None)
+    unit.read_string(host.run("cat", "/etc/systemd/system/dynamo.service"))
+    service = unit["Service"]
+    host.run("install", "-d", "-o", service["User"], f"/var/lib/{service['StateDirectory']}")
+    host.start(*service["ExecStart"].split(), user=service["User"])
+    until("a write", lambda: "OK" in host.attempt("dynamo", "admin", "set", "key", "1").stdout)
+    host.run("dynamo", "admin", "config", "rewrite")
+    assert host.stop() == 0 and host.path("/var/lib/dynamo/node.toml").exists()

@@ -33,6 +33,7 @@ def run_all(directory: Path, binary: Path, tools: Path) -> None:
     sandbox.prepare(directory)
     try:
         package.check(directory, binary)
+        package.check_recipe(directory, binary)
         print("ok      deploy/package", flush=True)
         nodes = containers.compose(directory, binary, tools)
         print("ok      deploy/compose", flush=True)

@@ -47,6 +47,16 @@ backup:
   storageClass: ""
   resources: {}
 
+zone:
+  # The field of a pod that becomes its `node.zone`. Kubernetes copies this label from the pod's machine since 1.35.
+  # A pod without it is in the zone `default`. `spec.nodeName` makes each machine a zone, and "" turns zones off.
+  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+  # The pods spread evenly over the zones. With DoNotSchedule, a pod waits rather than unbalance them.
+  whenUnsatisfiable: ScheduleAnyway
+
+# A deleted pod serves for this long before it gets SIGTERM, so that the Service stops sending it new connections first.
+preStopSeconds: 10
+
 clusterDomain: cluster.local
 
 podAnnotations:

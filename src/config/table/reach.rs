@@ -50,6 +50,8 @@ pub(super) const ROWS: &[Setting] = &[
         doc: "The node's failure domain, such as a rack. Copies of a key go to different zones where possible.",
         get: |c| c.node.zone.clone(),
         put: |c, text| {
+            // Kubernetes passes an empty variable for a label that a pod lacks.
+            let text = if text.is_empty() { "default" } else { text };
             let zone = Printable::new(text).to_string();
             (zone.len() <= 255).then(|| c.node.zone = zone)
         },

@@ -19,10 +19,16 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ add 60 .Values.preStopSeconds }}
       imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ .Values.zone.whenUnsatisfiable }}
+          labelSelector:
+            matchLabels: {{- include "dynamo.selector" . | nindent 14 }}
       affinity:
         {{- if .Values.affinity }}
         {{- toYaml .Values.affinity | nindent 8 }}
@@ -59,6 +65,11 @@ spec:
             - name: DYNAMO_NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- with .Values.zone.fieldPath }}
+            - name: DYNAMO_NODE_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: {{ quote . }}}
+            {{- end }}
             - {name: DYNAMO_PEER_ADVERTISE, value: "$(DYNAMO_NODE_NAME).{{ include "dynamo.nodes" . }}"}
             - {name: DYNAMO_PEER_BIND, value: 0.0.0.0}
             - {name: DYNAMO_PEER_SECRET_FILE, value: /etc/dynamo/auth/peer-secret}
@@ -89,6 +100,9 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, {{ quote .Values.preStopSeconds }}]}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
