@@ -252,6 +252,27 @@ fn data_moves_in_and_out_unchanged() {
     printed.lines().filter(is_skipped).for_each(skip);
 }
 
+#[test]
+fn aofs_clusters_and_servers_without_sync_are_imported() {
+    run_with_current_servers("import_sources.py");
+}
+
+#[test]
+fn the_files_of_current_servers_and_of_openssl_work() {
+    run_with_current_servers("saved_files.py");
+}
+
+fn run_with_current_servers(script: &str) {
+    require!(Part("debian"));
+    require!(Part("current"));
+    run(Command::new("python3")
+        .arg(compat().join("differential").join(script))
+        .arg("--programs")
+        .arg(root().join("target/compat/bin"))
+        .arg("--binary")
+        .arg(crate::common::server::binary()));
+}
+
 fn compare_on_one_and_three_nodes(program: &str, flags: [&[&str]; 2]) {
     compare_with("redis-server", program, flags);
 }

@@ -1,0 +1,130 @@
+"""Imports from AOFs, from a server that forbids SYNC and from a Redis Cluster, and compares all data."""
+
+import argparse
+import contextlib
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+from migration import LIBRARY, Bench, assert_same, contents, fill, fill_large, wait_until
+from resp import encode
+from servers import free_port
+
+APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "no", "--aof-timestamp-enabled", "yes")
+APPEND_ONLY += ("--enable-debug-command", "local")
+
+
+def rewrite(source: Any) -> None:
+    source("BGREWRITEAOF")
+    wait_until(lambda: b"aof_rewrite_in_progress:0" in source("INFO", "persistence"))
+
+
+def aof_of_each_server(bench: Bench) -> None:
+    for name, preamble in ("redis-server-8", "yes"), ("redis-server-8", "no"), ("valkey-server", "no"):
+        server, source = bench.redis(name, *APPEND_ONLY, "--aof-use-rdb-preamble", preamble)
+        fill(source, True)
+        rewrite(source)
+        source.run(
+            "incr number; rpush list z; del text; swapdb 0 1; move set 5; swapdb 1 9; copy hash copy db 9; swapdb 5 1;"
+            "multi; set extended 1 px 1; pexpire extended 900000; set gone 1 px 1; incr gone; exec;"
+            "xreadgroup group g d streams stream >; swapdb 5 1; select 5; flushdb; select 9; append text !"
+        )
+        source("FUNCTION", "LOAD", LIBRARY.format("second", 2))
+        bench.admin("import", "--flush", Path(server.directory) / "appendonlydir")
+        # A base file of commands lacks the pending entries that were deleted, so the server loads the files too.
+        source("DEBUG", "LOADAOF")
+        assert_same(contents(server.port), contents(bench.ports[2]))
+
+
+def a_part_of_an_aof_is_no_success(bench: Bench) -> None:
+    server, source = bench.redis("valkey-server", *APPEND_ONLY)
+    source("SET", "count", 1)
+    rewrite(source)
+    source.run("incr count; multi; incr count; incr count; exec")
+    directory = bench.directory / "aof"
+    shutil.copytree(Path(server.directory) / "appendonlydir", directory, ignore=shutil.ignore_patterns("*.aof.1.*"))
+    (base,), (increment,) = directory.glob("*.rdb"), directory.glob("*.incr.aof")
+    commands = increment.read_bytes()
+
+    def expect(path: Path | str, code: int, message: str, count: bytes) -> None:
+        said = bench.admin("import", "--flush", path, code=code)[1]
+        assert message in said and bench.client("GET", "count") == count, said
+
+    expect(shutil.copy(base, bench.directory / "renamed.rdb"), 2, "the base of an AOF", b"1")
+    expect(shutil.copy(increment, bench.directory), 2, "the other files", b"3")
+    expect(directory / "appendonly.aof.manifest", 0, '"changes":3', b"4")
+    assert "needs an empty cluster" in bench.admin("import", directory, code=1)[1]
+    expect(base, 1, "only a part of an AOF", b"4")
+    increment.write_bytes(commands.replace(b"$5\r\ncount", b"$4\r\ncount"))
+    expect(directory, 1, "is damaged", b"4")
+    increment.unlink()
+    expect(directory, 1, increment.name, b"4")
+    increment.write_bytes(commands[:-3])
+    expect(directory, 2, "ends inside a command or transaction", b"2")
+
+    # Before Redis 7.0 an AOF is one file, and its snapshot has another mark. A checksum of zero is not checked.
+    single = bench.directory / "appendonly.aof"
+    single.write_bytes(base.read_bytes()[:-8].replace(b"\x08aof-base", b"\x0caof-preamble") + bytes(8) + commands)
+    expect(single, 0, '"keys":1', b"4")
+    single.write_bytes(commands + encode([b"FLUSHALL"]) + encode([b"INCR", b"count"]) * 1_100)
+    expect(single, 0, '"keys":0', b"1100")
+
+
+def a_server_without_sync(bench: Bench) -> None:
+    server, source = bench.redis("redis-server-8", "--rename-command", "SYNC", "", "--rename-command", "CONFIG", "")
+    fill(source, True)
+    fill_large(source)
+    source.all([("SET", f"key:{number}", number) for number in range(250)])
+    said = bench.admin("import", "--flush", f"redis://127.0.0.1:{server.port}")[1]
+    assert "with SCAN and DUMP" in said, said
+    assert_same(contents(server.port), contents(bench.ports[2]))
+
+    server, source = bench.redis("valkey-server")
+    source.run("set mine 1 ex 9000; set theirs 1; acl setuser app on >pw ~mine +scan +info +pttl +function|dump")
+    url = f"redis://app:pw@127.0.0.1:{server.port}"
+    said = bench.admin("import", "--flush", url, code=1)[1]
+    assert "'dump' command" in said and bench.client("GET", "text") == b"abc", said
+    source.run("acl setuser app +dump")
+    said = bench.admin("import", "--flush", url, code=2)[1]
+    assert 'skipped the key "theirs"' in said and 8_000 < int(bench.client("TTL", "mine")) <= 9_000, said
+
+
+def all_shards_of_a_cluster(bench: Bench) -> None:
+    buses = [str(free_port()) for _ in range(2)]
+    (server, first), (_, second) = (
+        bench.redis("redis-server-8", "--cluster-enabled", "yes", "--cluster-port", bus) for bus in buses
+    )
+    first.run("cluster addslotsrange 0 8191")
+    second.run(f"cluster addslotsrange 8192 16383; cluster meet 127.0.0.1 {server.port} {buses[0]}")
+    wait_until(lambda: all(b"cluster_state:ok" in shard("CLUSTER", "INFO") for shard in (first, second)))
+    for shard, key in (first, "b"), (second, "a"):
+        shard("SET", key, key)
+        shard("FUNCTION", "LOAD", LIBRARY.format("shared", 1))
+    url = f"redis://127.0.0.1:{server.port}"
+    for flags, found in ([], [b"a", b"b"]), (["--one-shard"], [None, b"b"]), (["--scan"], [b"a", b"b"]):
+        report, said = bench.admin("import", "--flush", *flags, url)
+        assert report["libraries"] == 1 and bench.client("MGET", "a", "b") == found, said
+    assert "--one-shard" in bench.admin("import", "--flush", "--follow", url, code=1)[1]
+    second("CLUSTER", "SETSLOT", 9_000, "MIGRATING", first("CLUSTER", "MYID"))
+    assert "a slot is being moved" in bench.admin("import", "--flush", url, code=1)[1]
+    assert bench.client("DBSIZE") == b"2"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", required=True, help="our binary")
+    parser.add_argument("--programs", required=True, help="the folder of redis-server-8 and valkey-server")
+    parser.add_argument("--only", default="", help="a part of the names of the cases to run")
+    options = parser.parse_args()
+    with contextlib.ExitStack() as stack:
+        bench = Bench(options, stack)
+        for case in a_part_of_an_aof_is_no_success, a_server_without_sync, all_shards_of_a_cluster, aof_of_each_server:
+            if options.only in case.__name__:
+                began = time.monotonic()
+                case(bench)
+                print(f"passed {case.__name__} in {time.monotonic() - began:.1f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
