@@ -46,6 +46,8 @@ pub(crate) enum Capability {
     SeatEviction = 17,
     /// Wait queues that know the consumer group of a blocked client.
     ConsumerTurns = 20,
+    /// The census, folded counter runs, and floors that are sent in part.
+    Retirement = 25,
     /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
     Redis8Commands = 27,
     /// Pops that the next seat can confirm or revoke, and intents that reserve the dots of their elements.
@@ -70,6 +72,7 @@ impl Capability {
         Self::LocalCopies,
         Self::SeatEviction,
         Self::ConsumerTurns,
+        Self::Retirement,
         Self::Redis8Commands,
         Self::RevocablePops,
         Self::Snapshots,
@@ -91,6 +94,7 @@ impl Capability {
             Self::LocalCopies => "local-copies",
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
+            Self::Retirement => "retirement",
             Self::Redis8Commands => "redis-8-commands",
             Self::RevocablePops => "revocable-pops",
             Self::Snapshots => "snapshots",

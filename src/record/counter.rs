@@ -17,8 +17,9 @@
 //! - Only a run's own actor continues it, and only if that actor has held the record ever since. Otherwise the actor
 //!   starts a new run (counterexamples F1b, G3).
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
-//! - A version is immutable. Its notes are fixed when it is written.
+//! - A version changes only when retired runs are folded (`fold.rs`).
 
+mod fold;
 mod number;
 mod receipt;
 mod strings;
@@ -32,6 +33,7 @@ use super::{Kind, Version};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
+pub(super) use fold::fold_runs;
 use number::Number;
 pub(crate) use receipt::{IntentId, Receipt, Receipts};
 
@@ -119,7 +121,7 @@ impl ActiveRun<'_> {
     }
 }
 
-/// The latest version of each run, except for runs that a note covers entirely.
+/// The latest version of each run, except for runs that a note or a mark covers entirely.
 fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
     let seen = || {
         versions
@@ -128,7 +130,8 @@ fn active_runs(versions: &[Version]) -> SmallVec<[ActiveRun<'_>; 2]> {
             .filter(|seen| seen.receipt().is_none())
     };
     let mut found = SmallVec::new();
-    for version in versions {
+    let folded_until = fold::last_mark(versions).map(|mark| mark.hlc);
+    for version in versions.iter().filter(|it| Some(it.dot.hlc) > folded_until) {
         let Some(run) = version.counts.run else {
             continue;
         };
@@ -192,7 +195,7 @@ pub(super) fn added_up(kind: Kind, versions: &[Version], actors: &ActorTable) ->
     let last = runs.iter().max_by_key(|one| one.version.dot);
     if let (true, Some(last)) = (read.is_empty(), last) {
         // A concurrent increment restores a removed element with its old value, because the removal left no tombstone.
-        let first = runs.iter().min_by_key(|one| one.run.began);
+        let first = runs.iter().min_by_key(|one| one.version.counts.origin());
         let start = first.filter(|_| kind != Kind::String);
         let start = start.map_or(0, |first| first.run.from);
         read.push(Version {
@@ -262,7 +265,9 @@ pub(super) fn noted(
     let mut all: Vec<Seen> = before.copied().chain(gone.iter().filter_map(of)).collect();
     let is_permanent = |seen: &Seen| seen.receipt().is_some_and(|it| it.is_permanent);
     all.retain(|seen| {
-        (is_permanent(seen) || !clock.spans(seen.dot, by)) && !settled.covers(seen.dot)
+        !seen.is_mark()
+            && (is_permanent(seen) || !clock.spans(seen.dot, by))
+            && !settled.covers(seen.dot)
     });
     all.sort_by_key(Seen::order);
     all.dedup_by_key(|seen| seen.order());
@@ -277,7 +282,10 @@ pub(super) fn noted(
         }
     }
     last.reverse();
-    last.into()
+    match fold::last_mark(gone).filter(|mark| !settled.covers(*mark)) {
+        Some(mark) => fold::marked(last, mark, None),
+        None => last.into(),
+    }
 }
 
 /// One more increment of a cell.

@@ -127,10 +127,11 @@ pub(super) fn merge_versions(
     }
 }
 
-/// Chooses between two copies of one write. They should differ only if one has dropped its expired value, but all
-/// replicas must make the same choice in any case.
+/// Chooses between two copies of one write. They should differ only if one has folded more counter runs or dropped its
+/// expired value, but all replicas must make the same choice in any case.
 fn same_dot(a: Version, b: Version) -> Version {
     let rank = |v: &Version| (v.expiry, v.stamp, v.counts.seen.len());
-    let a_ranks_first = (&a.value, rank(&a)) <= (&b.value, rank(&b));
+    let folded = |v: &Version| std::cmp::Reverse(v.counts.folded_until());
+    let a_ranks_first = (folded(&a), &a.value, rank(&a)) <= (folded(&b), &b.value, rank(&b));
     if a_ranks_first { a } else { b }
 }

@@ -16,6 +16,7 @@ use crate::node::repair::throttle::Work;
 use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::{Hashing, Node};
 use crate::protocol::anti_entropy::{Comparer, Effect, Input, Moment, Row};
+use crate::protocol::gc::retirement::Progress;
 use crate::protocol::partition_sync::{self, Place, Purpose, Stretch};
 use crate::types::{Database, MonoMs, NodeId, PartitionId, Token};
 
@@ -98,6 +99,7 @@ impl Exchanger {
                         .partitions_compared(&[partition], node.clock.wall());
                     if all {
                         self.gc.rising.borrow_mut().repairs(with, partition);
+                        self.gc.rounds.note(with, [partition], Progress::Syncing);
                     }
                     self.step(partition_sync::Input::Differs {
                         with,
@@ -112,6 +114,9 @@ impl Exchanger {
                     equal,
                 } => {
                     self.gc.rising.borrow_mut().compared(with, &equal);
+                    self.gc
+                        .rounds
+                        .note(with, equal.iter().copied(), Progress::Equal);
                     node.repairs.comparisons.fetch_add(1, Relaxed);
                     let differences = &node.repairs.differences;
                     differences.fetch_add(leaves as u64, Relaxed);

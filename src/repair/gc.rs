@@ -4,6 +4,7 @@
 //! this node's floors once per period.
 
 pub(crate) mod replication_barrier;
+mod retirement;
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,6 +15,7 @@ use crate::node::replication::routing_table::{NodeIndex, View};
 use crate::node::{Moment, Node};
 use crate::protocol::anti_entropy::Row;
 use crate::protocol::gc::Rising;
+use crate::protocol::gc::retirement::Progress;
 use crate::replication::rpc;
 use crate::types::{NodeId, PartitionId};
 
@@ -33,6 +35,7 @@ pub(crate) fn period_ms(config: &Config) -> u64 {
 #[derive(Default)]
 pub(crate) struct GcState {
     pub(super) rising: RefCell<Rising>,
+    pub(super) rounds: retirement::Rounds,
     /// The count of floor losses at the start of the current period.
     lost: Cell<u64>,
     /// When the next period is due.
@@ -58,8 +61,9 @@ impl Exchanger {
     /// Requests a peer's floors for the partitions that are about to be compared.
     pub(super) async fn ask_floors(&self, with: NodeId, rows: &[Row]) {
         let node = &self.worker.node;
-        let ids = rows.iter().flat_map(|row| row.partitions());
-        let wanted = rpc::bitmap(ids, node.keyspace.partition_count());
+        let ids = || rows.iter().flat_map(|row| row.partitions());
+        self.gc.rounds.note(with, ids(), Progress::Comparing);
+        let wanted = rpc::bitmap(ids(), node.keyspace.partition_count());
         let reply = self.worker.ask_inner(with, &[rpc::FLOORS, &wanted]).await;
         let floors = reply.and_then(|bytes| rpc::take_floors(node, &bytes).ok());
         let mut rising = self.gc.rising.borrow_mut();

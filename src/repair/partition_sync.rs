@@ -19,6 +19,8 @@ use super::anti_entropy::AntiEntropyState;
 use super::gc::GcState;
 use crate::env::clock::sleep;
 use crate::env::task;
+use crate::protocol::gc::Floors;
+use crate::protocol::gc::retirement::Progress;
 use crate::protocol::partition_sync::{Effect, Exchanges, Input, JobId, Purpose};
 use crate::protocol::rebalance;
 use crate::protocol::seat::Partitions;
@@ -95,6 +97,7 @@ impl Exchanger {
             }
             self.rebuild_step(&view);
             self.gc_step(&view);
+            self.retirement_step(&view);
             self.compare_step();
         }
     }
@@ -252,14 +255,19 @@ impl Exchanger {
         let Some((floor, lost)) = peer_floor.filter(|(floor, _)| !floor.is_empty()) else {
             return;
         };
+        self.adopt_floors(&Floors::from([(partition, floor)]), lost)
+            .await;
+    }
+
+    /// Persists and adopts floors, unless one was lost since `lost` was read.
+    pub(super) async fn adopt_floors(&self, floors: &Floors, lost: u64) {
         let node = &self.worker.node;
-        let floors = [(partition, floor)].into();
         if let Some(durable) = &node.durable
-            && !durable.keep_floors(&floors, lost).await
+            && !durable.keep_floors(floors, lost).await
         {
             return;
         }
-        node.keyspace.raise_floors(&floors, lost);
+        node.keyspace.raise_floors(floors, lost);
     }
 
     fn done(&self, partition: PartitionId, with: NodeId, purpose: Purpose) {
@@ -277,6 +285,12 @@ impl Exchanger {
     fn repaired(&self, with: NodeId, partition: PartitionId, done: bool) {
         let mut rising = self.gc.rising.borrow_mut();
         rising.repaired(with, partition, done);
+        let progress = if done {
+            Progress::Synced
+        } else {
+            Progress::Failed
+        };
+        self.gc.rounds.note(with, [partition], progress);
     }
 
     fn is_urgent(&self, job: JobId) -> bool {

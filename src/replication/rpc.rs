@@ -11,6 +11,7 @@
 //!   mark MARKERS               OK       the second round
 //!   hashes ROWS                bulk     Merkle tree hashes (`protocol::anti_entropy`)
 //!   floors BITMAP              bulk     the floors of some partitions (`protocol::gc`)
+//!   census                     bulk     this node's actor and state (`protocol::gc::retirement`)
 //!   agreed                     integer  a hash of this node's cluster settings
 //!   reached WHAT               integer  whether all writes so far have reached their `peers`, their `owners` or the
 //!                                       local `disk`; or whether this node's data is complete (`whole`)
@@ -62,6 +63,8 @@ pub const MARK: &[u8] = b"mark";
 pub const HASHES: &[u8] = b"hashes";
 /// Returns the floors of some partitions.
 pub const FLOORS: &[u8] = b"floors";
+/// Returns what a round of retirement needs to know of the node.
+pub(crate) const CENSUS: &[u8] = b"census";
 /// Returns a hash of the node's cluster settings.
 pub const AGREED: &[u8] = b"agreed";
 /// The replication barrier. The driver answers, because it waits.
@@ -150,6 +153,10 @@ pub fn answer(
             Err(Malformed) => reply.error("ERR malformed flush markers"),
         },
         FLOORS => reply.bulk(&gc::known(node, argument)),
+        CENSUS => match node.presence() {
+            Some(presence) => reply.bulk(&codec::encode(&presence)),
+            None => reply.error("ERR this node lacks some of its writes"),
+        },
         HASHES => match decode_rows(argument) {
             Ok(rows) => {
                 let mut hashes = Vec::new();

@@ -219,6 +219,13 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
     let mut down = Vec::new();
     let mut steps = 0_u64;
     let (mut lets_go, mut forgets) = (false, false);
+    if let Some(durable) = &node.durable
+        && let Some(moment) = node.keyspace.moment_unless_busy()
+    {
+        // Only an actor that has a floor can be retired, and this one may be killed within a second. Later steps report
+        // a failure.
+        let _ = durable.log_own(&moment);
+    }
     loop {
         sleep(STEP).await;
         let looks = steps.is_multiple_of(LOOK_STEPS);

@@ -176,6 +176,7 @@ pub(crate) async fn serve(
     (peer, life): (NodeId, Actor),
 ) -> Broken {
     let worker = &repair.worker;
+    let _connected = worker.node.keyspace.floors.retirement.connect(life);
     let from = worker.node.view.load().index_of(peer);
     if let Some(from) = from {
         worker.node.pulses.lives(from, life, Hlc(0));

@@ -76,6 +76,7 @@ wrong! {
     ClearedIsAVector "a delete of a collection covers all that is older than what it has seen"
     ClockComesAlone "a delta's clock is merged before its cells"
     AnybodyFolds "every increment folds other actors' runs into its own"
+    UnreachableIsDead "actors are retired without the members that cannot be reached"
     FirstLayoutStays "if two layouts have the same number, each node keeps the one that it saw first"
     SegmentGoesEarly "a log segment is deleted before its records are in the tree"
     EvictsDuringFlush "a record is evicted once the flusher has collected it"

@@ -152,6 +152,7 @@ impl Node {
 
     fn checked<'a>(&self, saved: &'a [u8]) -> Result<Portable<'a>, String> {
         let portable = parsed(saved)?;
+        self.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.
         let reached = self.advance_clock_to(portable.latest());
         reached.map_err(|_| FUTURE_TIMESTAMP.to_owned())?;

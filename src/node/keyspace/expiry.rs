@@ -224,6 +224,12 @@ pub fn forget(keyspace: &Keyspace, stage: &mut Stage, now: WallMs, budget: usize
         let goes = |record: &Record| {
             let covers = |floor: &Floor| record.is_forgettable(floor, heard, now);
             let is_known = covers(&floor) && bound.is_none_or(covers);
+            if !is_known {
+                keyspace
+                    .floors
+                    .retirement
+                    .want_covered(record.history(), &floor);
+            }
             is_known && keyspace.floors.is_long_past(record.last_deadline()) || by_age.is_some()
         };
         for (_, space) in partition.spaces_mut() {

@@ -8,6 +8,7 @@
 //!   logged. Its age does not.
 //! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
 
+pub(crate) mod retirement;
 pub(crate) mod tombstones;
 
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub struct Floors {
     everywhere: AtomicU64,
     /// The floors in the LSM tree's metadata. A start replays no write that they cover. `None`: there is no LSM tree.
     flushed: ArcSwapOption<gc::Floors>,
+    pub(crate) retirement: retirement::Retirement,
 }
 
 impl Floors {

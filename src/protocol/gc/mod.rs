@@ -35,7 +35,9 @@
 //! 4. It drops a tombstone at or below the floor. It considers the same writes dead as before.
 //! 5. It drops or loses other records. It then has no floor.
 //! 6. It crashes and loses the end of its log. A floor is logged after the writes that it covers,
-//!    so it is lost with them. ∎
+//!    so it is lost with them.
+//! 7. It raises the entry of a retired actor. It has then merged every write of that actor that
+//!    any member holds (`retirement.rs`). ∎
 //!
 //! It follows that:
 //!
@@ -51,6 +53,7 @@
 //! `docs/internals/decisions/0013-gc-watermarks-without-rounds.md` for the rejected alternative.
 
 mod machine;
+pub(crate) mod retirement;
 
 pub use machine::{Due, Floors, Rising};
 

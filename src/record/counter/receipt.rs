@@ -59,13 +59,13 @@ impl Seen {
     }
 
     /// Is this a receipt for the same intent as `other`, but for another increment?
-    fn repeats(&self, other: &Self) -> bool {
+    pub(super) fn repeats(&self, other: &Self) -> bool {
         let both = self.receipt().zip(other.receipt());
         self.dot != other.dot && both.is_some_and(|(one, other)| one.intent == other.intent)
     }
 
     /// Is this a receipt for an increment of that run?
-    fn is_of(&self, run: &Version) -> bool {
+    pub(super) fn is_of(&self, run: &Version) -> bool {
         let began = run.counts.run.map(|run| run.began);
         self.receipt().is_some()
             && self.dot.actor == run.dot.actor

@@ -152,9 +152,10 @@ impl Record {
             let here = |seen: &Seen| {
                 let is = |v: &Version| {
                     let run = v.counts.run.map(|run| run.began);
-                    match seen.receipt() {
-                        Some(_) => run.is_some(),
-                        None => v.dot.actor == seen.dot.actor && run == Some(seen.began),
+                    if seen.receipt().is_some() || seen.is_mark() {
+                        run.is_some()
+                    } else {
+                        v.dot.actor == seen.dot.actor && run == Some(seen.began)
                     }
                 };
                 cell.versions.iter().any(is)

@@ -3,6 +3,7 @@
 mod cluster;
 mod codec;
 mod counters;
+mod folds;
 mod laws;
 mod oracle;
 mod scenarios;

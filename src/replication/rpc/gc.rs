@@ -11,7 +11,7 @@ use super::{bitmap, has, put_marker, take_marker};
 use crate::node::Node;
 use crate::protocol::gc::Floors;
 use crate::replication::codec::Malformed;
-use crate::types::PartitionId;
+use crate::types::{Hlc, PartitionId};
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
@@ -22,7 +22,11 @@ pub(super) fn known(node: &Node, wanted: &[u8]) -> Vec<u8> {
         if !has(wanted, id) || node.wholeness.lacks(id) {
             continue;
         }
-        let floor = node.keyspace.known(id);
+        let mut floor = node.keyspace.known(id);
+        if !node.is_logged() && !node.view.load().alone {
+            // This entry covers no write. It lets the other owners retire the actor, of which no disk will tell.
+            floor.raise(node.keyspace.actor(), Hlc(1));
+        }
         match groups.iter_mut().find(|(known, _)| *known == floor) {
             Some((_, ids)) => ids.push(id),
             None => groups.push((floor, vec![id])),
@@ -87,7 +91,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::types::{Actor, Hlc};
+    use crate::types::Actor;
 
     fn node() -> std::sync::Arc<Node> {
         let mut config = Config::default();

@@ -203,6 +203,7 @@ impl Change<'_, '_> {
         let (kind, keyspace) = (self.kind, self.locked.keyspace);
         let settled = self.locked.settled(self.place.partition);
         let settled = settled.as_deref().unwrap_or(Floor::NONE);
+        let retired = self.locked.retired(self.place.partition);
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.lock();
@@ -214,7 +215,7 @@ impl Change<'_, '_> {
             (kind, element),
             to,
             mint,
-            (settled, receipts),
+            (settled, retired.as_deref().unwrap_or(Floor::NONE), receipts),
             &actors,
             known,
         );

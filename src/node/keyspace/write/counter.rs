@@ -16,6 +16,9 @@ use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, Floor, History};
 
+/// In a cluster, a history of up to this many intervals is not trimmed.
+const KEPT_INTERVALS: usize = 8;
+
 /// Whether a key qualifies for the fast path.
 enum Found<'r> {
     /// The key has no record.
@@ -197,6 +200,9 @@ impl Locked<'_> {
             record.overwrite(mint, Kind::String, Bytes::new(), value);
             begins = false;
         }
+        if let Some(retired) = self.retired(place.partition) {
+            record.fold_runs(&retired);
+        }
         let mint = self.mint_for(place, key, record.history());
         let actors = self.keyspace.actors.lock();
         let receipts = Receipts {
@@ -220,14 +226,27 @@ impl Locked<'_> {
     /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
     /// it waits for anti-entropy.
     pub(super) fn trims_history(&self, past: &History) -> bool {
-        const KEPT: usize = 8;
-        self.is_alone() || past.len() > KEPT
+        self.is_alone() || past.len() > KEPT_INTERVALS
+    }
+
+    /// Asks for higher floors if a trimmed history is still long. It then holds the last writes of killed actors.
+    pub(super) fn note_trimmed(&self, place: Place, history: &History) {
+        if history.len() > KEPT_INTERVALS {
+            let floor = &self.partition(place.partition).floor;
+            self.keyspace.floors.retirement.want_covered(history, floor);
+        }
     }
 
     /// Removes redundant history from a changed record. `seen` holds its dots before the change.
     pub(in crate::node) fn trim(&self, place: Place, record: &mut Record, seen: &[Dot]) {
         if self.trims_history(record.history()) {
             record.trim_after(&self.partition(place.partition).floor, seen);
+            self.note_trimmed(place, record.history());
+        }
+        if record.is_counted()
+            && let Some(retired) = self.retired(place.partition)
+        {
+            record.fold_notes(&retired);
         }
         if record.is_counted()
             && let Some(settled) = self.settled(place.partition)

@@ -111,7 +111,9 @@ impl Locked<'_> {
         const HEAD_BYTES: usize = 64;
         let last = history.last().max(version.dot.hlc);
         let history = if self.trims_history(&history) {
-            history.without_floor(&self.floor_at(place.partition))
+            let trimmed = history.without_floor(&self.floor_at(place.partition));
+            self.note_trimmed(place, &trimmed);
+            trimmed
         } else {
             history
         };

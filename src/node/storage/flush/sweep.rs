@@ -292,6 +292,11 @@ impl Durable {
                 None => Verdict::Forget,
             };
         }
+        if has_ended {
+            floors
+                .retirement
+                .want_covered(decoded.history(), &partition.floor);
+        }
         drop(partition);
         if decoded.has_value() && decoded.is_dead(now) {
             return Verdict::Reap(place.database, key.to_vec());

@@ -58,8 +58,8 @@ pub(in crate::record::collection) fn from_expiry(
 /// When the field with these versions was created.
 pub(in crate::record::collection) fn created(versions: &[Version]) -> Option<Hlc> {
     let of = |version: &Version| {
-        if let Some(run) = version.counts.run {
-            return run.began;
+        if let Some(began) = version.counts.origin() {
+            return began;
         }
         // A field with a TTL has no room for the time, and takes that of its value.
         let written = version.dot.hlc;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Value};
-use crate::record::counter::{Increment, Receipts, noted};
+use crate::record::counter::{Increment, Receipts, fold_runs, noted};
 use crate::record::{Kind, Version};
 use crate::version::{ActorTable, Dot, Floor, Mint};
 
@@ -39,22 +39,30 @@ impl Collection {
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
-        self.increment_with(element, to, mint, (settled, Receipts::NONE), actors, known);
+        self.increment_with(
+            element,
+            to,
+            mint,
+            (settled, Floor::NONE, Receipts::NONE),
+            actors,
+            known,
+        );
     }
 
-    /// Like [`Self::increment`], with transaction receipts.
+    /// Like [`Self::increment`], with transaction receipts. It also folds the runs that `retired` covers.
     pub(crate) fn increment_with(
         &mut self,
         (kind, name): (Kind, &[u8]),
         to: &Value,
         mint: Mint,
-        (settled, receipts): (&Floor, Receipts<'_>),
+        (settled, retired, receipts): (&Floor, &Floor, Receipts<'_>),
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
         self.cover(mint);
         let before = self.versions(kind, name);
         let mut versions = before.clone();
+        fold_runs(kind, &mut versions, retired);
         let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
         let increment = Increment {
             kind,

@@ -1,0 +1,186 @@
+//! Decides when dead actors are *retired*: every owner has all of their writes that still exist.
+//!
+//! A round alternates a census of all members with a pass, in which this node compares each of its partitions with
+//! each other owner. `docs/internals/retirement.md` has the argument.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::protocol::transaction::codec::wire_struct;
+use crate::types::{Actor, Hlc, NodeId, PartitionId};
+
+/// After the first pass this node has the dead actors' writes. After the second, all owners have them. After the third,
+/// this node also has each write whose coordinator had seen only some of them.
+const PASSES: u8 = 3;
+
+/// One member's answer to a census.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Presence {
+    pub(crate) actor: Actor,
+    /// The actors that have a connection to it. A dead one's writes may still arrive there.
+    pub(crate) connected: Vec<Actor>,
+    /// All of its future writes are later.
+    pub(crate) clock: Hlc,
+    pub(crate) layout: u64,
+    /// The number of records that it has taken from backups.
+    pub(crate) restored: u64,
+}
+
+wire_struct!(Presence {
+    actor,
+    connected,
+    clock,
+    layout,
+    restored
+});
+
+/// The answers of all members, given after each has delivered its hints and missed keys.
+pub(crate) type Census = BTreeMap<NodeId, Presence>;
+
+/// A partition of this node, with another of its owners.
+pub(crate) type Pair = (NodeId, PartitionId);
+
+/// What has happened to a [`Pair`] in anti-entropy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Comparing,
+    Equal,
+    /// A sync of all differences has begun.
+    Syncing,
+    Synced,
+    Failed,
+}
+
+/// What follows a census.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Pass,
+    Abandon,
+    /// These actors are retired, with their writes up to this time.
+    Retire(BTreeSet<Actor>, Hlc),
+}
+
+/// One attempt to retire actors.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Round {
+    dead: BTreeSet<Actor>,
+    pairs: Vec<Pair>,
+    first: Option<Census>,
+    passes: u8,
+    /// The pairs that this pass has yet to compare.
+    pending: BTreeMap<Pair, Option<Progress>>,
+}
+
+impl Round {
+    /// `actors` must have been known before the first census, so that none of them starts after it.
+    pub(crate) fn new(actors: BTreeSet<Actor>, pairs: Vec<Pair>) -> Self {
+        Self {
+            dead: actors,
+            pairs,
+            ..Self::default()
+        }
+    }
+
+    /// Takes a census that began after the last pass.
+    pub(crate) fn counted(&mut self, census: &Census) -> Next {
+        let first = self.first.get_or_insert_with(|| census.clone());
+        let state = |(node, it): (&NodeId, &Presence)| (*node, it.actor, it.layout, it.restored);
+        let layouts: BTreeSet<u64> = census.values().map(|it| it.layout).collect();
+        if !self.pending.is_empty()
+            || layouts.len() != 1
+            || !first.iter().map(state).eq(census.iter().map(state))
+        {
+            return Next::Abandon;
+        }
+        for actor in census
+            .values()
+            .flat_map(|it| it.connected.iter().chain([&it.actor]))
+        {
+            self.dead.remove(actor);
+        }
+        if self.passes == PASSES {
+            let until = first.values().map(|it| it.clock).min();
+            return Next::Retire(std::mem::take(&mut self.dead), until.unwrap_or_default());
+        }
+        self.passes += 1;
+        self.pending = self.pairs.iter().map(|pair| (*pair, None)).collect();
+        Next::Pass
+    }
+
+    /// Follows anti-entropy. Only a comparison that began during this pass counts.
+    pub(crate) fn note(&mut self, pair: Pair, progress: Progress) {
+        let Some(last) = self.pending.get_mut(&pair) else {
+            return;
+        };
+        match (*last, progress) {
+            (_, Progress::Comparing) | (Some(Progress::Comparing), Progress::Syncing) => {
+                *last = Some(progress)
+            }
+            (Some(Progress::Comparing), Progress::Equal)
+            | (Some(Progress::Syncing), Progress::Synced) => {
+                self.pending.remove(&pair);
+            }
+            _ => *last = None,
+        }
+    }
+
+    pub(crate) fn is_pass_over(&self) -> bool {
+        self.pending.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Progress::{Comparing, Equal, Failed, Synced, Syncing};
+    use super::*;
+
+    const PAIR: Pair = (NodeId(2), PartitionId(0));
+
+    fn begun() -> (Round, Census) {
+        let presence = |n: u64| Presence {
+            actor: Actor(n),
+            connected: vec![Actor(3)],
+            clock: Hlc(100 * n),
+            layout: 1,
+            restored: 0,
+        };
+        let census = Census::from([(NodeId(1), presence(1)), (NodeId(2), presence(2))]);
+        let mut round = Round::new((1..=4).map(Actor).collect(), vec![PAIR]);
+        assert_eq!(round.counted(&census), Next::Pass);
+        (round, census)
+    }
+
+    #[test]
+    fn three_passes_retire_the_unconnected_actors_up_to_the_slowest_clock() {
+        let (mut round, census) = begun();
+        for wanted in [
+            Next::Pass,
+            Next::Pass,
+            Next::Retire([Actor(4)].into(), Hlc(100)),
+        ] {
+            for progress in [
+                Equal, Syncing, Synced, Comparing, Syncing, Failed, Synced, Comparing, Syncing,
+            ] {
+                round.note(PAIR, progress);
+                assert!(!round.is_pass_over());
+            }
+            round.note(PAIR, Synced);
+            assert_eq!(round.counted(&census), wanted);
+        }
+    }
+
+    #[test]
+    fn a_restart_a_layout_change_or_a_restore_ends_the_round() {
+        let changes: [fn(&mut Presence); 3] = [
+            |it| it.actor = Actor(9),
+            |it| it.layout = 2,
+            |it| it.restored = 1,
+        ];
+        for change in changes {
+            let (mut round, mut census) = begun();
+            round.note(PAIR, Comparing);
+            round.note(PAIR, Equal);
+            census.values_mut().for_each(change);
+            assert_eq!(round.counted(&census), Next::Abandon);
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Folds the runs of retired actors, so that a counter does not grow with each restart.
+//!
+//! A fold adds the oldest runs to the next one, the *carrier*, which keeps its dot. Every owner has all of these runs, so
+//! a concurrent write supersedes all or none of them, folded or not. `docs/internals/retirement.md` has the argument.
+//!
+//! The carrier gets a *mark*: no run up to the mark's time counts any more. It protects a replica that still holds such
+//! a run, and it ranks the copies of the carrier. A mark is stored as a [`Seen`] with these fields:
+//!
+//! ```text
+//!   dot: the last folded increment | began: bit 62 alone | amount: when the first folded run began
+//! ```
+
+use super::number::Number;
+use super::{ActiveRun, Counts, Run, Seen, Versions, active_runs, receipt};
+use crate::record::{Kind, Record, Version};
+use crate::types::Hlc;
+use crate::version::{Dot, Floor};
+
+const MARK: Hlc = Hlc(1 << 62);
+
+/// The latest retired runs and notes stay as they are. If the data is a copy, their actors may have continued them
+/// after it was taken, and a later backup can still bring those increments.
+const SPARED: usize = 3;
+
+impl Seen {
+    pub(super) fn is_mark(&self) -> bool {
+        self.began == MARK
+    }
+
+    fn is_note_on(&self, version: &Version) -> bool {
+        let began = version.counts.run.map(|run| run.began);
+        self.dot.actor == version.dot.actor && began == Some(self.began)
+    }
+}
+
+impl Counts {
+    fn mark(&self) -> Option<&Seen> {
+        self.seen.iter().find(|seen| seen.is_mark())
+    }
+
+    /// The time of this version's mark.
+    pub(in crate::record) fn folded_until(&self) -> Option<Hlc> {
+        self.mark().map(|mark| mark.dot.hlc)
+    }
+
+    /// When this run began, or the first that was folded into it.
+    pub(in crate::record) fn origin(&self) -> Option<Hlc> {
+        let began = self.run?.began;
+        Some(
+            self.mark()
+                .map_or(began, |mark| began.min(Hlc(mark.amount))),
+        )
+    }
+}
+
+/// The dot of the latest mark in a cell.
+pub(super) fn last_mark(versions: &[Version]) -> Option<Dot> {
+    versions
+        .iter()
+        .filter_map(|it| it.counts.mark())
+        .map(|mark| mark.dot)
+        .max()
+}
+
+/// These entries with a new mark in the place of earlier ones.
+pub(super) fn marked(mut entries: Vec<Seen>, dot: Dot, origin: Option<Hlc>) -> Box<[Seen]> {
+    let mark = Seen {
+        dot,
+        began: MARK,
+        amount: origin.map_or(u64::MAX, |at| at.0),
+    };
+    entries.retain(|seen| !seen.is_mark() && seen.order() != mark.order());
+    entries.push(mark);
+    entries.sort_by_key(Seen::order);
+    entries.dedup_by_key(|seen| seen.order());
+    entries.into()
+}
+
+/// Folds the oldest runs of a cell, up to the first that `retired` does not cover. The sum stays the same.
+pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired: &Floor) {
+    if versions.len() <= SPARED + 1 || retired.is_empty() {
+        return;
+    }
+    // HEXPIRE writes a sum and leaves the runs, which count again if that sum loses.
+    let has_ttl = |it: &Version| it.stamp != it.dot.hlc || it.expires(kind).is_some();
+    if kind == Kind::Hash && versions.iter().any(has_ttl) {
+        return;
+    }
+    let runs: Vec<&Version> = versions
+        .iter()
+        .filter(|it| it.counts.run.is_some())
+        .collect();
+    let count = runs.iter().take_while(|it| retired.covers(it.dot)).count();
+    let mut cuts = (1..count.saturating_sub(SPARED)).rev();
+    let Some(carrier) =
+        cuts.find_map(|cut| carrier_of(kind, versions, runs.split_at(cut), retired))
+    else {
+        return;
+    };
+    versions.retain(|it| it.counts.run.is_none() || it.dot > carrier.dot);
+    let place = versions.partition_point(|it| it.dot < carrier.dot);
+    versions.insert(place, carrier);
+}
+
+/// The first of the `kept` runs, with the `folded` ones added to it. `None`: the runs cannot be divided there.
+fn carrier_of(
+    kind: Kind,
+    versions: &[Version],
+    (folded, kept): (&[&Version], &[&Version]),
+    retired: &Floor,
+) -> Option<Version> {
+    let (last, carrier) = (folded.last()?.dot, *kept.first()?);
+    let entries = || folded.iter().flat_map(|it| it.counts.seen.iter());
+    // Two receipts of one intent must stay together.
+    let is_repeated = |seen: &Seen| {
+        kept.iter()
+            .flat_map(|it| it.counts.seen.iter())
+            .any(|it| it.repeats(seen))
+    };
+    if last.hlc == carrier.dot.hlc || entries().any(is_repeated) {
+        return None;
+    }
+    let mut active = active_runs(versions);
+    active.retain(|it| it.version.dot <= carrier.dot);
+    let first = *active.iter().min_by_key(|it| it.version.counts.origin())?;
+    let own = active.pop().filter(|it| it.version.dot == carrier.dot)?;
+    let sum = active
+        .iter()
+        .fold(Number::from_bits(kind, first.run.from), |sum, it| {
+            it.on(kind, sum)
+        });
+    let sum = receipt::duplicates(kind, &active, versions)
+        .into_iter()
+        .fold(sum, Number::minus);
+    // A note on the carrier stays, and readers subtract it.
+    let sum = ActiveRun { seen: None, ..own }.on(kind, sum);
+    if !sum.is_finite()
+        || !active
+            .iter()
+            .chain([&own])
+            .all(|it| it.to(kind).is_finite())
+    {
+        return None;
+    }
+    let is_needed = |seen: &&Seen| {
+        !retired.covers(seen.dot) || seen.dot > last || kept.iter().any(|it| seen.is_note_on(it))
+    };
+    let entries = entries()
+        .filter(is_needed)
+        .chain(carrier.counts.seen.iter());
+    let mark = last_mark(versions).map_or(last, |mark| mark.max(last));
+    Some(Version {
+        value: Some(sum.bytes()),
+        counts: Counts {
+            run: Some(Run {
+                from: first.run.from,
+                ..own.run
+            }),
+            seen: marked(
+                entries.copied().collect(),
+                mark,
+                first.version.counts.origin(),
+            ),
+        },
+        ..carrier.clone()
+    })
+}
+
+/// Replaces the notes and receipts of retired runs that are gone with a mark.
+fn fold_notes(versions: &mut Versions, retired: &Floor) {
+    let entries = || versions.iter().flat_map(|it| it.counts.seen.iter());
+    if entries().count() <= SPARED + 1 {
+        return;
+    }
+    let is_over = |seen: &&Seen| {
+        let mut runs = versions.iter().filter(|it| it.counts.run.is_some());
+        !seen.is_mark()
+            && retired.covers(seen.dot)
+            && runs.all(|run| {
+                let is_counted = seen.is_note_on(run) || seen.is_of(run);
+                let is_repeated = run
+                    .counts
+                    .seen
+                    .iter()
+                    .any(|it| it.is_of(run) && it.repeats(seen));
+                seen.dot.hlc < run.dot.hlc && !is_counted && !is_repeated
+            })
+    };
+    let mut over: Vec<Seen> = entries().filter(is_over).copied().collect();
+    over.sort_by_key(Seen::order);
+    over.truncate(over.len().saturating_sub(SPARED));
+    for counts in versions.iter_mut().map(|it| &mut it.counts) {
+        let (gone, kept): (Vec<Seen>, Vec<Seen>) = counts
+            .seen
+            .iter()
+            .copied()
+            .partition(|seen| seen.is_mark() || over.contains(seen));
+        if let Some(last) = gone.last() {
+            let origin = counts.mark().map(|mark| Hlc(mark.amount));
+            counts.seen = marked(kept, last.dot, origin);
+        }
+    }
+}
+
+impl Record {
+    /// Folds a string's retired runs. An increment must follow, whose dot makes the other owners merge the result.
+    pub(crate) fn fold_runs(&mut self, retired: &Floor) {
+        for cell in self.cells.iter_mut().filter(|it| it.kind == Kind::String) {
+            fold_runs(Kind::String, &mut cell.versions, retired);
+        }
+    }
+
+    /// Folds a string's notes on retired runs.
+    pub(crate) fn fold_notes(&mut self, retired: &Floor) {
+        for cell in self.cells.iter_mut().filter(|it| it.kind == Kind::String) {
+            fold_notes(&mut cell.versions, retired);
+        }
+    }
+}

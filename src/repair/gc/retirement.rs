@@ -1,0 +1,195 @@
+//! Runs the rounds that retire dead actors (`protocol::gc::retirement`), and raises their floors.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::period_ms;
+use super::replication_barrier::Barrier;
+use crate::env::clock::sleep;
+use crate::env::task;
+use crate::membership::Capability;
+use crate::node::repair::gc::retirement::Retired;
+use crate::node::replication::routing_table::View;
+use crate::protocol::gc::Floors;
+use crate::protocol::gc::retirement::{Census, Next, Progress, Round};
+use crate::protocol::seat::Partitions;
+use crate::protocol::transaction::codec;
+use crate::repair::anti_entropy::others;
+use crate::repair::partition_sync::Exchanger;
+use crate::replication::rpc;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{ActorIndex, NodeId, PartitionId};
+use crate::version::Floor;
+
+/// The interval between checks whether a pass is over.
+const POLL: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(in crate::repair) struct Rounds {
+    running: RefCell<Option<Round>>,
+    next_ms: Cell<u64>,
+    /// The number of actors, the layout and the count of lost floors at the start of the last successful round.
+    done_for: Cell<(usize, u64, u64)>,
+    /// The members' actors in that round.
+    living: RefCell<Vec<ActorIndex>>,
+}
+
+impl Rounds {
+    pub(in crate::repair) fn note(
+        &self,
+        with: NodeId,
+        ids: impl IntoIterator<Item = PartitionId>,
+        progress: Progress,
+    ) {
+        if let Some(round) = &mut *self.running.borrow_mut() {
+            ids.into_iter()
+                .for_each(|id| round.note((with, id), progress));
+        }
+    }
+
+    fn is_comparing(&self) -> bool {
+        self.running
+            .borrow()
+            .as_ref()
+            .is_some_and(|round| !round.is_pass_over())
+    }
+}
+
+impl Exchanger {
+    /// Starts a round if an actor may have died, or a record waits for the floor of a dead one.
+    pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<View>) {
+        let (node, rounds) = (&self.worker.node, &self.gc.rounds);
+        let (keyspace, now) = (&node.keyspace, node.mono_ms());
+        if now < rounds.next_ms.get() || rounds.running.borrow().is_some() || !self.is_stable(view)
+        {
+            return;
+        }
+        rounds.next_ms.set(now + period_ms(&node.config.load()));
+        let state = (keyspace.actors_met(), view.layout, keyspace.floors.lost());
+        let is_dead = |actor| !rounds.living.borrow().contains(&actor);
+        let is_awaited = keyspace
+            .floors
+            .retirement
+            .uncovered
+            .lock()
+            .iter()
+            .any(|(actor, _)| is_dead(actor));
+        let members = view.nodes.iter().filter(|known| !known.gone).count();
+        if state.0 <= members || state == rounds.done_for.get() && !is_awaited {
+            return;
+        }
+        let (mut partitions, mut pairs) = (Partitions::new(), Vec::new());
+        for id in keyspace.partition_ids().filter(|id| view.route(*id).mine) {
+            partitions.insert(id);
+            pairs.extend(others(view, id).into_iter().map(|with| (with, id)));
+        }
+        let actors = keyspace.actors.lock().entries().iter().copied().collect();
+        rounds.running.replace(Some(Round::new(actors, pairs)));
+        let (this, view) = (Rc::clone(self), Arc::clone(view));
+        task::local("retirement", async move {
+            if let Some(actors) = this.run_round(&view).await {
+                this.retire(Retired {
+                    actors: Arc::new(actors),
+                    partitions,
+                    lost: state.2,
+                })
+                .await;
+                this.gc.rounds.done_for.set(state);
+            }
+            this.gc.rounds.running.replace(None);
+        });
+    }
+
+    /// Whether `view` is still current, and all members have been reachable for a while.
+    fn is_stable(&self, view: &View) -> bool {
+        let node = &self.worker.node;
+        let are_all_there = node.keyspace.floors.all_there.load(Relaxed)
+            && view.layout == view.written
+            && view
+                .nodes
+                .iter()
+                .skip(1)
+                .all(|known| known.gone || known.reachable);
+        !view.alone
+            && !node.keyspace.eviction.is_on()
+            && view.number == node.view.load().number
+            && view.supports(Capability::Retirement)
+            && (are_all_there || is_planted(Wrong::UnreachableIsDead))
+    }
+
+    /// Returns the retired actors, or `None` if the cluster has changed.
+    async fn run_round(&self, view: &View) -> Option<Floor> {
+        let rounds = &self.gc.rounds;
+        loop {
+            let census = self.census(view).await?;
+            let next = rounds.running.borrow_mut().as_mut()?.counted(&census);
+            match next {
+                Next::Abandon => return None,
+                Next::Pass => {}
+                Next::Retire(dead, until) => {
+                    let actors = self.worker.node.keyspace.actors.lock();
+                    rounds.living.replace(
+                        census
+                            .values()
+                            .filter_map(|it| actors.index(it.actor))
+                            .collect(),
+                    );
+                    return Some(
+                        dead.iter()
+                            .filter_map(|it| Some((actors.index(*it)?, until)))
+                            .collect(),
+                    );
+                }
+            }
+            while rounds.is_comparing() && self.is_stable(view) {
+                sleep(POLL).await;
+            }
+        }
+    }
+
+    /// Asks every node for its presence, and then waits until only owners hold the writes made so far.
+    async fn census(&self, view: &View) -> Option<Census> {
+        let node = &self.worker.node;
+        let mut census = Census::from([(node.id, node.presence()?)]);
+        for known in view
+            .nodes
+            .iter()
+            .skip(1)
+            .filter(|known| !known.gone && known.reachable)
+        {
+            let answer = self.worker.ask_inner(known.id, &[rpc::CENSUS]).await?;
+            census.insert(known.id, codec::decode(&answer).ok()?);
+        }
+        let (barrier, within) = (
+            Barrier(&self.worker),
+            Duration::from_millis(view.request_timeout_ms),
+        );
+        let is_delivered = is_planted(Wrong::UnreachableIsDead)
+            || barrier.is_everywhere(within).await && barrier.all_reached(rpc::WHOLE, within).await;
+        (is_delivered && self.is_stable(view)).then_some(census)
+    }
+
+    /// Lets counters fold, and raises the retired actors' floors as far as records wait for them.
+    async fn retire(&self, retired: Retired) {
+        let keyspace = &self.worker.node.keyspace;
+        let retirement = &keyspace.floors.retirement;
+        let uncovered = std::mem::take(&mut *retirement.uncovered.lock());
+        let mut floors = Floors::new();
+        for id in retired.partitions.iter() {
+            let floor = Arc::clone(&keyspace.lock(id).floor);
+            for (actor, to) in uncovered.iter() {
+                if let (Some(until), Some(_)) = (retired.actors.get(actor), floor.get(actor)) {
+                    floors.entry(id).or_default().raise(actor, to.min(until));
+                }
+            }
+        }
+        if !floors.is_empty() {
+            self.adopt_floors(&floors, retired.lost).await;
+        }
+        tracing::debug!(actors = retired.actors.len(), "retired dead actors");
+        retirement.retired.store(Some(Arc::new(retired)));
+    }
+}
