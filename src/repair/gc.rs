@@ -64,7 +64,11 @@ impl Exchanger {
         let ids = || rows.iter().flat_map(|row| row.partitions());
         self.gc.rounds.note(with, ids(), Progress::Comparing);
         let wanted = rpc::bitmap(ids(), node.keyspace.partition_count());
-        let reply = self.worker.ask_inner(with, &[rpc::FLOORS, &wanted]).await;
+        let held = rpc::summaries(node, ids());
+        let reply = self
+            .worker
+            .ask_inner(with, &[rpc::FLOORS, &wanted, &held])
+            .await;
         let floors = reply.and_then(|bytes| rpc::take_floors(node, &bytes).ok());
         let mut rising = self.gc.rising.borrow_mut();
         rising.told(with, floors.unwrap_or_default());

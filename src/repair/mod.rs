@@ -16,6 +16,7 @@ pub(crate) mod partition_sync;
 pub(crate) mod read_repair;
 mod rebuild;
 pub(crate) mod sender;
+pub(crate) mod writers;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;

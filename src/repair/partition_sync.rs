@@ -51,6 +51,8 @@ pub(crate) struct Exchanger {
     /// The peer's floor at the start of each sync, with the local count of floor losses at that
     /// time.
     peer_floors: RefCell<BTreeMap<JobId, (Floor, u64)>>,
+    /// The syncs whose peer has different old entries in its floor.
+    unabridged: RefCell<BTreeSet<JobId>>,
     /// The ended syncs for missed lists, each with whether it succeeded.
     ended: RefCell<Vec<(NodeId, PartitionId, bool)>>,
 }
@@ -67,6 +69,7 @@ impl Exchanger {
             rebuild_syncs: RefCell::default(),
             pages: RefCell::default(),
             peer_floors: RefCell::default(),
+            unabridged: RefCell::default(),
             ended: RefCell::default(),
         });
         task::local("exchanges", Rc::clone(&exchanger).run());
@@ -166,6 +169,9 @@ impl Exchanger {
         let machine = self.machine.borrow();
         let mut peer_floors = self.peer_floors.borrow_mut();
         peer_floors.retain(|job, _| machine.is_running(*job));
+        self.unabridged
+            .borrow_mut()
+            .retain(|job| machine.is_running(*job));
     }
 
     /// Executes one effect. `job` is the sync that the last input advanced, and may have finished.

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use super::collection_sync::send_cells;
+use super::writers::Writers;
 use crate::node::replication::outbox::Named;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
@@ -60,6 +61,7 @@ pub(crate) struct Sending<'w> {
     operations: Operations,
     /// The bytes sent since the window was last empty.
     bytes: usize,
+    pub(super) writers: Writers,
 }
 
 impl<'w> Sending<'w> {
@@ -69,6 +71,7 @@ impl<'w> Sending<'w> {
             to,
             operations: Operations::default(),
             bytes: 0,
+            writers: Writers::default(),
         }
     }
 
@@ -122,7 +125,13 @@ impl<'w> Sending<'w> {
                 let floor = (spelled && long.is_some()).then(|| locked.floor_at(key.partition));
                 let record = match long {
                     Some(long) => Some(long),
-                    None if spelled => locked.spelled_at(place, &key.key).map(Bytes::from),
+                    None if spelled => {
+                        let all = locked.floor_at(key.partition);
+                        let needed = self.writers.needed((key.database, &*key.key), &all);
+                        locked
+                            .spelled_under(place, &key.key, needed.as_ref().unwrap_or(&*all))
+                            .map(Bytes::from)
+                    }
                     None => locked.shared_at(place, &key.key),
                 };
                 let record = record.unwrap_or_default();
@@ -169,6 +178,7 @@ pub(super) async fn send_current(
 ) -> Option<(NodeIndex, Operations)> {
     let index = worker.node.view.load().index_of(to)?;
     let mut sending = Sending::new(worker, index);
+    sending.writers = Writers::ask(worker, to, keys.iter().map(|it| (it.database, &*it.key))).await;
     let mut loaded = 0;
     for (number, key) in keys.iter().enumerate() {
         if number == loaded {

@@ -16,6 +16,7 @@ use super::codec;
 use super::codec::epochs::Epochs;
 use super::codec::framing::{encode_apply, operation, put_frame};
 use super::codec::operations::Acknowledged;
+use super::codec::watermarks::SentFloors;
 use super::quorum::p99::Latency;
 use super::read_repair::Late;
 use super::read_repair::collections::Ahead;
@@ -152,6 +153,8 @@ pub struct Link {
     /// Our index of each of the peer's actors.
     pub(super) actors: Vec<ActorIndex>,
     announced: usize,
+    /// The floors in the peer's answers to reads.
+    pub(super) floors: SentFloors,
 }
 
 impl Link {
@@ -167,6 +170,7 @@ impl Link {
         self.out.clear();
         self.announced = 0;
         self.actors.clear();
+        self.floors = SentFloors::default();
         self.announce(header, actors);
         for group in &self.writes.retained {
             let (first, last) = (group.first, group.last);

@@ -7,7 +7,7 @@ pub(crate) mod collections;
 
 use super::codec::epochs::{LOCKED, PROMISES, UNHEARD, take_hidden, take_promises};
 use super::codec::operations::record_entry;
-use super::codec::watermarks::{FLOORS, take_floors};
+use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
 use super::codec::{self, Malformed, Said};
 use super::data_plane::Plane;
 use super::link::{Compared, Told};
@@ -103,10 +103,14 @@ impl Plane {
             .map(take_hidden)
             .transpose()?
             .unwrap_or_default();
-        let floors = match frame.extensions.get(FLOORS) {
+        let mut floors = match frame.extensions.get(FLOORS) {
             Some(field) => take_floors(field, &self.link(from).actors)?,
             None => Vec::new(),
         };
+        if let Some(field) = frame.extensions.get(FLOOR_CHANGES) {
+            let link = self.link(from);
+            floors.extend(link.floors.take(field, &link.actors)?);
+        }
         let floor_of = |number: u64| {
             let floor = floors.iter().find(|(of, _)| *of == number);
             floor.map_or(Floor::NONE, |(_, floor)| floor)

@@ -39,6 +39,7 @@ pub struct Served {
     pub out: Vec<u8>,
     actors: Vec<ActorIndex>,
     announced: usize,
+    floors: super::codec::watermarks::SentFloors,
     /// The number of the last operation received, committed or not.
     taken: u64,
     acknowledged: u64,

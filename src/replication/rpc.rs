@@ -10,7 +10,8 @@
 //!   fix                        bulk     the first round of FLUSHDB or FLUSHALL (`take_fixed`)
 //!   mark MARKERS               OK       the second round
 //!   hashes ROWS                bulk     Merkle tree hashes (`protocol::anti_entropy`)
-//!   floors BITMAP              bulk     the floors of some partitions (`protocol::gc`)
+//!   floors BITMAP SUMMARIES    bulk     the floors of some partitions (`protocol::gc`)
+//!   writers KEYS               bulk     the actors of this node's versions of each key (`repair::writers`)
 //!   census                     bulk     this node's actor and state (`protocol::gc::retirement`)
 //!   agreed                     integer  a hash of this node's cluster settings
 //!   reached WHAT               integer  whether all writes so far have reached their `peers`, their `owners` or the
@@ -36,6 +37,7 @@ mod tracking;
 
 pub use blocked::line;
 pub(crate) use blocked::{PROMISED, QUEUED, line_in_group};
+pub(crate) use gc::{abridge, restore_abridged, summaries, summary};
 pub use gc::{decode_floor, encode_floor, take_floors};
 pub(crate) use tracking::feed_request;
 
@@ -63,6 +65,8 @@ pub const MARK: &[u8] = b"mark";
 pub const HASHES: &[u8] = b"hashes";
 /// Returns the floors of some partitions.
 pub const FLOORS: &[u8] = b"floors";
+/// Returns the actors of some keys' versions. The driver answers, because it loads the keys.
+pub(crate) const WRITERS: &[u8] = b"writers";
 /// Returns what a round of retirement needs to know of the node.
 pub(crate) const CENSUS: &[u8] = b"census";
 /// Returns a hash of the node's cluster settings.
@@ -152,7 +156,11 @@ pub fn answer(
             },
             Err(Malformed) => reply.error("ERR malformed flush markers"),
         },
-        FLOORS => reply.bulk(&gc::known(node, argument)),
+        FLOORS => reply.bulk(&gc::known(
+            node,
+            argument,
+            words.get(2).map(|word| &**word).unwrap_or_default(),
+        )),
         CENSUS => match node.presence() {
             Some(presence) => reply.bulk(&codec::encode(&presence)),
             None => reply.error("ERR this node lacks some of its writes"),

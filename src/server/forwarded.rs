@@ -204,6 +204,10 @@ impl Forwarded {
                     task::local("evict", Rc::clone(self).evict(ask));
                     continue;
                 }
+                Some(rpc::WRITERS) => {
+                    task::local("writers", Rc::clone(self).writers(ask));
+                    continue;
+                }
                 Some(rpc::REACHED) => {
                     task::local("reached", Rc::clone(self).reached(ask));
                     continue;

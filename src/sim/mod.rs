@@ -30,6 +30,7 @@ pub mod oracle;
 mod parts;
 pub mod plan;
 mod reply;
+mod residue;
 mod rest;
 mod script;
 mod strike;

@@ -13,6 +13,7 @@ mod floor;
 mod history;
 mod hlc;
 pub(crate) mod mint;
+pub(crate) mod summary;
 pub(crate) mod wire;
 
 pub use actors::{ActorTable, DuplicateActor};

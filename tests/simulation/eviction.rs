@@ -16,7 +16,7 @@ async fn configure(cluster: &Cluster, policy: &str, limits: &[u64]) {
 }
 
 /// Sends a command for each number, which replaces its `#`.
-async fn each(cluster: &Cluster, node: u8, count: usize, template: &str) -> Vec<String> {
+pub(super) async fn each(cluster: &Cluster, node: u8, count: usize, template: &str) -> Vec<String> {
     let commands: Vec<String> = (0..count)
         .map(|n| template.replace('#', &n.to_string()))
         .collect();
@@ -31,13 +31,13 @@ async fn each(cluster: &Cluster, node: u8, count: usize, template: &str) -> Vec<
 }
 
 /// Writes this many keys of 1 KB.
-async fn fill(cluster: &Cluster, node: u8, prefix: &str, count: usize) {
+pub(super) async fn fill(cluster: &Cluster, node: u8, prefix: &str, count: usize) {
     let set = format!("SET {prefix}# {}", "x".repeat(1_000));
     assert_eq!(each(cluster, node, count, &set).await, vec!["OK"; count]);
     cluster.wait_ms(1_000).await;
 }
 
-async fn existing(cluster: &Cluster, node: u8, prefix: &str, count: usize) -> usize {
+pub(super) async fn existing(cluster: &Cluster, node: u8, prefix: &str, count: usize) -> usize {
     let replies = each(cluster, node, count, &format!("EXISTS {prefix}#")).await;
     replies.iter().filter(|it| *it == "1").count()
 }

@@ -27,6 +27,7 @@ mod pipeline_order;
 mod pipelined_scripts;
 mod quorums;
 mod report;
+mod retirement;
 mod scenarios;
 mod sentinel;
 mod serializability;

@@ -112,6 +112,7 @@ pub struct Network {
     /// A running hash of all that was delivered, and when.
     trace: u64,
     delivered: u64,
+    pub(crate) received_bytes: u64,
 }
 
 thread_local! {
@@ -135,6 +136,7 @@ pub fn install(seed: u64, usual: Delay) {
         rng: Sampler::seeded(seed),
         trace: 0,
         delivered: 0,
+        received_bytes: 0,
     };
     NETWORK.set(Some(network));
 }

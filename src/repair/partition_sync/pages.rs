@@ -75,8 +75,7 @@ impl Exchanger {
             let page = pages.get(&job);
             let known = page.map_or(Floor::NONE, |page| &page.known);
             let leaves = page.and_then(|page| page.leaves.as_ref());
-            let known = rpc::encode_floor(&self.worker.node, known);
-            (known, leaves.map(|leaves| leaves.encode()))
+            (known.clone(), leaves.map(|leaves| leaves.encode()))
         };
         let how = if self.is_urgent(job) {
             rpc::URGENT
@@ -86,9 +85,18 @@ impl Exchanger {
             b""
         };
         let leaves = leaves.as_deref();
-        let mut words = vec![rpc::EXCHANGE, &body, how, &known];
-        words.extend(leaves);
-        let reply = self.worker.ask_inner(to, &words).await;
+        let reply = loop {
+            let summary = rpc::summary(&self.worker.node, &known);
+            let summary = summary.filter(|_| !self.unabridged.borrow().contains(&job));
+            let floor = rpc::abridge(&self.worker.node, &known, summary);
+            let mut words = vec![rpc::EXCHANGE, &body, how, &floor];
+            words.extend(leaves);
+            let reply = self.worker.ask_inner(to, &words).await;
+            if summary.is_none() || !reply.as_ref().is_some_and(Vec::is_empty) {
+                break reply;
+            }
+            self.unabridged.borrow_mut().insert(job);
+        };
         // Estimate progress from the tokens of database 0, which usually has all the keys.
         let percent = match offer.from.database.0 {
             0 => (((offer.from.token.0 >> 32) * 100) >> 32) as u8,
@@ -102,7 +110,7 @@ impl Exchanger {
                     // Adopt the peer's floor only from the start of a full scan. Skipped leaves
                     // were compared before the peer reported it.
                     let is_first = offer.from == Place::FIRST && leaves.is_none();
-                    self.apply_peer_floor((job, is_first), &mut answer, absence)
+                    self.apply_peer_floor((job, is_first), &mut answer, absence, &known)
                         .await;
                 }
                 let is_over = answer.wanted.is_empty() || self.machine.borrow().takes(job);
@@ -122,8 +130,10 @@ impl Exchanger {
         (job, is_first): (JobId, bool),
         answer: &mut Answer,
         absence: Absence,
+        ours: &Floor,
     ) {
-        let Ok(floor) = rpc::decode_floor(&self.worker.node, &absence.floor) else {
+        let Some((floor, _)) = rpc::restore_abridged(&self.worker.node, &absence.floor, ours)
+        else {
             return;
         };
         let found = {

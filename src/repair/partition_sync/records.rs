@@ -18,6 +18,7 @@ use crate::protocol::partition_sync::{
 };
 use crate::repair::Repair;
 use crate::repair::sender::{LOAD_ATTEMPTS, Sending};
+use crate::repair::writers::Writers;
 use crate::replication::rpc;
 use crate::types::{Database, NodeId, PartitionId};
 use crate::version::Floor;
@@ -164,6 +165,11 @@ impl Repair {
             return false;
         };
         let mut sending = Sending::new(&self.worker, index);
+        let differing = keys
+            .iter()
+            .filter(|(place, _)| absent.binary_search(place).is_err());
+        let differing = differing.map(|(place, key)| (place.database, key.as_slice()));
+        sending.writers = Writers::ask(&self.worker, to, differing).await;
         let mut loaded = 0;
         for (number, (place, key)) in keys.iter().enumerate() {
             if number == loaded {
@@ -212,7 +218,8 @@ impl Repair {
     ///
     /// - `how`: [`rpc::URGENT`] skips the throttle, for a claim. [`rpc::GIVES`] sends no records,
     ///   because the peer is giving the partition away.
-    /// - `known`: the peer's floor, which earlier releases do not send.
+    /// - `known`: the peer's floor, which earlier releases do not send. An empty answer asks for
+    ///   it unabridged.
     /// - `leaves`: the leaves to which the offer is limited, if any.
     pub(crate) async fn answer_offer(
         &self,
@@ -235,6 +242,12 @@ impl Repair {
         }
         let lost = self.worker.node.keyspace.floors.lost();
         let floor = self.known(offer.partition);
+        let (known, summary) =
+            match known.map(|it| rpc::restore_abridged(&self.worker.node, it, &floor)) {
+                Some(Some((known, summary))) => (Some(known), summary),
+                Some(None) => return Some(Vec::new()),
+                None => (None, None),
+            };
         // Check before reading the page, because the rebuild may finish in between.
         let whole = !self.worker.node.wholeness.lacks(offer.partition);
         let leaves = match leaves {
@@ -252,7 +265,7 @@ impl Repair {
         // mark them as dead.
         let is_lost = self.worker.node.keyspace.floors.lost() != lost;
         let floor = if is_lost { Floor::NONE } else { &floor };
-        let floor = rpc::encode_floor(&self.worker.node, floor);
+        let floor = rpc::abridge(&self.worker.node, floor, summary);
         let compared_to = page.end;
         let theirs: Vec<_> = offer
             .held
@@ -262,10 +275,9 @@ impl Repair {
         let mut difference = compare(&page.held, &theirs);
         let mut absent = difference.send.clone();
         absent.retain(|place| !is_held(&theirs, *place));
-        if let Some(known) = known {
-            let known = rpc::decode_floor(&self.worker.node, known).ok()?;
+        if let Some(known) = &known {
             let keys = keys_at(&page, &absent);
-            let dead = self.drop_dead(offer.partition, keys, &known).await;
+            let dead = self.drop_dead(offer.partition, keys, known).await;
             difference.send.retain(|place| !dead.contains(place));
         }
         let keys = keys_at(&page, &difference.send);

@@ -5,17 +5,104 @@
 //!
 //! ```text
 //!   read-answer   3   floors: count, count x (number of the item, count, count x (actor's index, hlc))
+//!   read-answer   5   changes, to the end: sequence number, number of the item, partition, count,
+//!                     count x (actor's index, hlc + 1 or 0 for no entry)
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Malformed, put_numbers};
-use crate::types::{ActorIndex, Hlc};
+use crate::types::{ActorIndex, Hlc, PartitionId};
 use crate::version::Floor;
 use crate::version::wire::Reader;
 
 /// On answers to reads.
 pub(in crate::replication) const FLOORS: u64 = 3;
+
+/// On answers to reads, for long floors.
+pub(in crate::replication) const FLOOR_CHANGES: u64 = 5;
+
+/// The long floors that one connection has carried. Both ends keep them, so that only changes are sent: against the
+/// partition's last floor, or else the last of any partition. The entries of dead actors thus travel once.
+#[derive(Debug, Default)]
+pub(in crate::replication) struct SentFloors {
+    by_partition: BTreeMap<PartitionId, Arc<Floor>>,
+    last: Arc<Floor>,
+    count: u64,
+}
+
+impl SentFloors {
+    fn base(&self, partition: PartitionId) -> &Floor {
+        self.by_partition.get(&partition).unwrap_or(&self.last)
+    }
+
+    fn keep(&mut self, partition: PartitionId, floor: Arc<Floor>) {
+        if floor != self.last {
+            self.last = floor;
+        }
+        self.by_partition.insert(partition, Arc::clone(&self.last));
+        self.count += 1;
+    }
+
+    /// Appends the floor for a read request.
+    pub(in crate::replication) fn put(
+        &mut self,
+        out: &mut Vec<u8>,
+        (number, partition): (u64, PartitionId),
+        floor: Arc<Floor>,
+    ) {
+        let base = self.base(partition);
+        let changed = floor
+            .iter()
+            .filter(|(actor, end)| base.get(*actor) != Some(*end));
+        let removed = base.iter().filter(|(actor, _)| floor.get(*actor).is_none());
+        let changes: Vec<[u64; 2]> = changed
+            .map(|(actor, end)| [u64::from(actor.0), end.0.saturating_add(1)])
+            .chain(removed.map(|(actor, _)| [u64::from(actor.0), 0]))
+            .collect();
+        put_numbers(
+            out,
+            &[
+                self.count,
+                number,
+                u64::from(partition.0),
+                changes.len() as u64,
+            ],
+        );
+        put_numbers(out, changes.as_flattened());
+        self.keep(partition, floor);
+    }
+
+    /// Decodes the floors of one frame, like [`take_floors`].
+    pub(in crate::replication) fn take(
+        &mut self,
+        field: &[u8],
+        actors: &[ActorIndex],
+    ) -> Result<Vec<(u64, Floor)>, Malformed> {
+        let (mut reader, mut floors) = (Reader::new(field), Vec::new());
+        while !reader.is_empty() {
+            if reader.varint()? != self.count {
+                return Err(Malformed);
+            }
+            let number = reader.varint()?;
+            let partition = PartitionId(u16::try_from(reader.varint()?).map_err(|_| Malformed)?);
+            let mut entries: BTreeMap<ActorIndex, Hlc> = self.base(partition).iter().collect();
+            for _ in 0..reader.varint()? {
+                let actor = usize::try_from(reader.varint()?).map_err(|_| Malformed)?;
+                let actor = actors.get(actor).ok_or(Malformed)?;
+                match reader.varint()?.checked_sub(1) {
+                    Some(end) => entries.insert(*actor, Hlc(end)),
+                    None => entries.remove(actor),
+                };
+            }
+            let floor: Floor = entries.into_iter().collect();
+            self.keep(partition, Arc::new(floor.clone()));
+            floors.push((number, floor));
+        }
+        Ok(floors)
+    }
+}
 
 /// Encodes floors, each with the number of its read request.
 pub(in crate::replication) fn put_floors(floors: &[(u64, Arc<Floor>)]) -> Vec<u8> {
@@ -57,6 +144,31 @@ pub(in crate::replication) fn take_floors(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_carries_only_the_changes_of_floors() {
+        let actors: Vec<ActorIndex> = (0..4).map(ActorIndex).collect();
+        let (mut sender, mut receiver) = (SentFloors::default(), SentFloors::default());
+        for (partition, entries, wanted) in [
+            (1, [(0, 5), (1, 6)], vec![0_u8, 7, 1, 2, 0, 6, 1, 7]),
+            (2, [(0, 5), (3, 2)], vec![1, 7, 2, 2, 3, 3, 1, 0]),
+            (1, [(0, 4), (1, 6)], vec![2, 7, 1, 1, 0, 5]),
+        ] {
+            let floor: Floor = entries
+                .into_iter()
+                .map(|(actor, end)| (ActorIndex(actor), Hlc(end)))
+                .collect();
+            let mut bytes = Vec::new();
+            sender.put(
+                &mut bytes,
+                (7, PartitionId(partition)),
+                Arc::new(floor.clone()),
+            );
+            assert_eq!(bytes, wanted);
+            assert_eq!(receiver.take(&bytes, &actors), Ok(vec![(7, floor)]));
+            assert_eq!(receiver.take(&bytes, &actors), Err(Malformed));
+        }
+    }
 
     #[test]
     fn version_1_is_frozen() {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::Served;
+use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place, Stage, TOGETHER, digest_of};
 use crate::peer::{FrameKind, Header, Parsed};
@@ -20,7 +21,7 @@ use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::replication::codec::epochs;
 use crate::replication::codec::framing::{put_extended, put_frame};
-use crate::replication::codec::watermarks::{FLOORS, put_floors};
+use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
 use crate::replication::codec::{self, Malformed, ReadItem, Said};
 use crate::replication::data_plane::Plane;
 use crate::store::log::append_record;
@@ -181,7 +182,7 @@ impl Served {
         let (first, count) = (reader.varint()?, reader.varint()?);
         let partitions = node.keyspace.partition_count();
         let (mut answers, mut unheard, mut floors) = (Vec::new(), Vec::new(), Vec::new());
-        let mut blocked = Vec::new();
+        let (mut blocked, mut changes) = (Vec::new(), Vec::new());
         for number in first..first.saturating_add(count) {
             if count > 1 && (number - first).is_multiple_of(TOGETHER as u64) {
                 let mut ahead = Reader::new(reader.rest());
@@ -246,7 +247,10 @@ impl Served {
                 continue;
             }
             let (said, record, floor) = copy_of(&locked, &item);
-            if !lacks && !floor.is_empty() {
+            if !lacks && floor.is_long() && plane.view.supports(Capability::Retirement) {
+                self.floors
+                    .put(&mut changes, (number, item.place.partition), floor);
+            } else if !lacks && !floor.is_empty() {
                 floors.push((number, floor));
             }
             codec::put_said(&mut answers, number, said);
@@ -255,8 +259,6 @@ impl Served {
         if answers.is_empty() {
             return Ok(());
         }
-        let header = plane.header();
-        self.announce(plane, &header);
         let field = epochs::put_promises(&promises);
         let missing = epochs::put_hidden(&unheard);
         let known = put_floors(&floors);
@@ -266,16 +268,29 @@ impl Served {
             (!unheard.is_empty()).then_some((epochs::UNHEARD, &missing[..])),
             (!floors.is_empty()).then_some((FLOORS, &known[..])),
             (!blocked.is_empty()).then_some((epochs::LOCKED, &locks[..])),
+            (!changes.is_empty()).then_some((FLOOR_CHANGES, &changes[..])),
         ];
-        let extensions: SmallVec<[(u64, &[u8]); 4]> = extensions.into_iter().flatten().collect();
+        self.send_answers(plane, &extensions, &answers);
+        Ok(())
+    }
+
+    fn send_answers(
+        &mut self,
+        plane: &mut Plane,
+        extensions: &[Option<(u64, &[u8])>],
+        answers: &[u8],
+    ) {
+        let header = plane.header();
+        self.announce(plane, &header);
+        let extensions: SmallVec<[(u64, &[u8]); 5]> =
+            extensions.iter().flatten().copied().collect();
         put_extended(
             &header,
             FrameKind::READ_ANSWER,
             &extensions,
             &mut self.out,
-            |out| out.extend_from_slice(&answers),
+            |out| out.extend_from_slice(answers),
         );
-        Ok(())
     }
 
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.

@@ -5,24 +5,45 @@
 //!
 //! ```text
 //!   floors   groups: partitions, a bit for each; count, count x (actor (8 bytes), hlc)
+//!   summary  time, hash (8 bytes)
+//!   held     groups: partitions, a bit for each; summary
+//!   abridged count, count x (actor (8 bytes), hlc); a summary of the other entries, if there are any
 //! ```
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::{bitmap, has, put_marker, take_marker};
+use crate::membership::Capability;
 use crate::node::Node;
 use crate::protocol::gc::Floors;
 use crate::replication::codec::Malformed;
 use crate::types::{Hlc, PartitionId};
 use crate::version::Floor;
-use crate::version::wire::Reader;
+use crate::version::summary::Summary;
+use crate::version::wire::{Reader, put_varint};
 
-/// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data.
-pub(super) fn known(node: &Node, wanted: &[u8]) -> Vec<u8> {
+/// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data, and the entries that
+/// the peer has according to its [`summaries`].
+pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
+    let mut reader = Reader::new(held);
+    let next = || {
+        Some((
+            reader.bytes(wanted.len() as u64).ok()?,
+            take_summary(&mut reader)?,
+        ))
+    };
+    let held: Vec<(&[u8], Summary)> = std::iter::from_fn(next).collect();
     let mut groups: Vec<(Floor, Vec<PartitionId>)> = Vec::new();
     for id in node.keyspace.partition_ids() {
         if !has(wanted, id) || node.wholeness.lacks(id) {
             continue;
         }
         let mut floor = node.keyspace.known(id);
+        let summary = held.iter().find(|(ids, _)| has(ids, id));
+        if let Some((_, recent)) = summary.and_then(|(_, summary)| split(node, *summary, &floor)) {
+            floor = recent;
+        }
         if !node.is_logged() && !node.view.load().alone {
             // This entry covers no write. It lets the other owners retire the actor, of which no disk will tell.
             floor.raise(node.keyspace.actor(), Hlc(1));
@@ -39,6 +60,73 @@ pub(super) fn known(node: &Node, wanted: &[u8]) -> Vec<u8> {
         out.extend_from_slice(&encode_floor(node, &floor));
     }
     out
+}
+
+/// Summarizes the old entries of a floor, if it has some and all members know summaries.
+pub(crate) fn summary(node: &Node, floor: &Floor) -> Option<Summary> {
+    let is_supported = node.view.load().supports(Capability::Retirement);
+    Summary::of(floor, &node.keyspace.actors.lock()).filter(|_| is_supported)
+}
+
+/// Encodes the summaries of this node's floors.
+pub(crate) fn summaries(node: &Node, ids: impl Iterator<Item = PartitionId>) -> Vec<u8> {
+    let mut groups: BTreeMap<Summary, Vec<PartitionId>> = BTreeMap::new();
+    for id in ids {
+        let floor = Arc::clone(&node.keyspace.lock(id).floor);
+        if let Some(summary) = summary(node, &floor) {
+            groups.entry(summary).or_default().push(id);
+        }
+    }
+    let mut out = Vec::new();
+    for (summary, ids) in groups {
+        out.extend_from_slice(&bitmap(ids.into_iter(), node.keyspace.partition_count()));
+        put_summary(&mut out, summary);
+    }
+    out
+}
+
+/// Encodes a floor, with the summary in the place of its old entries if it matches them.
+pub(crate) fn abridge(node: &Node, floor: &Floor, summary: Option<Summary>) -> Vec<u8> {
+    let Some((summary, (_, recent))) = summary.and_then(|it| Some((it, split(node, it, floor)?)))
+    else {
+        return encode_floor(node, floor);
+    };
+    let mut out = encode_floor(node, &recent);
+    put_summary(&mut out, summary);
+    out
+}
+
+/// Reverses [`abridge`] with the old entries of `ours`. `None`: they differ, or the bytes are malformed.
+pub(crate) fn restore_abridged(
+    node: &Node,
+    bytes: &[u8],
+    ours: &Floor,
+) -> Option<(Floor, Option<Summary>)> {
+    let mut reader = Reader::new(bytes);
+    let recent = take_floor(node, &mut reader).ok()?;
+    if reader.is_empty() {
+        return Some((recent, None));
+    }
+    let summary = take_summary(&mut reader)?;
+    let (mut floor, _) = split(node, summary, ours)?;
+    floor.join(&recent);
+    reader.is_empty().then_some((floor, Some(summary)))
+}
+
+fn split(node: &Node, summary: Summary, floor: &Floor) -> Option<(Floor, Floor)> {
+    summary.split(floor, &node.keyspace.actors.lock())
+}
+
+fn put_summary(out: &mut Vec<u8>, summary: Summary) {
+    put_varint(out, summary.until.0);
+    out.extend_from_slice(&summary.hash.to_le_bytes());
+}
+
+fn take_summary(reader: &mut Reader<'_>) -> Option<Summary> {
+    Some(Summary {
+        until: Hlc(reader.varint().ok()?),
+        hash: reader.fixed_u64().ok()?,
+    })
 }
 
 /// Decodes a peer's floors, and translates its actors to local indexes.
@@ -93,10 +181,38 @@ mod tests {
     use crate::env::Clock;
     use crate::types::Actor;
 
-    fn node() -> std::sync::Arc<Node> {
+    fn node() -> Arc<Node> {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         Node::open(config, Clock::System).expect("opens")
+    }
+
+    #[test]
+    fn an_abridged_floor_is_restored_exactly_or_not_at_all() {
+        let (a, b) = (node(), node());
+        b.intern_actor(Actor(150)).expect("there is no log");
+        let floor = |node: &Node, count: u64| -> Floor {
+            (1..=count)
+                .map(|n| {
+                    (
+                        node.intern_actor(Actor(n)).expect("there is no log"),
+                        Hlc(10 * n),
+                    )
+                })
+                .collect()
+        };
+        let sent = floor(&a, 200);
+        let summary = Summary::of(&sent, &a.keyspace.actors.lock());
+        let bytes = abridge(&a, &sent, summary);
+        assert!(bytes.len() < 100);
+        let mut ours = floor(&b, 195);
+        assert_eq!(
+            restore_abridged(&b, &bytes, &ours),
+            Some((floor(&b, 200), summary))
+        );
+        assert_eq!(restore_abridged(&b, &bytes, &floor(&b, 190)), None);
+        ours.raise(b.intern_actor(Actor(1)).expect("there is no log"), Hlc(11));
+        assert_eq!(restore_abridged(&b, &bytes, &ours), None);
     }
 
     #[test]
@@ -108,7 +224,7 @@ mod tests {
         let lost = a.keyspace.floors.lost();
         a.keyspace.raise_floors(&[(p, floor)].into(), lost);
         let wanted = bitmap([p, q].into_iter(), a.keyspace.partition_count());
-        let told = take_floors(&b, &known(&a, &wanted)).expect("what was encoded");
+        let told = take_floors(&b, &known(&a, &wanted, &[])).expect("what was encoded");
         let ours = b.intern_actor(Actor(5)).expect("there is no log");
         let floor: Floor = [(ours, Hlc(77))].into_iter().collect();
         assert_eq!(told, [(p, floor), (q, Floor::default())].into());

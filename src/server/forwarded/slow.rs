@@ -10,6 +10,7 @@ use super::batch::Batch;
 use super::session::protocol_of;
 use crate::commands::context::Walk;
 use crate::repair::gc::replication_barrier::Barrier;
+use crate::repair::writers;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
@@ -67,6 +68,15 @@ impl Forwarded {
         let verdicts = eviction::serve(&self.worker, self.peer, body).await;
         let mut out = Vec::new();
         Reply::new(&mut out, protocol_of(&ask)).bulk(&verdicts);
+        self.send(ask.number, &out);
+    }
+
+    /// Names the writers of keys that the peer is about to repair.
+    pub(super) async fn writers(self: Rc<Self>, ask: Ask) {
+        let body = ask.words.argv().get(1).unwrap_or_default();
+        let answer = writers::serve(&self.worker, body).await;
+        let mut out = Vec::new();
+        Reply::new(&mut out, protocol_of(&ask)).bulk(&answer);
         self.send(ask.number, &out);
     }
 

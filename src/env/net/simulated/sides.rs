@@ -29,6 +29,7 @@ impl Network {
             let rest = direction
                 .arrived
                 .split_off(most.min(direction.arrived.len()));
+            self.received_bytes += direction.arrived.len() as u64;
             return Ok(std::mem::replace(&mut direction.arrived, rest));
         }
         if connection.reset[side] {

@@ -1,6 +1,7 @@
 //! The digest or record of a key, as it is sent to another replica.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -8,6 +9,7 @@ use super::{Incoming, translated};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::record::{self, Peek, Record};
+use crate::types::{Actor, ActorIndex};
 use crate::version::{Dot, Floor};
 
 /// Re-encodes a record with `floor` added to its history. Returns `None` if it does not decode.
@@ -56,7 +58,33 @@ impl Locked<'_> {
     /// Like [`Self::encoded_at`], with the floor added to the history, for an owner whose copy differs. For a missing
     /// key, the floor alone tells the peer which versions are dead.
     pub fn spelled_at(&self, place: Place, key: &[u8]) -> Option<Vec<u8>> {
-        let floor = &self.partition(place.partition).floor;
+        self.spelled_under(place, key, &self.partition(place.partition).floor)
+    }
+
+    /// The actors that may have a version in this copy of a key. `None`: it is cold or unreadable.
+    pub(crate) fn writers(&mut self, key: &[u8]) -> Option<Vec<Actor>> {
+        let place = self.place(key);
+        if self.lacks_cells_at((place, key), std::iter::empty()) {
+            return None;
+        }
+        let indexes: BTreeSet<ActorIndex> = match self.collection_at(place, key) {
+            Some(collection) => collection.clock().iter().map(|(actor, _)| actor).collect(),
+            None => self
+                .dots_at(place, key)
+                .ok()?
+                .iter()
+                .map(|dot| dot.actor)
+                .collect(),
+        };
+        let actors = self.keyspace.actors.lock();
+        indexes
+            .into_iter()
+            .map(|index| actors.actor(index))
+            .collect()
+    }
+
+    /// Like [`Self::spelled_at`], with a part of the floor.
+    pub(crate) fn spelled_under(&self, place: Place, key: &[u8], floor: &Floor) -> Option<Vec<u8>> {
         if floor.is_empty() {
             return self.encoded_at(place, key).map(Cow::into_owned);
         }

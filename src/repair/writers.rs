@@ -1,0 +1,99 @@
+//! Finds out which actors have written a peer's versions of some keys.
+//!
+//! A repaired record carries the sender's floor, which tells the peer that its old versions are dead. Only the entries
+//! of their writers matter. Without this request, every record would carry one entry for each restart.
+
+use std::collections::BTreeMap;
+
+use crate::membership::Capability;
+use crate::node::Locked;
+use crate::protocol::transaction::{Key, codec};
+use crate::replication::rpc;
+use crate::types::{Actor, ActorIndex, Database, NodeId};
+use crate::version::Floor;
+use crate::worker::Worker;
+
+/// The keys of one request, which the peer loads as one batch.
+const REQUEST_KEYS: usize = 256;
+
+/// A longer key costs more to send twice than most floors.
+const KEY_BYTES_MAX: usize = 1_024;
+
+/// For each key, its writers, or `None` if the peer could not load it.
+type Answer = Vec<Option<Vec<Actor>>>;
+
+/// The writers of the keys for which a peer has named them.
+#[derive(Default)]
+pub(super) struct Writers(BTreeMap<Key, Vec<ActorIndex>>);
+
+impl Writers {
+    /// Asks about the keys whose floors are long.
+    pub(super) async fn ask<'k>(
+        worker: &Worker,
+        peer: NodeId,
+        keys: impl Iterator<Item = (Database, &'k [u8])>,
+    ) -> Self {
+        let (keyspace, mut writers) = (&worker.node.keyspace, Self::default());
+        if !worker.node.view.load().supports(Capability::Retirement) {
+            return writers;
+        }
+        let keys: Vec<Key> = keys
+            .filter(|(_, key)| {
+                key.len() <= KEY_BYTES_MAX
+                    && keyspace.lock(keyspace.partition_of(key)).floor.is_long()
+            })
+            .map(|(database, key)| Key::new(database, key))
+            .collect();
+        for keys in keys.chunks(REQUEST_KEYS).map(<[Key]>::to_vec) {
+            let body = codec::encode(&keys);
+            let reply = worker.ask_inner(peer, &[rpc::WRITERS, &body]).await;
+            let Some(answer) = reply.and_then(|bytes| codec::decode::<Answer>(&bytes).ok()) else {
+                break;
+            };
+            let actors = keyspace.actors.lock();
+            for (key, named) in keys.into_iter().zip(answer) {
+                if let Some(named) = named {
+                    writers.0.insert(
+                        key,
+                        named.iter().filter_map(|it| actors.index(*it)).collect(),
+                    );
+                }
+            }
+        }
+        writers
+    }
+
+    /// The entries of `floor` that the peer needs for a key. `None`: it may need all.
+    pub(super) fn needed(
+        &self,
+        (database, key): (Database, &[u8]),
+        floor: &Floor,
+    ) -> Option<Floor> {
+        let writers = self.0.get(&Key::new(database, key))?;
+        Some(
+            writers
+                .iter()
+                .filter_map(|it| Some((*it, floor.get(*it)?)))
+                .collect(),
+        )
+    }
+}
+
+/// Answers [`rpc::WRITERS`].
+pub(crate) async fn serve(worker: &Worker, body: &[u8]) -> Vec<u8> {
+    let node = &worker.node;
+    let keys = codec::decode::<Vec<Key>>(body).ok();
+    let keys = keys
+        .filter(|keys| keys.iter().all(|key| key.database <= Database::INTERNAL))
+        .unwrap_or_default();
+    node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
+        .await;
+    let stage = &mut *worker.stage.borrow_mut();
+    let mut answer = Answer::new();
+    for key in &keys {
+        let mut locked = Locked::new(&node.keyspace, key.database, node.clock.wall(), stage);
+        locked.lock_one(&key.name);
+        answer.push(locked.writers(&key.name));
+    }
+    codec::encode(&answer)
+}

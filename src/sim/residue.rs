@@ -1,0 +1,26 @@
+//! Measures for scripts what restarts leave behind.
+
+use super::script::Cluster;
+use crate::env::net::simulated::{Host, with};
+use crate::node::{Locked, Stage};
+use crate::types::Database;
+
+impl Cluster {
+    /// The size of a node's record of a key. 0: it has none in memory, not even a tombstone.
+    pub fn record_bytes(&self, node: Host, key: &str) -> usize {
+        let Some(node) = self.at(node, |machine| machine.node()).flatten() else {
+            return 0;
+        };
+        let (mut stage, key) = (Stage::unlogged(), key.as_bytes());
+        let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), &mut stage);
+        locked.lock_one(key);
+        locked
+            .encoded_at(node.keyspace.place(key), key)
+            .map_or(0, |record| record.len())
+    }
+
+    /// The bytes that nodes and clients have received so far.
+    pub fn traffic_bytes(&self) -> u64 {
+        with(|network| network.received_bytes)
+    }
+}

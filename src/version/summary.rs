@@ -1,0 +1,68 @@
+//! Names the old entries of a floor by a hash, so that they need not be sent to an owner that has the same.
+//!
+//! A floor has an entry for every actor that its partition has had. Those of dead actors stop changing, and become equal
+//! on all owners.
+
+use std::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+
+use super::{ActorTable, Floor};
+use crate::types::Hlc;
+
+/// The latest entries, which may still differ between owners: those of the running actors and their predecessors.
+const RECENT_ENTRIES: usize = 8;
+
+/// Stands for the entries of a floor that end at or before `until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Summary {
+    pub(crate) until: Hlc,
+    pub(crate) hash: u64,
+}
+
+impl Floor {
+    /// Whether it is worth sending only a part of the floor.
+    pub(crate) fn is_long(&self) -> bool {
+        self.len() > RECENT_ENTRIES
+    }
+}
+
+impl Summary {
+    /// Summarizes all but the recent entries. `None`: there are no others.
+    pub(crate) fn of(floor: &Floor, actors: &ActorTable) -> Option<Self> {
+        let last = floor.len().checked_sub(RECENT_ENTRIES + 1)?;
+        let mut ends: Vec<Hlc> = floor.iter().map(|(_, end)| end).collect();
+        Some(Self::through(
+            *ends.select_nth_unstable(last).1,
+            floor,
+            actors,
+        ))
+    }
+
+    fn through(until: Hlc, floor: &Floor, actors: &ActorTable) -> Self {
+        let hashes = floor
+            .iter()
+            .filter(|(_, end)| *end <= until)
+            .map(|(index, end)| {
+                let mut hasher = SipHasher13::new();
+                hasher.write(&actors.actor(index).map_or(0, |actor| actor.0).to_le_bytes());
+                hasher.write(&end.0.to_le_bytes());
+                hasher.finish()
+            });
+        Self {
+            until,
+            hash: hashes.fold(0, u64::wrapping_add),
+        }
+    }
+
+    /// Divides a floor into the summarized entries and the rest. `None`: its old entries are different ones.
+    pub(crate) fn split(self, floor: &Floor, actors: &ActorTable) -> Option<(Floor, Floor)> {
+        let part = |is_old: bool| -> Floor {
+            floor
+                .iter()
+                .filter(|(_, end)| (*end <= self.until) == is_old)
+                .collect()
+        };
+        (Self::through(self.until, floor, actors) == self).then(|| (part(true), part(false)))
+    }
+}

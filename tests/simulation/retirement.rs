@@ -1,0 +1,190 @@
+//! Restarts leave nothing behind that grows, and retiring dead actors loses and repeats no write.
+
+use dynamo::sim::{Cluster, Wrong, script, script_in_memory};
+use dynamo::types::planted::plant;
+
+use super::eviction::each;
+use super::scenarios::NOTICED_MS;
+
+/// A minute of calm, and a round.
+const RETIRED_MS: u64 = 85_000;
+
+const INCREMENTS: [&str; 3] = ["INCR {k}n", "HINCRBY {k}h f 1", "ZINCRBY {k}z 1 m"];
+const READS: [&str; 3] = ["GET {k}n", "HGET {k}h f", "ZSCORE {k}z m"];
+
+async fn increment(cluster: &Cluster, node: u8) {
+    let replies = cluster.ask_all(node, &INCREMENTS).await;
+    assert!(
+        replies.iter().all(|it| it.parse::<u64>().is_ok()),
+        "{replies:?}"
+    );
+}
+
+/// Each time, the node increments the counters and deletes a key, and is killed at once.
+async fn crash(cluster: &Cluster, node: u8, times: std::ops::Range<usize>, up_ms: u64) {
+    for n in times {
+        increment(cluster, node).await;
+        let (set, delete) = (format!("SET {{k}}{n} v"), format!("DEL {{k}}{n}"));
+        assert_eq!(cluster.ask_all(node, &[&set, &delete]).await, ["OK", "1"]);
+        cluster.kill(node);
+        cluster.start(node);
+        cluster.wait_ms(up_ms).await;
+    }
+}
+
+fn tombstones(cluster: &Cluster, count: usize) -> usize {
+    let copies = (0..count).flat_map(|n| (0..3).map(move |node| (node, format!("{{k}}{n}"))));
+    copies
+        .filter(|(node, key)| cluster.record_bytes(*node, key) > 0)
+        .count()
+}
+
+/// The bytes of the counter, and of the traffic while a node catches up on 300 keys and while all are idle.
+async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 3] {
+    let owners = cluster.owners("k");
+    cluster.wait_ms(RETIRED_MS + 20_000).await;
+    assert_eq!(tombstones(cluster, crashes), 0);
+    increment(cluster, owners[0]).await;
+    increment(cluster, owners[0]).await;
+    let counter = cluster.record_bytes(owners[0], "{k}n") as u64;
+    cluster.kill(owners[2]);
+    cluster.wait_ms(NOTICED_MS).await;
+    each(cluster, owners[0], 300, "SET missed# v").await;
+    let start = cluster.traffic_bytes();
+    cluster.start(owners[2]);
+    cluster.wait_ms(10_000).await;
+    assert_eq!(cluster.kept(owners[0]) + cluster.kept(owners[1]), 0);
+    let repaired = cluster.traffic_bytes();
+    cluster.wait_ms(10_000).await;
+    [
+        counter,
+        repaired - start,
+        cluster.traffic_bytes() - repaired,
+    ]
+}
+
+#[test]
+fn after_200_restarts_counters_and_traffic_are_within_twice_their_size_after_10() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let seat = cluster.owners("k")[0];
+        each(&cluster, seat, 300, "SET missed# v").await;
+        crash(&cluster, seat, 0..10, 1_500).await;
+        let early = residue(&cluster, 10).await;
+        crash(&cluster, seat, 10..200, 1_500).await;
+        let before = (
+            cluster.record_bytes(seat, "{k}n"),
+            tombstones(&cluster, 200),
+        );
+        let late = residue(&cluster, 200).await;
+        println!(
+            "counter, repair and idle bytes: {early:?} after 10, {late:?} after 200; unretired: {before:?}"
+        );
+        assert!(
+            before.1 > 200,
+            "the kills left too few tombstones to show anything"
+        );
+        assert!(
+            late.iter()
+                .zip(early)
+                .all(|(late, early)| *late <= 2 * early)
+        );
+        for node in 0..3 {
+            assert_eq!(cluster.ask_all(node, &READS).await, ["204"; 3]);
+        }
+    });
+}
+
+#[test]
+fn the_memory_engine_collects_the_tombstones_of_killed_actors() {
+    script_in_memory(3, |cluster| async move {
+        cluster.wait_ms(10_000).await;
+        crash(&cluster, cluster.owners("k")[0], 0..3, 10_000).await;
+        assert!(tombstones(&cluster, 3) > 0);
+        cluster.wait_ms(RETIRED_MS + 20_000).await;
+        assert_eq!(tombstones(&cluster, 3), 0);
+    });
+}
+
+#[test]
+fn an_old_disk_a_wrong_clock_and_an_old_context_change_nothing_after_retirement() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let owners = cluster.owners("k");
+        let (seat, other) = (owners[0], owners[1]);
+        cluster
+            .ask_all(seat, &["SET {k}9 old", "SET {k}cart a"])
+            .await;
+        let (_, context) = cluster.versions(seat, "{k}cart", false).await;
+        crash(&cluster, seat, 0..3, 3_000).await;
+        cluster.back_up(other);
+        cluster.set_clock(seat, -20_000);
+        cluster.ask(seat, "SET {k}cart b").await;
+        crash(&cluster, seat, 3..10, 3_000).await;
+        cluster.wait_ms(RETIRED_MS + 20_000).await;
+        let sizes = || ["{k}n", "{k}h", "{k}z"].map(|key| cluster.record_bytes(seat, key));
+        let unfolded = sizes();
+        increment(&cluster, seat).await;
+        increment(&cluster, seat).await;
+        assert!(
+            sizes().iter().zip(unfolded).all(|(now, then)| *now < then),
+            "{:?} {unfolded:?}",
+            sizes()
+        );
+        assert_eq!(tombstones(&cluster, 10), 0);
+        cluster.put_back(other);
+        cluster.start(other);
+        cluster.wait_ms(500).await;
+        increment(&cluster, seat).await;
+        cluster
+            .ask(seat, &format!("PUTCTX {{k}}cart {context} c"))
+            .await;
+        cluster.wait_ms(20_000).await;
+        for node in 0..3 {
+            let local = cluster
+                .ask_all(
+                    node,
+                    &["READONLY", READS[0], READS[1], READS[2], "GET {k}9"],
+                )
+                .await;
+            assert_eq!(local, ["OK", "13", "13", "13", "(nil)"]);
+            assert_eq!(cluster.versions(node, "{k}cart", true).await.0, ["b", "c"]);
+        }
+    });
+}
+
+/// A node is cut off and continues the oldest run, while the others collect enough runs to fold it.
+fn count_after_a_long_cut(bug: Option<Wrong>) -> String {
+    script(3, move |cluster| async move {
+        plant(bug);
+        cluster.wait_ms(NOTICED_MS).await;
+        let owners = cluster.owners("k");
+        assert_eq!(cluster.ask(owners[0], "INCRBY {k}n 100").await, "100");
+        cluster.wait_ms(100).await;
+        cluster.part(&owners[..1]);
+        cluster.reset(owners[0], owners[2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(
+            cluster
+                .ask_all(owners[0], &["QUORUM W 1 R 1", "INCR {k}n"])
+                .await[1],
+            "101"
+        );
+        crash(&cluster, owners[1], 0..6, NOTICED_MS).await;
+        cluster.wait_ms(RETIRED_MS).await;
+        increment(&cluster, owners[1]).await;
+        cluster.heal();
+        cluster.wait_ms(20_000).await;
+        plant(None);
+        cluster.ask(owners[2], READS[0]).await
+    })
+}
+
+#[test]
+fn no_actor_is_retired_while_a_member_is_unreachable() {
+    assert_eq!(count_after_a_long_cut(None), "108");
+    assert_eq!(
+        count_after_a_long_cut(Some(Wrong::UnreachableIsDead)),
+        "208"
+    );
+}
