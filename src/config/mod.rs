@@ -155,6 +155,8 @@ pub struct StorageConfig {
     pub reserve_bytes: u64,
     /// Logical bytes of the memory engine; 0: no bound.
     pub max_memory: u64,
+    /// Disk space of the disk engine; 0: no bound.
+    pub max_disk: u64,
     /// Redis's name of the eviction policy.
     pub eviction: String,
 }
@@ -280,6 +282,7 @@ impl Default for StorageConfig {
             segment_bytes: 64 << 20,
             reserve_bytes: 64 << 20,
             max_memory: 0,
+            max_disk: 0,
             eviction: "noeviction".to_owned(),
         }
     }

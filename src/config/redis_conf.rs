@@ -208,9 +208,6 @@ impl Translation {
             name => name,
         });
         let mut ignored: Vec<&str> = explained.collect();
-        if is_on_disk && storage.eviction != "noeviction" {
-            ignored.push("maxmemory-policy (only storage.engine memory evicts keys)");
-        }
         if is_on_disk && !self.has_snapshots && !self.is_append_only {
             ignored.push("save (keys are on disk unless storage.engine is memory)");
         }

@@ -1,7 +1,7 @@
 //! Checks across settings: contradictions, and values that this build cannot honour. No setting is silently ignored.
 
 use super::value::{is_any, is_loopback};
-use super::{ClientAuth, Config, PeerTls};
+use super::{ClientAuth, Config, Engine, PeerTls};
 
 /// Contradictions that prevent the node from starting.
 pub fn problems(config: &Config) -> Vec<String> {
@@ -156,6 +156,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
             "node.data_dir = {directory} is not expanded, because ./{directory} exists: move that directory to your \
              home directory, or write ./{directory}"
         ));
+    }
+    let storage = &config.storage;
+    let (limit, bytes) = match storage.engine {
+        Engine::Memory => ("storage.max_memory", storage.max_memory),
+        Engine::Fjall => ("storage.max_disk", storage.max_disk),
+    };
+    if storage.eviction != "noeviction" && bytes == 0 {
+        let policy = &storage.eviction;
+        found.push(format!("storage.eviction (maxmemory-policy) is {policy}, but no key is evicted until {limit} is set"));
     }
     if config.http.enabled && !is_loopback(&config.http.bind) {
         found.push(

@@ -48,6 +48,8 @@ pub(crate) enum Capability {
     ConsumerTurns = 20,
     /// The census, folded counter runs, and floors that are sent in part.
     Retirement = 25,
+    /// Requests to shrink partitions of the disk engine.
+    DiskEviction = 26,
     /// The commands on keys that Redis 8.2 to 8.8 added, such as DELEX and XACKDEL.
     Redis8Commands = 27,
     /// Pops that the next seat can confirm or revoke, and intents that reserve the dots of their elements.
@@ -73,6 +75,7 @@ impl Capability {
         Self::SeatEviction,
         Self::ConsumerTurns,
         Self::Retirement,
+        Self::DiskEviction,
         Self::Redis8Commands,
         Self::RevocablePops,
         Self::Snapshots,
@@ -95,6 +98,7 @@ impl Capability {
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
             Self::Retirement => "retirement",
+            Self::DiskEviction => "disk-eviction",
             Self::Redis8Commands => "redis-8-commands",
             Self::RevocablePops => "revocable-pops",
             Self::Snapshots => "snapshots",

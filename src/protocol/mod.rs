@@ -13,6 +13,7 @@
 
 pub mod anti_entropy;
 pub mod collection_sync;
+pub(crate) mod disk_limit;
 pub mod gc;
 pub mod hints;
 pub mod missed_keys;

@@ -24,6 +24,7 @@
 //!   txn REQUEST                bulk     runs steps of a transaction (`protocol::transaction::message`)
 //!   snapshot STEP              bulk     runs a step of a snapshot (`protocol::snapshot`)
 //!   evict KEYS                 bulk     evicts keys for a full node, with one verdict for each
+//!   shrink PARTITIONS_AND_SIZE OK       evicts from the disk engine until these partitions have that size
 //!   audience NAMES             bulk     counts this node's subscribers of each channel
 //!   changes READER             bulk     reads this node's change feed from a position (`protocol::tracking`)
 //!   changed NODE               OK       signals that the feed of that node has grown
@@ -98,6 +99,8 @@ pub(crate) const TRANSACTION: &[u8] = b"txn";
 pub(crate) const SNAPSHOT: &[u8] = b"snapshot";
 /// Keys to evict. The driver answers, after it has sent their removals.
 pub(crate) const EVICT: &[u8] = b"evict";
+/// Partitions to evict from. The driver answers when it has finished.
+pub(crate) const SHRINK: &[u8] = b"shrink";
 /// Subscribers of channels that a transaction publishes to.
 pub(crate) const AUDIENCE: &[u8] = b"audience";
 /// A read of the change feed.

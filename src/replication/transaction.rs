@@ -208,8 +208,8 @@ impl Participant {
         let refusal = match &self.step {
             Step::Lock { .. } | Step::Validate { .. } | Step::Release => None,
             // The seat will move, because this node takes no writes.
-            _ if node.refuses_writes() => {
-                let error = node.may_write(false, 0, stage).err();
+            _ if node.refuses_writes() && !keeps_seat_for_deletes(node, self.partition) => {
+                let error = node.may_write(true, 0, stage).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
             Step::Commit { .. } | Step::Pop { .. } | Step::Prepare { .. }
@@ -371,4 +371,13 @@ impl Participant {
             self.answer.unwrap_or_else(|| Answer::retry(error)),
         )
     }
+}
+
+/// Whether all owners have full disks, so that the seat stays and serves the transactions that add no data.
+#[cold]
+fn keeps_seat_for_deletes(node: &Node, partition: PartitionId) -> bool {
+    let view = node.view.load();
+    let mut owners = view.route(partition).keepers();
+    node.may_merge_removal()
+        && owners.all(|it| view.condition(it).is_read_only || !view.is_reachable(it))
 }

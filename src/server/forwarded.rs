@@ -208,6 +208,10 @@ impl Forwarded {
                     task::local("writers", Rc::clone(self).writers(ask));
                     continue;
                 }
+                Some(rpc::SHRINK) => {
+                    task::local("shrink", Rc::clone(self).shrink(ask));
+                    continue;
+                }
                 Some(rpc::REACHED) => {
                     task::local("reached", Rc::clone(self).reached(ask));
                     continue;

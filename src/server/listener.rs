@@ -368,8 +368,9 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                 // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();
                 task::local("handoff", give_back(Rc::clone(repair)));
-                // Only the memory engine evicts keys.
-                if !worker.node.is_logged() {
+                if worker.node.is_logged() {
+                    task::local("disk limit", super::disk_limit::enforce(Rc::clone(worker)));
+                } else {
                     task::local("reached", follow(Rc::clone(worker)));
                     task::local("eviction", super::eviction::evict(Rc::clone(worker)));
                 }

@@ -12,6 +12,7 @@
 
 pub(crate) mod connection;
 mod dialler;
+mod disk_limit;
 mod eviction;
 mod forwarded;
 mod housekeeping;

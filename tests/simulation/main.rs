@@ -15,6 +15,7 @@
 mod applications;
 mod deadlines;
 mod deletes;
+mod disk_limit;
 mod eviction;
 mod flushes;
 mod late_applies;

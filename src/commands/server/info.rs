@@ -334,6 +334,8 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "log_undrained_bytes" => undrained,
         "log_failed" => report.failed.as_deref().unwrap_or("no"),
         "disk_full" => i32::from(report.disk_full),
+        "stored_bytes" => node.durable.as_ref().map_or(0, |it| it.stored_bytes()),
+        "max_disk" => node.config.load().storage.max_disk,
         "tree_bytes" => report.tree_bytes,
         "tree_entries" => report.tree_entries,
         "tree_unmerged" => report.tree_unmerged,

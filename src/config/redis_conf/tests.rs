@@ -142,7 +142,7 @@ fn one_warning_names_the_directives_without_effect() {
     assert_eq!(
         translate(text).unwrap().1,
         "r.conf: these directives have no effect: hz, masterauth, daemonize (the node stays in the foreground), \
-         replicaof, cluster-enabled, maxmemory-policy (only storage.engine memory evicts keys)"
+         replicaof, cluster-enabled"
     );
     let (_, warning) = translate("requirepass x").unwrap();
     assert!(warning.contains("loopback only"), "{warning}");

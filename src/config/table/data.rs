@@ -217,12 +217,27 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "storage.max_disk",
+        default: "0",
+        allowed: "0, or a size of at least 1mb",
+        unit: "bytes",
+        doc: "Disk space for the disk engine's keys. 0 means no limit. At the limit the node evicts by \
+              `storage.eviction`, or refuses writes that add data.",
+        mutable: true,
+        get: |c| c.storage.max_disk.to_string(),
+        put: |c, text| {
+            let size = bytes(text).filter(|n| *n == 0 || *n >= 1 << 20);
+            size.map(|n| c.storage.max_disk = n)
+        },
+        ..PLAIN
+    },
+    Setting {
         name: "storage.eviction",
         aliases: &["maxmemory-policy"],
         default: "\"noeviction\"",
         allowed: "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, \
               allkeys-lfu, allkeys-random, noeviction",
-        doc: "What the memory engine evicts at its limit.",
+        doc: "What the memory engine evicts at `storage.max_memory`, and the disk engine at `storage.max_disk`.",
         mutable: true,
         shared: true,
         get: |c| c.storage.eviction.clone(),

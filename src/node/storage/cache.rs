@@ -219,6 +219,7 @@ impl Durable {
         let Some(entry) = space.table.remove(token, key) else {
             return false;
         };
+        self.remember_use(token, &entry);
         crate::node::keyspace::write::unindex(&mut space.expiring, &entry, token);
         if let Ok(Peek::Collection(number)) = record::peek(entry.record())
             && let Some(gone) = space.collections.remove(number)

@@ -18,6 +18,7 @@ mod cache;
 mod cells;
 mod data_dir;
 mod disk_full;
+pub(crate) mod disk_limit;
 mod flush;
 mod limits;
 mod load;
@@ -52,6 +53,7 @@ use self::metadata::counts::Counts;
 use super::keyspace::Keyspace;
 use crate::config::Durability;
 use crate::env::Clock;
+use crate::protocol::disk_limit::Admission;
 use crate::store::disk::NodeDisk;
 use crate::store::high_water::HighWater;
 use crate::store::lock::DirectoryLock;
@@ -69,6 +71,9 @@ const LARGE_GROUP_BYTES: usize = 4 << 20;
 /// Writes from peers are refused at this multiple of the dirty limit, at which local clients wait. It allows for one
 /// running ingestion and as much new data again.
 const PEER_DIRTY_FACTOR: u64 = 2;
+
+/// Deletes leave this much free space, for the commit groups in progress and the metadata of a flush.
+const REMOVAL_BYTES: u64 = 4 << 20;
 
 const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_bytes): writes are \
                          refused until there is room. Nothing was written";
@@ -108,6 +113,7 @@ pub struct Durable {
     /// Free bytes at the last check, or `u64::MAX` before the first.
     seen_free: AtomicU64,
     pub(crate) limits: limits::Limits,
+    pub(crate) disk_limit: disk_limit::DiskLimit,
     cache_park: Mutex<()>,
     /// Admits one [`CacheHold`] at a time.
     cache_turn: Arc<Semaphore>,
@@ -246,10 +252,37 @@ impl Durable {
         Ok(())
     }
 
+    /// Admits a client's write. `adds`: the command may add data.
+    #[inline]
+    fn admit(&self, adds: bool, length: usize) -> Result<(), &'static str> {
+        match self.may_take(length) {
+            Ok(()) if adds && self.disk_limit.is(Admission::Refuse) => Err(disk_limit::OVER_LIMIT),
+            Err(_) if !adds && length <= LARGE_GROUP_BYTES => self.may_remove(),
+            result => result,
+        }
+    }
+
+    /// Checks that the engine accepts deletes. They may use the reserve, because nothing else can free space.
+    #[cold]
+    pub(crate) fn may_remove(&self) -> Result<(), &'static str> {
+        if self.is_log_current() && self.has_room_for(REMOVAL_BYTES) {
+            return Ok(());
+        }
+        self.may_write()
+    }
+
     /// Checks that a write from a peer can be merged. It cannot wait like a client's write, because the link carries
     /// other requests too. So it is refused if the flusher is far behind, and the peer delivers it later.
     pub fn may_merge(&self, length: usize) -> Result<(), &'static str> {
         self.may_take(length)?;
+        if self.disk_limit.is(Admission::Shed) {
+            return Err(disk_limit::OVER_LIMIT);
+        }
+        self.keeps_up()
+    }
+
+    #[inline]
+    fn keeps_up(&self) -> Result<(), &'static str> {
         if self.dirty_bytes() > self.limits.dirty_bytes().saturating_mul(PEER_DIRTY_FACTOR) {
             return Err(
                 "MISCONF the disk cannot keep up (see storage.dirty_bytes): nothing was written",
@@ -258,11 +291,13 @@ impl Durable {
         Ok(())
     }
 
-    /// Whether writes must wait for the flusher. False if writes are refused: a failed engine never catches up, and the
-    /// client must get the error.
+    /// Whether writes must wait for the flusher or for eviction. False if writes are refused: a failed engine never
+    /// catches up, and the client must get the error.
     #[inline]
     pub fn holds_writes(&self) -> bool {
-        self.is_behind() && self.may_write().is_ok()
+        let is_evicting =
+            self.disk_limit.is(Admission::Hold) || self.disk_limit.is(Admission::Shed);
+        (self.is_behind() || is_evicting) && self.may_write().is_ok()
     }
 
     /// Whether the unflushed data exceeds `storage.dirty_bytes`.

@@ -60,7 +60,9 @@ impl Served {
         let all = Operation::all(entries, origin);
         let first = all.clone().next()?;
         let partition = first.named.partition;
-        if node.may_merge(entries.len(), stage).is_err() {
+        if node.may_merge(entries.len(), stage).is_err()
+            && !all.clone().all(|one| self.may_use_reserve(node, &one))
+        {
             self.refused.extend(all.map(|one| one.number));
             return None;
         }

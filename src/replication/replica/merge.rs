@@ -157,9 +157,27 @@ impl Served {
         }
     }
 
+    /// Whether a node that is short of disk space takes this operation: a delete, or a client's write at a node that is
+    /// full too and so admits only commands that add no data.
+    #[cold]
+    pub(super) fn may_use_reserve(&self, node: &Node, one: &Operation<'_>) -> bool {
+        let view = node.view.load();
+        let sender = self.peer.and_then(|peer| view.index_of(peer));
+        let is_admitted =
+            one.flags & PASSED_ON == 0 && sender.is_some_and(|it| view.condition(it).is_read_only);
+        let is_removal = || match one.payload {
+            Payload::Record(bytes) => crate::record::decode(bytes).is_ok_and(|it| !it.has_value()),
+            Payload::Delta(bytes) => {
+                Delta::decode(bytes).is_ok_and(|it| it.dots().next().is_none())
+            }
+            Payload::Patch(_) => false,
+        };
+        (is_admitted || is_removal()) && node.may_merge_removal()
+    }
+
     /// False: the key must be loaded first.
     fn merge(&mut self, node: &Node, one: &Operation<'_>, stage: &mut Stage, now: WallMs) -> bool {
-        if node.may_merge(one.bytes().len(), stage).is_err() {
+        if node.may_merge(one.bytes().len(), stage).is_err() && !self.may_use_reserve(node, one) {
             self.refused.push(one.number);
             return true;
         }

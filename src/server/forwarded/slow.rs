@@ -14,7 +14,7 @@ use crate::repair::writers;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::{eviction, snapshot, transaction};
+use crate::server::{disk_limit, eviction, snapshot, transaction};
 
 impl Forwarded {
     /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
@@ -77,6 +77,15 @@ impl Forwarded {
         let answer = writers::serve(&self.worker, body).await;
         let mut out = Vec::new();
         Reply::new(&mut out, protocol_of(&ask)).bulk(&answer);
+        self.send(ask.number, &out);
+    }
+
+    /// Partitions that take too much of the peer's disk.
+    pub(super) async fn shrink(self: Rc<Self>, ask: Ask) {
+        let body = ask.words.argv().get(1).unwrap_or_default();
+        disk_limit::serve(&self.worker, body).await;
+        let mut out = Vec::new();
+        Reply::new(&mut out, protocol_of(&ask)).ok();
         self.send(ask.number, &out);
     }
 

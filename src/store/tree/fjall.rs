@@ -304,6 +304,23 @@ impl Tree for FjallTree {
             .is_ok_and(|open| open.unmerged_runs() < RUNS_MAX)
     }
 
+    fn is_quiet(&self, bytes: u64) -> bool {
+        let Ok(open) = self.writable() else {
+            return true;
+        };
+        let files = std::fs::read_dir(open.data.path().join("tables"))
+            .into_iter()
+            .flatten();
+        let on_disk: u64 = files
+            .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
+            .sum();
+        // A table's size leaves out its index and filter.
+        let current = open.data.disk_space();
+        open.database.active_compactions() == 0
+            && open.data.l0_table_count() < usize::from(self.config.unmerged_threshold)
+            && on_disk <= current + current / 8 + bytes
+    }
+
     /// Reopens fjall, as a restart would. That also deletes the unfinished tables.
     fn resume(&self) -> Result<(), TreeError> {
         let full = match self.writable() {

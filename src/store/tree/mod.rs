@@ -77,6 +77,11 @@ pub trait Tree: Send + Sync + 'static {
         true
     }
 
+    /// Whether no merge is running or due, and replaced or unfinished files take at most `bytes`.
+    fn is_quiet(&self, _bytes: u64) -> bool {
+        true
+    }
+
     /// Tries to accept writes again after [`TreeError::Full`].
     fn resume(&self) -> Result<(), TreeError> {
         Ok(())

@@ -26,7 +26,7 @@ use crate::protocol::transaction::LockId;
 use crate::record::Record;
 use crate::store::table::entry;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, NodeId, PartitionId, WallMs};
+use crate::types::{Database, Hlc, NodeId, PartitionId, WallMs};
 
 /// The most keys that one round nominates. They take a few milliseconds.
 const ROUND_KEYS: usize = 512;
@@ -272,37 +272,12 @@ impl<'a> Evictor<'a> {
 
     /// Removes a key of a partition whose seat this node holds, on all owners.
     fn evict(&mut self, victim: &Candidate) -> bool {
-        let (node, keyspace) = (self.node, &self.node.keyspace);
-        let Candidate {
-            database, token, ..
-        } = *victim;
-        let mut keys = Locked::new(keyspace, database, node.clock.wall(), self.stage);
-        // As for a command, the routing table must be current under the lock.
-        if keys.try_lock_one(&victim.key, None).is_err()
-            || !Arc::ptr_eq(&node.view.load(), &self.view)
-        {
-            return false;
-        }
-        let prepared =
-            LedgerView::of(keyspace, victim.id, keys.partition(victim.id)).prepared_keys();
-        if prepared.contains(&LockId { database, token }) {
-            return false;
-        }
-        // The removal is no part of the command that caused it, and no reply waits for it.
-        let (was_on, writes) = (
-            keys.stage.fanout.as_ref().is_some_and(|it| it.on),
-            keys.stage.writes,
-        );
-        keys.stage.fan_out(true);
-        let is_evicted = keys.evict(&victim.key);
-        keys.stage.fan_out(was_on);
-        keys.stage.writes = writes;
-        if is_evicted {
-            keyspace.events.note(EVICTED, database, &victim.key);
-            keys.stage.notices.removed(database, &victim.key);
-            keyspace.sums.evicted_keys.fetch_add(1, Relaxed);
-        }
-        is_evicted
+        evict_at_seat(
+            self.node,
+            self.stage,
+            &self.view,
+            (victim.database, &*victim.key),
+        )
     }
 
     fn tombstone_bytes(&self) -> u64 {
@@ -359,7 +334,52 @@ impl<'a> Evictor<'a> {
     }
 }
 
-fn is_seat(view: &View, id: PartitionId) -> bool {
+/// Evicts a key of the disk engine if this node coordinates it. False: it stays, perhaps because it is not loaded.
+pub(crate) fn evict_stored(node: &Node, stage: &mut Stage, view: &Arc<View>, key: &Key) -> bool {
+    // Routing table 0 describes a single node even if the node belongs to a cluster.
+    let coordinates =
+        view.number > 0 && (view.alone || is_seat(view, node.keyspace.partition_of(&key.name)));
+    coordinates && evict_at_seat(node, stage, view, (key.database, &*key.name))
+}
+
+fn evict_at_seat(
+    node: &Node,
+    stage: &mut Stage,
+    view: &Arc<View>,
+    (database, key): (Database, &[u8]),
+) -> bool {
+    let keyspace = &node.keyspace;
+    let Place {
+        partition: id,
+        token,
+    } = keyspace.place(key);
+    let mut keys = Locked::new(keyspace, database, node.clock.wall(), stage);
+    // As for a command, the routing table must be current under the lock.
+    if keys.try_lock_one(key, None).is_err() || !Arc::ptr_eq(&node.view.load(), view) {
+        return false;
+    }
+    let prepared = LedgerView::of(keyspace, id, keys.partition(id)).prepared_keys();
+    if prepared.contains(&LockId { database, token }) || !keys.is_evictable(key) {
+        return false;
+    }
+    // The removal is no part of the command that caused it, and no reply waits for it.
+    let (was_on, writes) = (
+        keys.stage.fanout.as_ref().is_some_and(|it| it.on),
+        keys.stage.writes,
+    );
+    keys.stage.fan_out(true);
+    let is_evicted = keys.evict(key);
+    keys.stage.fan_out(was_on);
+    keys.stage.writes = writes;
+    if is_evicted {
+        keyspace.events.note(EVICTED, database, key);
+        keys.stage.notices.removed(database, key);
+        keyspace.sums.evicted_keys.fetch_add(1, Relaxed);
+    }
+    is_evicted
+}
+
+pub(crate) fn is_seat(view: &View, id: PartitionId) -> bool {
     view.route(id).seat == Some(NodeIndex::ME)
         && matches!(view.seats.standing(id), Standing::Seated { .. })
 }
@@ -394,6 +414,24 @@ impl Search<'_> {
 }
 
 impl Locked<'_> {
+    /// Whether a key is loaded, and the policy allows evicting it. It may have lost its TTL since it was chosen.
+    fn is_evictable(&mut self, key: &[u8]) -> bool {
+        let (place, eviction) = (self.place(key), &self.keyspace.eviction);
+        if !eviction.has_policy() || self.lacks_cells_at((place, key), std::iter::empty()) {
+            return false;
+        }
+        !eviction.policy().only_volatile()
+            || self
+                .partition(place.partition)
+                .space(self.database)
+                .is_some_and(|space| {
+                    let mut slots = space.table.slots_of(place.token);
+                    slots.any(|slot| {
+                        slot.entry.key() == key && super::expiry_of(space, slot).is_some()
+                    })
+                })
+    }
+
     /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a sibling.
     fn evict(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
@@ -408,7 +446,8 @@ impl Locked<'_> {
         else {
             return false;
         };
-        let mut removal = Record::from_parts(seen.history().clone(), Vec::new());
+        let mut removal =
+            Record::from_parts(seen.context(&self.floor_at(place.partition)), Vec::new());
         let mint = self.mint_for(place, key, removal.history());
         removal.cover(mint);
         self.put_record(place, key, &removal, mint.dot.hlc);
@@ -418,7 +457,7 @@ impl Locked<'_> {
     /// Counts another node's read as a use of the key.
     #[inline]
     pub(crate) fn note_remote_read(&mut self, place: Place, key: &[u8]) {
-        if self.keyspace.eviction.is_on() {
+        if self.keyspace.eviction.has_policy() {
             let (database, used) = (self.database, self.used);
             let space = self.partition_mut(place.partition).space_mut(database);
             if let Some(found) = space.table.get_mut(place.token, key, false) {

@@ -1,7 +1,7 @@
 //! Chooses the keys to evict.
 //!
 //! The memory engine deletes keys according to Redis's `maxmemory-policy`. The disk engine uses the same access times
-//! to drop clean copies from its cache.
+//! to drop clean copies from its cache, and to evict at `storage.max_disk`.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -100,7 +100,13 @@ impl Eviction {
 
     /// Whether keys are evicted at the memory limit.
     pub fn is_on(&self) -> bool {
-        self.bound.load(Ordering::Relaxed) > 0 && self.policy() != EvictionPolicy::NoEviction
+        self.bound.load(Ordering::Relaxed) > 0 && self.has_policy()
+    }
+
+    /// Whether the policy allows evicting keys.
+    #[inline]
+    pub(crate) fn has_policy(&self) -> bool {
+        self.policy() != EvictionPolicy::NoEviction
     }
 
     /// Changes the policy.
@@ -114,7 +120,7 @@ impl Eviction {
 }
 
 /// A new key's frequency, so that it is not the first to go.
-const LFU_START: u32 = 5;
+pub(in crate::node) const LFU_START: u32 = 5;
 /// Minutes for one step of decay.
 const LFU_DECAY_MINUTES: u32 = 1;
 const LFU_FACTOR: u32 = 10;

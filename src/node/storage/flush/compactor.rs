@@ -5,7 +5,7 @@
 //! numbers of stored and live entries. Above a threshold, a separate thread compacts the whole tree. The threshold is
 //! high under load and low when idle.
 //!
-//! Invariant: a full compaction runs only if it can discard a third of what it reads.
+//! Invariant: a full compaction runs only if it can discard a third of what it reads, or for `storage.max_disk`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,11 +59,16 @@ impl Compactor {
 impl Durable {
     /// Starts a compaction if the tree has more than `percent` entries per 100 live ones.
     pub(in crate::node::storage) fn compact_past(self: &Arc<Self>, percent: u64) {
+        self.compact_if(|| self.is_bloated(percent));
+    }
+
+    /// Starts a compaction if none is running and it is wanted.
+    pub(in crate::node::storage) fn compact_if(self: &Arc<Self>, is_wanted: impl FnOnce() -> bool) {
         let mut running = self.compactor.running.lock();
         if running.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
-        if !self.is_bloated(percent) {
+        if !is_wanted() {
             return;
         }
         let durable = Arc::clone(self);
@@ -108,12 +113,14 @@ impl Durable {
         let left_bytes = sizes.data_bytes as f64 * live as f64 / sizes.entries.max(1) as f64;
         // Leave room for concurrent writes. If writes are already refused, the compaction is what frees space.
         let reserve = if self.disk_full.load(Ordering::Acquire) {
-            self.reserve_bytes
+            self.dirty_bytes()
         } else {
             self.reserve_bytes()
         };
         let needed = left_bytes as u64 + reserve;
-        bloated(&sizes, live, percent) && self.free_bytes().is_none_or(|free| free > needed)
+        !self.disk_limit.is_rewriting()
+            && bloated(&sizes, live, percent)
+            && self.free_bytes().is_none_or(|free| free > needed)
     }
 
     fn compact(&self) {

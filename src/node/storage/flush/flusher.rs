@@ -199,7 +199,8 @@ impl Durable {
             let is_asked = applier.serve_waiters();
             let now = self.clock.now();
             // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
-            let full = applier.pending() >= INGEST_BYTES || self.is_behind();
+            let full =
+                applier.pending() >= INGEST_BYTES || self.is_behind() || self.limit_wants_flush();
             if self.has_dirty_records() {
                 rests_from = now + REST_AFTER;
             }
@@ -208,7 +209,8 @@ impl Durable {
                 last = now;
                 let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
                 if result.is_ok() && !is_asked {
-                    self.compact_past(BUSY_PERCENT);
+                    let is_full = self.disk_full.load(Ordering::Acquire);
+                    self.compact_past(if is_full { REST_PERCENT } else { BUSY_PERCENT });
                     // Under steady load there is no idle step, and only ticks delete merged tables.
                     self.tend_tree();
                 } else if result.is_ok() {
@@ -223,7 +225,10 @@ impl Durable {
             } else {
                 self.tend_tree();
                 // The sweep's deletes add runs too.
-                if self.tree.is_ready() && !self.stall.holds_log() {
+                if self.tree.is_ready()
+                    && !self.stall.holds_log()
+                    && !self.disk_limit.is_rewriting()
+                {
                     self.sweep_step();
                 }
                 if now >= rests_from {

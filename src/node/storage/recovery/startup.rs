@@ -244,6 +244,7 @@ pub fn open(
         log_first: config.log_first,
         unwatched: AtomicU64::new(0),
         seen_free: AtomicU64::new(u64::MAX),
+        disk_limit: crate::node::storage::disk_limit::DiskLimit::default(),
         limits: crate::node::storage::limits::Limits::new(config.cache_bytes, config.dirty_bytes),
         cache_park: Mutex::new(()),
         cache_turn: Arc::new(tokio::sync::Semaphore::new(1)),

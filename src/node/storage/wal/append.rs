@@ -72,7 +72,9 @@ impl Durable {
         let unwatched = self
             .unwatched
             .fetch_add(stage.log.len() as u64, Ordering::Relaxed);
-        if unwatched > self.reserve_bytes / 16 {
+        if unwatched > self.reserve_bytes / 16
+            || unwatched + stage.log.len() as u64 > self.disk_limit.check_bytes()
+        {
             self.unwatched.store(0, Ordering::Relaxed);
             self.watch_disk();
         }

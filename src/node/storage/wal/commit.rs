@@ -46,6 +46,9 @@ impl Node {
         if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
             eviction.set_policy(policy);
         }
+        if let Some(durable) = &self.durable {
+            durable.set_max_disk(config.storage.max_disk);
+        }
         if config.log.level != self.config.load().log.level {
             log::set_level(&config.log.level);
         }
@@ -246,7 +249,7 @@ impl Node {
         stage: &mut Stage,
     ) -> Result<(), &'static str> {
         if let Some(durable) = &self.durable {
-            return durable.may_take(length);
+            return durable.admit(denyoom, length);
         }
         stage.is_full = self.make_room_for(length, stage) == Room::Full;
         has_room(denyoom, stage)
@@ -256,7 +259,7 @@ impl Node {
     /// already holds some.
     pub fn may_write_in_script(&self, denyoom: bool, stage: &Stage) -> Result<(), &'static str> {
         match &self.durable {
-            Some(durable) => durable.may_write(),
+            Some(durable) => durable.admit(denyoom, 0),
             None => has_room(denyoom, stage),
         }
     }
@@ -269,7 +272,13 @@ impl Node {
         }
     }
 
-    /// Whether the disk engine refuses all writes.
+    /// Whether the disk engine takes a delete from a peer, which it may do while [`Self::may_merge`] fails.
+    pub(crate) fn may_merge_removal(&self) -> bool {
+        let durable = self.durable.as_ref();
+        durable.is_some_and(|it| it.may_remove().is_ok() && it.keeps_up().is_ok())
+    }
+
+    /// Whether the disk engine refuses writes, except perhaps deletes.
     pub fn refuses_writes(&self) -> bool {
         let durable = self.durable.as_ref();
         durable.is_some_and(|durable| durable.may_write().is_err())

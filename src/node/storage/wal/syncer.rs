@@ -268,6 +268,7 @@ impl Durable {
     }
 
     pub(in crate::node::storage) fn watch_disk(&self) {
+        self.check_limit();
         let Some(free) = self.free_bytes() else {
             return;
         };

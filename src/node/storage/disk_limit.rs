@@ -1,0 +1,161 @@
+//! The state of `storage.max_disk`. `protocol::disk_limit` decides, and `server::disk_limit` evicts.
+
+pub(crate) mod ranking;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Durable;
+use crate::env::clock::sleep;
+use crate::protocol::disk_limit::{Admission, Limit};
+
+pub(super) const OVER_LIMIT: &str =
+    "OOM command not allowed when used disk space > 'storage.max_disk'.";
+
+/// The log is flushed when it reaches this part of the limit, because a flush stores its records twice for a moment.
+const FLUSH_SHARE: u64 = 16;
+
+/// The size is checked whenever this part of the limit has been logged.
+const CHECK_SHARE: u64 = 256;
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// The polls after which a flush or the deletion of files is no longer awaited. A backup can keep old files open.
+const POLLS_MAX: usize = 3_000;
+
+#[derive(Default)]
+pub(crate) struct DiskLimit {
+    /// 0 means no limit.
+    bytes: AtomicU64,
+    /// The discriminant of an [`Admission`].
+    admission: AtomicU8,
+    /// Eviction cannot make room.
+    pub(crate) is_stuck: AtomicBool,
+    /// Notified when a limit is set.
+    pub(crate) is_set: Notify,
+    /// Admits one request to evict at a time, so that the next one sees its result.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    /// Flushes are due until this many have ended.
+    wanted_flushes: AtomicU64,
+    is_rewriting: AtomicBool,
+    uses: Mutex<ranking::ColdUses>,
+}
+
+impl DiskLimit {
+    #[inline]
+    pub(crate) fn is(&self, admission: Admission) -> bool {
+        self.admission.load(Relaxed) == admission as u8
+    }
+
+    /// Whether other compactions must wait, because a third copy of the tree would exceed the limit.
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.is_rewriting.load(Relaxed)
+    }
+
+    #[inline]
+    fn share(&self, part: u64) -> u64 {
+        match self.bytes.load(Relaxed) {
+            0 => u64::MAX,
+            bytes => bytes / part,
+        }
+    }
+
+    /// The logged bytes between two checks of the size.
+    #[inline]
+    pub(super) fn check_bytes(&self) -> u64 {
+        self.share(CHECK_SHARE)
+    }
+}
+
+impl Durable {
+    pub(super) fn set_max_disk(&self, bytes: u64) {
+        self.disk_limit.bytes.store(bytes, Relaxed);
+        self.disk_limit.is_stuck.store(false, Relaxed);
+        self.check_limit();
+        if bytes > 0 {
+            self.disk_limit.is_set.notify_one();
+        }
+    }
+
+    pub(crate) fn max_disk(&self) -> Option<Limit> {
+        let bytes = self.disk_limit.bytes.load(Relaxed);
+        (bytes > 0).then(|| Limit {
+            bytes,
+            evicts: self.keyspace.eviction.has_policy(),
+        })
+    }
+
+    /// The size of the LSM tree's current files.
+    pub(crate) fn tree_data_bytes(&self) -> u64 {
+        self.tree.sizes().map_or(0, |sizes| sizes.data_bytes)
+    }
+
+    /// The size that counts against the limit.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.tree_data_bytes() + self.extent.bytes()
+    }
+
+    /// Decides which writes the limit admits.
+    pub(crate) fn check_limit(&self) {
+        let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
+        let admission = self.max_disk().map_or(Admission::All, |it| {
+            it.admission(self.stored_bytes(), is_stuck)
+        });
+        self.disk_limit.admission.store(admission as u8, Relaxed);
+        if self.limit_wants_flush() {
+            self.applier.wake();
+        }
+    }
+
+    pub(super) fn limit_wants_flush(&self) -> bool {
+        self.applier.undrained() >= self.disk_limit.share(FLUSH_SHARE)
+            || self.applier.drains() < self.disk_limit.wanted_flushes.load(Relaxed)
+    }
+
+    /// Flushes the dirty records. Unlike [`Self::drain`], it starts no compaction.
+    pub(crate) async fn flush_for_limit(&self) {
+        if self.dirty_bytes() == 0 {
+            return;
+        }
+        let is_flushing = self.applier.epoch.load(Relaxed) != 0;
+        let wanted = self.applier.drains() + 1 + u64::from(is_flushing);
+        self.disk_limit.wanted_flushes.store(wanted, Relaxed);
+        self.poll_until(|| self.applier.drains() >= wanted).await;
+    }
+
+    /// Compacts the whole tree into about `left` bytes, and waits until the old files are gone. False: the disk has no
+    /// room for that.
+    pub(crate) async fn rewrite_for_limit(self: &Arc<Self>, limit: Limit, left: u64) -> bool {
+        if self.tree.sizes().is_ok_and(|sizes| sizes.merge_bytes == 0) {
+            // The tree has no files.
+            return true;
+        }
+        let is_quiet = || !self.compactor.is_running() && self.tree.is_quiet(limit.percent(2));
+        self.disk_limit.is_rewriting.store(true, Relaxed);
+        self.poll_until(is_quiet).await;
+        let has_room = self.has_room_for(left);
+        self.compact_if(|| has_room);
+        while self.compactor.is_running() {
+            sleep(POLL).await;
+        }
+        self.poll_until(is_quiet).await;
+        self.disk_limit.is_rewriting.store(false, Relaxed);
+        has_room
+    }
+
+    async fn poll_until(&self, holds: impl Fn() -> bool) {
+        for _ in 0..POLLS_MAX {
+            self.check_limit();
+            if holds() {
+                return;
+            }
+            // Each step of the flusher also lets the tree delete old files.
+            self.applier.wake();
+            sleep(POLL).await;
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Scans the LSM tree for the size of each key and its rank under the eviction policy.
+//!
+//! The tree stores no access times. A key's last use comes from the memtable, or from a bounded table of keys that were
+//! read before they left it, or else it is the key's last write.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use crate::env::rng;
+use crate::node::Node;
+use crate::node::keyspace::eviction::victims::{EvictionPolicy, LFU_START, decayed};
+use crate::node::storage::Durable;
+use crate::node::storage::cells::unflushed;
+use crate::protocol::transaction::Key;
+use crate::record::collection::stored::Head;
+use crate::record::{self, Peek};
+use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
+use crate::store::table::{Entry, entry};
+use crate::types::{Database, PartitionId, Token, WallMs};
+
+/// A page ends with the key at which it reaches either size. Its victims are loaded as one batch.
+const PAGE_KEYS: usize = 256;
+const PAGE_BYTES: u64 = 2 << 20;
+
+/// Access times are whole seconds and lag a little. One this close to a write is taken for that write.
+const SAME_USE_MS: u64 = 1_200;
+
+/// Each generation of [`ColdUses`] has one key for this many bytes of cache. Together they take about a tenth as much.
+const CACHE_BYTES_PER_USE: u64 = 512;
+const USES_MIN: u64 = 32_768;
+
+/// A rank is 8 bits of rarity, 44 bits of age, and 12 bits of the token that break ties.
+const TIME_MAX: u64 = (1 << 44) - 1;
+
+/// The access times or frequencies of cold keys. A full generation replaces the one before it.
+#[derive(Default)]
+pub(super) struct ColdUses {
+    recent: BTreeMap<Token, u32>,
+    older: BTreeMap<Token, u32>,
+}
+
+/// Ranks keys alike in several scans.
+#[derive(Clone, Copy)]
+pub(crate) struct Ranking {
+    policy: EvictionPolicy,
+    /// The wall time from which access times count.
+    start_ms: u64,
+    now_s: u32,
+    salt: u64,
+}
+
+impl Ranking {
+    pub(crate) fn new(node: &Node) -> Self {
+        Self {
+            policy: node.keyspace.eviction.policy(),
+            start_ms: node.clock.wall().0.saturating_sub(node.mono_ms()),
+            now_s: node.keyspace.use_now().now,
+            salt: rng::random_u64() | 1,
+        }
+    }
+
+    fn rank(self, key: &StoredKey, used: Option<u32>) -> Option<u64> {
+        if key.key.database == Database::INTERNAL
+            || self.policy.only_volatile() && key.expiry.is_none()
+        {
+            return None;
+        }
+        let (frequency, time) = match self.policy {
+            EvictionPolicy::NoEviction => return None,
+            EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => {
+                return Some(key.token.0.wrapping_mul(self.salt));
+            }
+            EvictionPolicy::VolatileTtl => (0, key.expiry?.0),
+            EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => {
+                // The key may have been used in a minute that began after this ranking.
+                let count = used.map_or(0, |it| decayed(it, self.now_s.max((it >> 8) * 60)));
+                (count.max(LFU_START), key.written.0)
+            }
+            EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
+                let read = used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000);
+                (
+                    0,
+                    read.filter(|at| *at > key.written.0 + SAME_USE_MS)
+                        .unwrap_or(key.written.0),
+                )
+            }
+        };
+        Some(!((u64::from(frequency) << 56) | (time.min(TIME_MAX) << 12) | (key.token.0 & 0xFFF)))
+    }
+}
+
+/// A live key in the tree.
+pub(crate) struct StoredKey {
+    pub(crate) key: Key,
+    pub(crate) bytes: u64,
+    /// Higher ranks are evicted first. `None`: the policy does not evict it.
+    pub(crate) rank: Option<u64>,
+    token: Token,
+    written: WallMs,
+    expiry: Option<WallMs>,
+    /// Under which a collection's elements are stored.
+    generation: Option<u64>,
+}
+
+/// A part of a partition.
+#[derive(Default)]
+pub(crate) struct Page {
+    pub(crate) keys: Vec<StoredKey>,
+    /// The bytes of everything else.
+    pub(crate) dead: u64,
+    /// Where the next page begins.
+    pub(crate) next: Option<Vec<u8>>,
+}
+
+impl Durable {
+    /// Keeps the access time of a key that leaves the memtable, if it says more than the key's last write.
+    pub(in crate::node::storage) fn remember_use(&self, token: Token, found: &Entry) {
+        if !self.keyspace.eviction.has_policy() || !found.is(entry::COUNTED) {
+            return;
+        }
+        let (clock, used) = (self.keyspace.use_now(), found.used());
+        let was_read = match record::peek(found.record()) {
+            _ if clock.frequency => decayed(used, clock.now) > LFU_START,
+            Ok(Peek::Simple(simple)) => {
+                let idle_ms = u64::from(clock.now.saturating_sub(used)) * 1_000;
+                simple.dot.hlc.wall().0 + SAME_USE_MS + idle_ms < self.now().0
+            }
+            _ => true,
+        };
+        if was_read {
+            let uses = &mut *self.disk_limit.uses.lock();
+            if uses.recent.len() as u64
+                >= (self.limits.cache_bytes() / CACHE_BYTES_PER_USE).max(USES_MIN)
+            {
+                uses.older = std::mem::take(&mut uses.recent);
+            }
+            uses.recent.insert(token, used);
+        }
+    }
+
+    /// Reads the page at `from`, which is empty for the first. It blocks. A read error ends the partition.
+    pub(crate) fn ranked_page(&self, id: PartitionId, from: Vec<u8>, ranking: Ranking) -> Page {
+        let (start, end) = partition_range(id);
+        let (mut page, mut scanned) = (Page::default(), 0);
+        let visited = self
+            .tree
+            .visit(&from.max(start), Some(&end), &mut |name, value| {
+                let Some(place) = parse_record_key(name) else {
+                    return ControlFlow::Continue(());
+                };
+                if place.rest.is_empty() {
+                    if page.keys.len() >= PAGE_KEYS || scanned >= PAGE_BYTES {
+                        page.next = Some(name.to_vec());
+                        return ControlFlow::Break(());
+                    }
+                    let stored = parse_record_value(place.name, value);
+                    page.keys.extend(
+                        stored.and_then(|it| self.live_key(place.database, place.token, it)),
+                    );
+                }
+                let bytes = (name.len() + value.len()) as u64;
+                scanned += bytes;
+                let owner = page.keys.last_mut().filter(|it| {
+                    (it.key.database, it.token) == (place.database, place.token)
+                        && generation_of(place.rest).is_none_or(|of| Some(of) == it.generation)
+                });
+                match owner {
+                    Some(key) => key.bytes += bytes,
+                    None => page.dead += bytes,
+                }
+                ControlFlow::Continue(())
+            });
+        if let Err(error) = visited {
+            tracing::debug!(%error, partition = id.0, "eviction skips an unreadable part of the LSM tree");
+        }
+        let partition = self.keyspace.lock(id);
+        let uses = self.disk_limit.uses.lock();
+        page.keys.retain_mut(|it| {
+            let found = partition
+                .space(it.key.database)
+                .and_then(|space| space.table.get(it.token, &it.key.name));
+            let cold = || {
+                uses.recent
+                    .get(&it.token)
+                    .or_else(|| uses.older.get(&it.token))
+                    .copied()
+            };
+            let used = found.map(Entry::used).or_else(cold);
+            it.rank = ranking.rank(it, used);
+            // The memtable may have a delete that is not flushed yet.
+            found.is_none_or(|found| found.is(entry::COUNTED | entry::LOADING))
+        });
+        page
+    }
+
+    fn live_key(
+        &self,
+        database: Database,
+        token: Token,
+        (key, bytes): (&[u8], &[u8]),
+    ) -> Option<StoredKey> {
+        let left = unflushed(&self.keyspace, database, bytes)?;
+        let (written, expiry, generation) = if Head::is(bytes) {
+            let head = Head::decode(bytes).ok()?;
+            let expiry = head.deadline(|| self.keyspace.actors.lock().clone());
+            (head.clock.last(), expiry, Some(head.generation))
+        } else if let Peek::Simple(simple) = record::peek(&left).ok()? {
+            simple
+                .value
+                .map(|_| (simple.dot.hlc, simple.expiry, None))?
+        } else {
+            let record = record::decode(&left)
+                .ok()
+                .filter(record::Record::has_value)?;
+            (record.last(), record.last_expiry(), None)
+        };
+        Some(StoredKey {
+            key: Key::new(database, key),
+            bytes: 0,
+            rank: None,
+            token,
+            written: written.wall(),
+            expiry,
+            generation,
+        })
+    }
+}

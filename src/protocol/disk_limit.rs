@@ -1,0 +1,163 @@
+//! Decides how a node stays within `storage.max_disk`: when it reclaims space, what it evicts and which writes it admits.
+//!
+//! Only a compaction frees space, and it writes the new files before it deletes the old ones. So a node that evicts
+//! keeps its data well below the limit. The *size* here is that of the commit log and the current files of the LSM tree.
+
+use std::collections::BTreeMap;
+
+/// Eviction leaves this percentage of the limit.
+const TARGET_PERCENT: u64 = 40;
+
+/// Eviction begins here, so that writes can continue while it runs.
+const EVICT_PERCENT: u64 = 50;
+
+/// Writes wait here. A compaction of everything then reaches 120 %, and a flush adds about 6 %.
+const HOLD_PERCENT: u64 = 60;
+
+/// Copies from other nodes cannot wait, and are refused here.
+const SHED_PERCENT: u64 = 80;
+
+/// A node that does not evict looks for garbage from here on.
+const COMPACT_PERCENT: u64 = 90;
+
+/// The resolution with which victims are told from other keys.
+const BUCKETS_MAX: usize = 4_096;
+
+/// Which writes a node takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    All,
+    /// Clients' writes wait for eviction.
+    Hold,
+    /// They wait, and copies that add data are refused.
+    Shed,
+    /// Clients' writes that add data are refused.
+    Refuse,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Limit {
+    pub(crate) bytes: u64,
+    pub(crate) evicts: bool,
+}
+
+impl Limit {
+    pub(crate) fn percent(self, percent: u64) -> u64 {
+        self.bytes / 100 * percent
+    }
+
+    /// `is_stuck`: eviction cannot make room.
+    pub(crate) fn admission(self, size: u64, is_stuck: bool) -> Admission {
+        if size < self.percent(if self.evicts { HOLD_PERCENT } else { 100 }) {
+            Admission::All
+        } else if is_stuck || !self.evicts {
+            Admission::Refuse
+        } else if size < self.percent(SHED_PERCENT) {
+            Admission::Hold
+        } else {
+            Admission::Shed
+        }
+    }
+
+    pub(crate) fn must_reclaim(self, size: u64) -> bool {
+        size >= self.percent(if self.evicts {
+            EVICT_PERCENT
+        } else {
+            COMPACT_PERCENT
+        })
+    }
+
+    /// The share of the live bytes that may stay, if a logical byte takes `ratio` bytes on disk. Tombstones displace at
+    /// most half of the keys, because each eviction adds one.
+    pub(crate) fn kept_share(self, usage: &Usage, ratio: f64) -> f64 {
+        let target = self.percent(TARGET_PERCENT) as f64 / ratio;
+        (target - usage.dead as f64).max(target / 2.0) / usage.live.max(1) as f64
+    }
+}
+
+/// The logical bytes of some partitions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Usage {
+    pub(crate) live: u64,
+    /// Tombstones, and elements of deleted collections.
+    pub(crate) dead: u64,
+    /// The evictable bytes by rank, without the lowest `shift` bits of the rank.
+    buckets: BTreeMap<u64, u64>,
+    shift: u32,
+}
+
+impl Usage {
+    /// Counts a live key. Higher ranks are evicted first, and a key without a rank is never evicted.
+    pub(crate) fn add(&mut self, rank: Option<u64>, bytes: u64) {
+        self.live += bytes;
+        if let Some(rank) = rank {
+            *self.buckets.entry(rank >> self.shift).or_default() += bytes;
+        }
+        while self.buckets.len() > BUCKETS_MAX {
+            self.shift += 1;
+            for (bucket, bytes) in std::mem::take(&mut self.buckets) {
+                *self.buckets.entry(bucket >> 1).or_default() += bytes;
+            }
+        }
+    }
+
+    pub(crate) fn has_victims(&self) -> bool {
+        !self.buckets.is_empty()
+    }
+
+    /// Selects the keys to evict so that `kept` bytes stay. `None`: there are none.
+    pub(crate) fn cutoff(&self, kept: u64) -> Option<Cutoff> {
+        let (mut left, mut cutoff) = (self.live.saturating_sub(kept), None);
+        for (bucket, bytes) in self.buckets.iter().rev() {
+            if left == 0 {
+                break;
+            }
+            cutoff = Some(Cutoff {
+                bucket: *bucket,
+                shift: self.shift,
+                left,
+            });
+            left = left.saturating_sub(*bytes);
+        }
+        cutoff
+    }
+}
+
+/// Selects all keys above a bucket of ranks, and `left` bytes of the keys in it.
+#[derive(Clone, Debug)]
+pub(crate) struct Cutoff {
+    bucket: u64,
+    shift: u32,
+    left: u64,
+}
+
+impl Cutoff {
+    pub(crate) fn takes(&mut self, rank: u64, bytes: u64) -> bool {
+        let bucket = rank >> self.shift;
+        if bucket == self.bucket && self.left > 0 {
+            self.left = self.left.saturating_sub(bytes);
+            return true;
+        }
+        bucket > self.bucket
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cutoff_takes_the_excess_from_the_highest_ranks() {
+        let ranks = || (0..50_000_u64).map(|n| n * 7_919 % 50_000);
+        let mut usage = Usage::default();
+        ranks().for_each(|rank| usage.add(Some(rank), 10));
+        usage.add(None, 100_000);
+        assert!(usage.cutoff(600_000).is_none());
+        for (kept, count, lowest) in [(499_950, 10_005, 39_980), (0, 50_000, 0)] {
+            let mut cutoff = usage.cutoff(kept).expect("an excess");
+            let taken: Vec<u64> = ranks().filter(|rank| cutoff.takes(*rank, 10)).collect();
+            assert_eq!(taken.len(), count);
+            assert!(taken.iter().all(|rank| *rank >= lowest));
+        }
+    }
+}

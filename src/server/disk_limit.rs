@@ -1,0 +1,278 @@
+//! Keeps the disk engine within `storage.max_disk`: measures the data, has the seats evict the excess, and compacts.
+//!
+//! A node asks each seat to shrink its partitions to a size, and not by an amount. So owners that fill up together do
+//! not evict the same excess several times.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::env::clock::sleep;
+use crate::membership::Capability;
+use crate::node::keyspace::eviction::replicated::{evict_stored, is_seat};
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::storage::Durable;
+use crate::node::storage::disk_limit::ranking::{Page, Ranking};
+use crate::protocol::disk_limit::{Admission, Limit, Usage};
+use crate::protocol::transaction::{Key, codec};
+use crate::repair::gc::replication_barrier::Barrier;
+use crate::replication::{Pass, rpc};
+use crate::types::PartitionId;
+use crate::worker::Worker;
+
+/// The interval between checks of the size.
+const STEP: Duration = Duration::from_millis(50);
+
+/// After a cycle that evicted nothing, the next waits this long plus four times as long as that one took.
+const REST: Duration = Duration::from_millis(500);
+
+/// How long a seat may take to scan and shrink its partitions.
+const SHRINK_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Writes are refused once they have waited this long. Tombstones are normally collected in half of that time.
+const HOLD_MAX_MS: u64 = 180_000;
+
+/// After this many removals a seat waits for the replicas, because clients' writes share the links.
+const WINDOW_KEYS: usize = 4_096;
+
+/// A key can leave the cache again before it is evicted.
+const LOAD_ATTEMPTS: usize = 3;
+
+/// Some partitions, with a number of live bytes.
+type Share = (Vec<PartitionId>, u64);
+
+/// Runs as long as the worker lives.
+pub(super) async fn enforce(worker: Rc<Worker>) {
+    let node = &worker.node;
+    let Some(durable) = &node.durable else {
+        return;
+    };
+    let (reclaimer, state) = (
+        Reclaimer {
+            worker: &worker,
+            durable,
+        },
+        &durable.disk_limit,
+    );
+    let (mut ratio, mut admitted_ms, mut settled) = (None, 0, None);
+    loop {
+        durable.check_limit();
+        let Some(limit) = durable.max_disk() else {
+            state.is_set.notified().await;
+            admitted_ms = node.mono_ms();
+            continue;
+        };
+        let began_ms = node.mono_ms();
+        if state.is(Admission::All) {
+            admitted_ms = began_ms;
+        }
+        // Without a change of these, another cycle would find the same.
+        let inputs = (
+            limit,
+            node.keyspace.eviction.policy(),
+            durable.tree_data_bytes(),
+            state.is_stuck.load(Relaxed),
+        );
+        let is_settled =
+            settled == Some(inputs) && node.keyspace.sums.dirty_bytes.load(Relaxed) <= 0;
+        if is_settled || !limit.must_reclaim(durable.stored_bytes()) {
+            sleep(STEP).await;
+            continue;
+        }
+        let (usage, has_compacted) = reclaimer.cycle(limit, &mut ratio).await;
+        let can_free = limit.evicts && (usage.has_victims() || usage.dead > limit.percent(5));
+        state
+            .is_stuck
+            .store(!can_free || began_ms - admitted_ms > HOLD_MAX_MS, Relaxed);
+        durable.check_limit();
+        settled = (!can_free && !has_compacted).then_some(inputs);
+        if !can_free || !has_compacted {
+            sleep(REST + Duration::from_millis(4 * (node.mono_ms() - began_ms))).await;
+        }
+    }
+}
+
+/// Serves [`rpc::SHRINK`].
+pub(super) async fn serve(worker: &Worker, body: &[u8]) {
+    if let (Some(durable), Ok(share)) = (&worker.node.durable, codec::decode::<Share>(body)) {
+        Reclaimer { worker, durable }.shrink(share).await;
+    }
+}
+
+struct Reclaimer<'a> {
+    worker: &'a Worker,
+    durable: &'a Arc<Durable>,
+}
+
+impl Reclaimer<'_> {
+    /// Evicts the excess, and compacts if that frees space. Returns what is left, and whether it has freed any.
+    ///
+    /// `ratio` is the disk space of a logical byte, which depends on compression. Only a compaction can measure it, so
+    /// the first cycle evicts nothing.
+    async fn cycle(&self, limit: Limit, ratio: &mut Option<f64>) -> (Usage, bool) {
+        let (node, durable) = (&self.worker.node, self.durable);
+        let (all, ranking): (Vec<PartitionId>, _) =
+            (node.keyspace.partition_ids().collect(), Ranking::new(node));
+        durable.flush_for_limit().await;
+        let (mut usage, sizes) = self.measure(&all, ranking).await;
+        let before = durable.tree_data_bytes();
+        let kept = ratio.map_or(1.0, |ratio| limit.kept_share(&usage, ratio));
+        if kept < 1.0 && usage.has_victims() {
+            self.ask_seats(&sizes, kept).await;
+            durable.flush_for_limit().await;
+            usage = self.measure(&all, ranking).await.0;
+        }
+        let left = ((usage.live + usage.dead) as f64 * ratio.unwrap_or(1.0)) as u64;
+        // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
+        let has_garbage = left + limit.percent(1) < before.max(durable.tree_data_bytes());
+        if ratio.is_some() && !has_garbage
+            || !durable.rewrite_for_limit(limit, left.min(before)).await
+        {
+            return (usage, false);
+        }
+        let bytes = durable.tree_data_bytes();
+        let (usage, _) = self.measure(&all, ranking).await;
+        // Flushes continue during the scan, which sees about half of what they add.
+        let bytes = bytes.midpoint(durable.tree_data_bytes());
+        let least = limit.percent(1);
+        *ratio = Some((bytes + least) as f64 / (usage.live + usage.dead + least) as f64);
+        tracing::debug!(
+            before,
+            bytes,
+            usage.live,
+            usage.dead,
+            kept,
+            "reclaimed disk space"
+        );
+        (usage, true)
+    }
+
+    /// Has each seat keep this share of the bytes that this node stores of its partitions.
+    async fn ask_seats(&self, sizes: &[(PartitionId, u64)], kept: f64) {
+        let (worker, node) = (self.worker, &self.worker.node);
+        let view = Arc::clone(&worker.refreshed().view);
+        let mut shares: BTreeMap<NodeIndex, Share> = BTreeMap::new();
+        for (id, bytes) in sizes {
+            // An incomplete copy does not show how large a partition is.
+            let route = view.route(*id);
+            let seat = route
+                .seat
+                .filter(|_| route.mine && !node.wholeness.lacks(*id));
+            if let Some(seat) = if view.alone {
+                Some(NodeIndex::ME)
+            } else {
+                seat
+            } {
+                let share = shares.entry(seat).or_default();
+                share.0.push(*id);
+                share.1 += (*bytes as f64 * kept) as u64;
+            }
+        }
+        let (own, mut pass) = (shares.remove(&NodeIndex::ME), Pass::default());
+        for (seat, share) in shares {
+            let (mut plane, body) = (worker.plane.borrow_mut(), codec::encode(&share));
+            if plane.is_up(seat) && view.supports(Capability::DiskEviction) {
+                plane.inquire(seat, [rpc::SHRINK, &body].into_iter(), &mut pass);
+            }
+        }
+        worker.want_fan_out();
+        if let Some(own) = own {
+            self.shrink(own).await;
+        }
+        worker
+            .settle(&mut pass, node.clock.now() + SHRINK_TIMEOUT)
+            .await;
+    }
+
+    /// Evicts from partitions whose seat this node holds, until at most `kept` bytes are live in them.
+    async fn shrink(&self, (mut ids, kept): Share) {
+        let _turn = self.durable.disk_limit.turn.lock().await;
+        let node = &self.worker.node;
+        let (view, ranking) = (node.view.load_full(), Ranking::new(node));
+        ids.retain(|id| {
+            id.0 < node.keyspace.partition_count() && (view.alone || is_seat(&view, *id))
+        });
+        let Some(mut cutoff) = self.measure(&ids, ranking).await.0.cutoff(kept) else {
+            return;
+        };
+        let mut in_flight = 0;
+        for id in ids {
+            let mut from = Some(Vec::new());
+            while let Some(mut page) = self.page(id, &mut from, ranking).await {
+                page.keys
+                    .retain(|it| it.rank.is_some_and(|rank| cutoff.takes(rank, it.bytes)));
+                in_flight += page.keys.len();
+                self.evict(page.keys.into_iter().map(|it| it.key).collect())
+                    .await;
+                if in_flight >= WINDOW_KEYS {
+                    in_flight = 0;
+                    self.await_replicas().await;
+                }
+            }
+        }
+        self.await_replicas().await;
+    }
+
+    async fn await_replicas(&self) {
+        let within = Duration::from_millis(self.worker.node.view.load().request_timeout_ms);
+        Barrier(self.worker).has_reached(rpc::PEERS, within).await;
+    }
+
+    async fn evict(&self, mut keys: Vec<Key>) {
+        let (worker, node) = (self.worker, &self.worker.node);
+        for _ in 0..LOAD_ATTEMPTS {
+            while node.is_paused() || self.durable.is_behind() && !node.refuses_writes() {
+                node.hold().await;
+            }
+            if keys.is_empty() || self.durable.may_remove().is_err() {
+                return;
+            }
+            node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
+                .await;
+            {
+                let view = Arc::clone(&worker.refreshed().view);
+                let stage = &mut *worker.stage.borrow_mut();
+                keys.retain(|key| !evict_stored(node, stage, &view, key));
+                worker.add_sums(stage);
+            }
+            worker.want_fan_out();
+            worker.commit(worker.group()).await;
+        }
+    }
+
+    /// Scans partitions. Also returns the live bytes of each.
+    async fn measure(
+        &self,
+        ids: &[PartitionId],
+        ranking: Ranking,
+    ) -> (Usage, Vec<(PartitionId, u64)>) {
+        let (mut usage, mut sizes) = (Usage::default(), Vec::new());
+        for id in ids {
+            let (before, mut from) = (usage.live, Some(Vec::new()));
+            while let Some(page) = self.page(*id, &mut from, ranking).await {
+                usage.dead += page.dead;
+                page.keys.iter().for_each(|it| usage.add(it.rank, it.bytes));
+            }
+            sizes.push((*id, usage.live - before));
+        }
+        (usage, sizes)
+    }
+
+    /// Reads the page at the cursor on a reader thread, and advances the cursor.
+    async fn page(
+        &self,
+        id: PartitionId,
+        cursor: &mut Option<Vec<u8>>,
+        ranking: Ranking,
+    ) -> Option<Page> {
+        let (durable, from) = (Arc::clone(self.durable), cursor.take()?);
+        let mut page = self
+            .durable
+            .run_blocking(move || durable.ranked_page(id, from, ranking))
+            .await?;
+        *cursor = page.next.take();
+        Some(page)
+    }
+}

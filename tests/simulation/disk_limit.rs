@@ -1,0 +1,151 @@
+//! `storage.max_disk` and full disks on a cluster.
+
+use dynamo::sim::{Cluster, deployment, script};
+
+use super::eviction::{each, existing, fill};
+use super::scenarios::NOTICED_MS;
+
+const LIMIT: u64 = 2 << 20;
+
+async fn configure(cluster: &Cluster, policy: &str, limits: &[u64]) {
+    for (node, limit) in (0..).zip(limits) {
+        let command =
+            format!("CONFIG SET maxmemory-policy {policy} maxmemory 1mb storage.max_disk {limit}");
+        assert_eq!(cluster.ask(node, &command).await, "OK");
+    }
+    cluster.wait_ms(NOTICED_MS).await;
+}
+
+async fn stored(cluster: &Cluster, node: u8) -> u64 {
+    let info = cluster.ask(node, "INFO dynamo").await;
+    info.lines()
+        .find_map(|line| line.strip_prefix("stored_bytes:"))
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+#[test]
+fn seats_evict_idle_keys_whole_on_all_owners_for_the_fullest_node() {
+    for (policy, limits) in [
+        ("allkeys-lru", [LIMIT; 3]),
+        ("allkeys-lfu", [LIMIT, 0, 9 * LIMIT]),
+    ] {
+        script(3, move |cluster| async move {
+            let members: Vec<String> = (0..1_500).map(|n| n.to_string()).collect();
+            cluster
+                .ask(0, &format!("SADD large {}", members.join(" ")))
+                .await;
+            for command in ["SET hot# v", "HSET h# old 1", "INCRBY c# 100"] {
+                each(&cluster, 0, 20, command).await;
+            }
+            configure(&cluster, policy, &limits).await;
+            for round in 0..100 {
+                assert_eq!(
+                    each(&cluster, 2, 20, "GET hot#").await,
+                    ["v"; 20],
+                    "{policy} {round}"
+                );
+                fill(&cluster, round % 3, &format!("fill{round}."), 25).await;
+                assert!(
+                    stored(&cluster, 0).await < LIMIT * 7 / 10,
+                    "{policy} {round}"
+                );
+                if round == 70 {
+                    cluster.kill(1);
+                    cluster.start(1);
+                    configure(&cluster, policy, &limits).await;
+                }
+            }
+            assert!(stored(&cluster, 0).await > LIMIT / 3);
+            assert_eq!(existing(&cluster, 0, "fill85.", 25).await, 25);
+            assert_eq!(each(&cluster, 1, 20, "INCR c#").await, ["1"; 20]);
+            each(&cluster, 1, 20, "HSET h# new 1").await;
+            cluster.wait_ms(100).await;
+            for (node, n) in (0..3).flat_map(|node| (0..20).map(move |n| (node, n))) {
+                let reads = [
+                    "READONLY",
+                    &format!("GET c{n}"),
+                    &format!("HKEYS h{n}"),
+                    "SCARD large",
+                ];
+                assert_eq!(
+                    cluster.ask_all(node, &reads).await,
+                    ["OK", "1", "[new]", "0"]
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn with_nothing_to_evict_writes_are_refused_until_keys_are_deleted() {
+    for (policy, nodes) in [("noeviction", 3), ("volatile-ttl", 1)] {
+        script(nodes, move |cluster| async move {
+            configure(&cluster, policy, &vec![LIMIT; nodes.into()]).await;
+            cluster.ask(0, "SET volatile v EX 9999").await;
+            let (value, mut count) = ("x".repeat(20_000), 0);
+            let refusal = loop {
+                let reply = cluster.ask(0, &format!("SET k{count} {value}")).await;
+                if reply != "OK" || count > 110 {
+                    break reply;
+                }
+                count += 1;
+                cluster.wait_ms(700).await;
+            };
+            assert!(
+                refusal.starts_with("-OOM") && count > 50,
+                "{policy}: {count} {refusal}"
+            );
+            assert_eq!(
+                cluster.ask(0, "GET volatile").await == "v",
+                policy == "noeviction"
+            );
+            assert_eq!(each(&cluster, 0, count, "DEL k#").await, vec!["1"; count]);
+            cluster.wait_ms(10_000).await;
+            fill(&cluster, 0, "later", 20).await;
+        });
+    }
+}
+
+#[test]
+fn deletes_work_however_many_disks_are_full() {
+    deployment(3, 1, |cluster| async move {
+        for full in 0..3 {
+            each(
+                &cluster,
+                0,
+                12,
+                &format!("MSET a{full}# v b{full}# v c{full}# v"),
+            )
+            .await;
+            each(&cluster, 0, 12, &format!("RPUSH l{full}# x y")).await;
+        }
+        for full in 0..3 {
+            cluster.fill_disk(full);
+            cluster.wait_ms(NOTICED_MS).await;
+            assert_eq!(
+                each(&cluster, 0, 12, &format!("DEL a{full}#")).await,
+                ["1"; 12],
+                "{full}"
+            );
+            assert_eq!(
+                each(&cluster, 1, 12, &format!("LPOP l{full}#")).await,
+                ["x"; 12],
+                "{full}"
+            );
+            assert_eq!(
+                each(&cluster, 2, 12, &format!("UNLINK b{full}# c{full}#")).await,
+                ["2"; 12],
+                "{full}"
+            );
+            // The full nodes fall behind.
+            each(&cluster, 2, 100, "SET missed# v").await;
+        }
+        assert!(cluster.ask(0, "SET k v").await.starts_with("-MISCONF"));
+        assert_eq!(
+            cluster.ask_all(0, &["FLUSHALL", "DBSIZE"]).await,
+            ["OK", "0"]
+        );
+    });
+}

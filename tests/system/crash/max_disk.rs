@@ -1,0 +1,99 @@
+//! `storage.max_disk` with real files, whose space only a compaction frees.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+use crate::common::server::Launch;
+use crate::common::wire::{Reply, Wire};
+use crate::common::writers::until;
+
+const LIMIT: u64 = 16 << 20;
+const VALUE_BYTES: u64 = 16 << 10;
+
+/// The allocated bytes, as `du` counts them.
+fn disk_use(path: &Path) -> u64 {
+    let inside = std::fs::read_dir(path).into_iter().flatten().flatten();
+    path.metadata().map_or(0, |it| it.blocks() * 512)
+        + inside.map(|it| disk_use(&it.path())).sum::<u64>()
+}
+
+/// Sets a key to a value that does not compress.
+fn set(wire: &mut Wire, number: u64) -> Reply {
+    let mut random = dynamo::env::rng::Sampler::seeded(number);
+    let value: Vec<u8> = (0..VALUE_BYTES / 8)
+        .flat_map(|_| random.bits().to_le_bytes())
+        .collect();
+    wire.call(&[b"SET", format!("k{number}").as_bytes(), &value])
+        .unwrap()
+}
+
+#[test]
+fn a_cache_on_disk_stays_within_its_bound_and_keeps_the_keys_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let launch = Launch::fjall(directory.path(), "os")
+        .set("storage.eviction=allkeys-lru")
+        .set("storage.max_memory=4mb");
+    let server = launch.start();
+    server.expect_output("no key is evicted until storage.max_disk is set");
+    let mut wire = server.connect();
+    wire.timeout(Duration::from_mins(2)).unwrap();
+    assert!(
+        wire.ask("CONFIG SET storage.max_disk 5")
+            .unwrap()
+            .is_error()
+    );
+    assert_eq!(
+        wire.ask("CONFIG SET storage.max_disk 16mb").unwrap(),
+        Reply::ok()
+    );
+    (0..=10).for_each(|number| assert_eq!(set(&mut wire, number), Reply::ok()));
+    // Access times are whole seconds.
+    sleep(Duration::from_millis(2_500));
+    let mut peak = 0;
+    scope(|scope| {
+        let writer = scope.spawn(|| {
+            for number in 11..2 * LIMIT / VALUE_BYTES {
+                assert_eq!(set(&mut wire, number), Reply::ok());
+                let hot = wire.ask(&format!("GET k{}", number % 10)).unwrap();
+                assert!(
+                    hot.bytes().is_some(),
+                    "a key in use was evicted by write {number}"
+                );
+            }
+        });
+        while !writer.is_finished() {
+            peak = peak.max(disk_use(directory.path()));
+            sleep(Duration::from_millis(5));
+        }
+    });
+    println!("peak: {} % of the limit", peak * 100 / LIMIT);
+    assert!(peak <= LIMIT * 13 / 10);
+    server.kill();
+    assert_eq!(
+        launch.start().connect().ask("GET k10").unwrap(),
+        Reply::Bulk(None)
+    );
+}
+
+#[test]
+fn without_a_policy_deletes_make_room_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let launch = Launch::fjall(directory.path(), "os").set("storage.max_disk=4mb");
+    let server = launch.start();
+    let mut wire = server.connect();
+    let is_refused = |reply| matches!(reply, Reply::Error(text) if text.starts_with("OOM"));
+    let count = (0..300)
+        .find(|number| is_refused(set(&mut wire, *number)))
+        .unwrap();
+    for number in 0..count {
+        assert_eq!(
+            wire.ask(&format!("DEL k{number}")).unwrap(),
+            Reply::Integer(1)
+        );
+    }
+    for number in 0..200 {
+        until("there is room", || set(&mut wire, number) == Reply::ok());
+    }
+}
