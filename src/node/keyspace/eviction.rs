@@ -209,7 +209,10 @@ impl<'k> Search<'k> {
             return;
         };
         let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
-        for (database, space) in partition.spaces().take(Database::INTERNAL.0.into()) {
+        for (database, space) in partition
+            .spaces()
+            .filter(|(it, _)| *it != Database::INTERNAL)
+        {
             let mut offer = |idle, slot: &Slot| {
                 let token = slot.token;
                 if !prepared.contains(&LockId { database, token })

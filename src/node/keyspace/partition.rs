@@ -96,11 +96,19 @@ impl Space {
     }
 }
 
+/// A database's bit in `Partition::used_spaces`. The last bit stands for all higher numbers.
+#[inline]
+fn space_bit(index: usize) -> u32 {
+    1 << index.min(31)
+}
+
 /// What a partition's lock guards.
 #[derive(Debug)]
 pub struct Partition {
     /// Database 0, which holds most keys, is stored inline next to the lock.
     spaces: SmallVec<[Space; 1]>,
+    /// One bit for each space that has been written. The ledger's database is the last, so most before it are unused.
+    used_spaces: u32,
     /// The version vector up to which this node has seen every write of the partition (`protocol::gc`).
     pub floor: Arc<Floor>,
     /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
@@ -126,6 +134,7 @@ impl Partition {
     pub fn new(complete: bool, floor: Arc<Floor>) -> Self {
         Self {
             spaces: SmallVec::new(),
+            used_spaces: 0,
             floor,
             last_dropped: None,
             complete,
@@ -146,7 +155,7 @@ impl Partition {
     #[inline]
     pub fn space_mut(&mut self, database: Database) -> &mut Space {
         let index = usize::from(database.0);
-        if index >= self.spaces.len() {
+        if index >= self.spaces.len() || self.used_spaces & space_bit(index) == 0 {
             self.reach(index);
         }
         #[allow(clippy::indexing_slicing, reason = "reached above")]
@@ -155,7 +164,9 @@ impl Partition {
 
     #[cold]
     fn reach(&mut self, index: usize) {
-        self.spaces.resize_with(index + 1, Space::default);
+        self.used_spaces |= space_bit(index);
+        let count = self.spaces.len().max(index + 1);
+        self.spaces.resize_with(count, Space::default);
     }
 
     /// Every database that ever had keys.
@@ -163,6 +174,7 @@ impl Partition {
         self.spaces
             .iter()
             .enumerate()
+            .filter(|(index, _)| self.used_spaces & space_bit(*index) != 0)
             .map(|(index, space)| (Database(index as u8), space))
     }
 
@@ -171,12 +183,13 @@ impl Partition {
         self.spaces
             .iter_mut()
             .enumerate()
+            .filter(|(index, _)| self.used_spaces & space_bit(*index) != 0)
             .map(|(index, space)| (Database(index as u8), space))
     }
 
     /// The number of keys in all databases, hot or cold.
     pub(in crate::node) fn keys(&self) -> u64 {
-        self.spaces.iter().map(|space| space.keys).sum()
+        self.spaces().map(|(_, space)| space.keys).sum()
     }
 
     /// Keys are about to be evicted. The caller adds each to [`Self::cold`] before it unlocks the partition.
