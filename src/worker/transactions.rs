@@ -68,4 +68,6 @@ pub(crate) struct TransactionQueue {
     pub(crate) is_scheduled: Cell<bool>,
     /// A batch is about to write to the seats.
     pub(crate) committing: Notify,
+    /// Notified when a batch has finished.
+    pub(crate) finished: Notify,
 }

@@ -13,6 +13,9 @@ const BATCH_MAX: usize = 64;
 /// A batch takes no further transaction once it has declared this many keys, counting repeats.
 const KEYS_MAX: usize = 2_048;
 
+/// With this many batches running, the executor gains more from a larger batch than from an earlier one.
+const BUSY_BATCHES: usize = 4;
+
 #[derive(Debug)]
 struct Queued<J, C> {
     job: J,
@@ -32,6 +35,7 @@ pub(crate) struct Batch<J> {
 pub(crate) struct Batches<J, C> {
     waiting: VecDeque<Queued<J, C>>,
     running: BTreeSet<LockId>,
+    unfinished: usize,
 }
 
 impl<J, C> Default for Batches<J, C> {
@@ -39,6 +43,7 @@ impl<J, C> Default for Batches<J, C> {
         Self {
             waiting: VecDeque::new(),
             running: BTreeSet::new(),
+            unfinished: 0,
         }
     }
 }
@@ -47,6 +52,11 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
     /// Queues a job. One without a class runs alone.
     pub(crate) fn push(&mut self, job: J, keys: Vec<LockId>, class: Option<C>) {
         self.waiting.push_back(Queued { job, keys, class });
+    }
+
+    /// Whether the waiting jobs should give others a moment to join them.
+    pub(crate) fn should_gather(&self) -> bool {
+        self.unfinished >= BUSY_BATCHES && (1..BATCH_MAX).contains(&self.waiting.len())
     }
 
     /// The next batch that may start. Pass its keys to [`Self::finish`] when it has ended.
@@ -70,11 +80,13 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
             }
         }
         self.running.extend(&keys);
+        self.unfinished += usize::from(!jobs.is_empty());
         (!jobs.is_empty()).then_some(Batch { jobs, keys })
     }
 
     /// A batch has ended.
     pub(crate) fn finish(&mut self, keys: &[LockId]) {
+        self.unfinished -= 1;
         for key in keys {
             self.running.remove(key);
         }

@@ -131,6 +131,20 @@ fn jobs_on_a_busy_key_gather_and_keep_their_order() {
     assert_eq!(batches.start().unwrap().jobs, ["both", "behind"]);
 }
 
+#[test]
+fn jobs_gather_only_while_several_batches_run() {
+    let mut batches: Batches<(), u8> = Batches::default();
+    for key in 0..4 {
+        batches.push((), vec![lock(key)], Some(0));
+        assert!(!batches.should_gather());
+        batches.start().unwrap();
+    }
+    batches.push((), vec![lock(4)], Some(0));
+    assert!(batches.should_gather());
+    batches.finish(&[lock(0)]);
+    assert!(!batches.should_gather());
+}
+
 fn effect(operations: Vec<Operation>) -> Effect {
     Effect {
         key: Key::new(Database(0), b"k"),

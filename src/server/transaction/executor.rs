@@ -44,6 +44,9 @@ const GRACE_FROM_MS: u64 = 1_000;
 /// The pause between attempts doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
+/// A busy executor starts its next batch when one finishes, or after this long.
+const GATHER_MAX: Duration = Duration::from_millis(2);
+
 /// Runs a job, and gives it back with its result.
 pub(in crate::server) async fn execute(
     worker: &Rc<Worker>,
@@ -142,6 +145,10 @@ fn schedule(worker: &Rc<Worker>) {
     let worker = Rc::clone(worker);
     task::local("transactions", async move {
         tokio::task::yield_now().await;
+        let should_gather = worker.transactions.batches.borrow().should_gather();
+        if should_gather {
+            let _ = tokio::time::timeout(GATHER_MAX, worker.transactions.finished.notified()).await;
+        }
         worker.transactions.is_scheduled.set(false);
         while let Some(batch) = worker.transactions.batches.borrow_mut().start() {
             let running = Rc::new(Running {
@@ -169,6 +176,7 @@ fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64) {
         run(&running, jobs, first_wait_ms).await;
         if let Some(Running { worker, keys, .. }) = Rc::into_inner(running) {
             worker.transactions.batches.borrow_mut().finish(&keys);
+            worker.transactions.finished.notify_waiters();
             schedule(&worker);
         }
     });
