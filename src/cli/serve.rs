@@ -173,9 +173,9 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             .await
             .context("the peer port")?;
         acl::load_at_start(&node, founds).map_err(anyhow::Error::msg)?;
-        // Cannot fail: nothing else sets it.
-        let _ = opening.set(Arc::clone(&node));
         server.listen().await?;
+        // Only now may /readyz succeed. This cannot fail: nothing else sets it.
+        let _ = opening.set(Arc::clone(&node));
         task::local("supervisor", super::supervisor::report(Arc::clone(&node)));
         let _ = connecting.set(server.connector());
         log::print(banner(&node.config.load(), address, &node.view.load()));

@@ -106,7 +106,6 @@ fn one_cluster_forms_and_outlives_the_disk_of_its_founder() {
     // A disruption budget lets the next node stop from this moment on.
     until("it is ready", &[&wiped], |it| {
         readiness(it).is_some_and(|(status, _)| status == 200)
-            && TcpStream::connect(("127.0.0.1", it.port)).is_ok()
     });
     assert_eq!(identity(&launches[founder]).cluster, cluster);
     let local = wiped.connect().ask("GETVERSIONS key LOCAL").unwrap();
