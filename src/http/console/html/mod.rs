@@ -96,6 +96,12 @@ impl Render for Text {
     }
 }
 
+/// A message of the node, in which backticks enclose code.
+fn prose(text: &str) -> Markup {
+    let parts = text.split('`').zip([false, true].into_iter().cycle());
+    html! { @for (part, is_code) in parts { @if is_code { code { (part) } } @else { (part) } } }
+}
+
 fn notice(tone: &str, text: &str) -> Markup {
     html! { p class={ "notice " (tone) } { (text) } }
 }

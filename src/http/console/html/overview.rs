@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::chart::{Series, chart, spans};
 use super::figures::{UNKNOWN, bytes, count, counted, decimal, micros, millis, or_unknown};
-use super::{Page, Palette, ROWS_MAX, notice, omitted, pill, table, unanswered};
+use super::{Page, Palette, ROWS_MAX, notice, omitted, pill, prose, table, unanswered};
 use crate::commands::ring::report::{Member, Reported};
 use crate::http::console::failure::Part;
 use crate::http::console::overview::{Overview, Verdict};
@@ -61,8 +61,8 @@ fn verdict(report: &Overview) -> Markup {
                         (counted(status.partitions, "partition")) " · "
                         (format!("N={} R={} W={}", status.n, status.r, status.w)) " · layout " (status.layout)
                     }
-                    @if status.change != "none" { p { a href="/repair" { "Change" } " " (status.change) } }
-                    @if let Some(pending) = &status.pending.0 { p { "Pending: " (pending) } }
+                    @if status.change != "none" { p { a href="/repair" { "Change" } " " (prose(&status.change)) } }
+                    @if let Some(pending) = &status.pending.0 { p { "Pending: " (prose(pending)) } }
                 }
             }
             @if !findings.is_empty() {
@@ -88,8 +88,8 @@ fn finding(Reported { finding, told_by }: &Reported) -> Markup {
             (pill(tone, &finding.severity))
             div {
                 p { strong { (finding.finding) } span.muted { " · " (finding.about) " · reported by " (reporters) } }
-                p { (finding.what) }
-                p.muted { "To do: " (finding.r#do) }
+                p { (prose(&finding.what)) }
+                p.muted { "To do: " (prose(&finding.r#do)) }
             }
         }
     }
