@@ -217,7 +217,7 @@ impl Participant {
             {
                 return Some(Err(Pending::Hold));
             }
-            Step::Commit { writes } | Step::Pop { writes } | Step::Prepare { writes, .. } => {
+            Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
                 let refused = hook
                     .refusal(self.partition, terms.w)
@@ -266,7 +266,7 @@ impl Participant {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
             Step::Revoke { effects } => effects.iter().map(|effect| &effect.key).collect(),
-            Step::Commit { writes } | Step::Pop { writes } | Step::Prepare { writes, .. } => {
+            Step::Commit { writes } | Step::Pop { writes, .. } | Step::Prepare { writes, .. } => {
                 writes.reads.iter().map(|(key, _)| key).collect()
             }
             _ => intent

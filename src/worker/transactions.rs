@@ -1,14 +1,15 @@
 //! The transactions that a worker's connections have queued for its executor (`server/transaction`).
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, oneshot};
 
 use crate::commands::{Executed, Job};
 use crate::node::transaction::Query;
-use crate::protocol::transaction::Key;
 use crate::protocol::transaction::batches::Batches;
+use crate::protocol::transaction::{Key, TransactionId};
 use crate::types::PartitionId;
 
 /// The quorums and the timeout of a job.
@@ -68,6 +69,8 @@ pub(crate) struct TransactionQueue {
     pub(crate) is_scheduled: Cell<bool>,
     /// A batch is about to write to the seats.
     pub(crate) committing: Notify,
+    /// Pops that have ended. The next pop in the same partition deletes their decisions.
+    pub(crate) ended_pops: RefCell<BTreeSet<(PartitionId, TransactionId)>>,
     /// Notified when a batch has finished.
     pub(crate) finished: Notify,
 }

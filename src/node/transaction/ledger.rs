@@ -91,6 +91,14 @@ impl<'p> LedgerView<'p> {
         entries.find_map(|(field, value)| (field == Field::Intent { id }).then_some(value))
     }
 
+    /// The fields that hold the decisions of these transactions.
+    pub(crate) fn decisions_of(self, ids: &[TransactionId]) -> Vec<Field> {
+        let fields = self.entries().map(|(field, _)| field);
+        fields
+            .filter(|field| matches!(field, Field::Decision { id, .. } if ids.contains(id)))
+            .collect()
+    }
+
     /// The keys that its intents write. Expiry and eviction leave them alone.
     pub(in crate::node) fn prepared_keys(self) -> BTreeSet<LockId> {
         let intents = self
@@ -141,10 +149,23 @@ impl<'l, 'a> Ledger<'l, 'a> {
         self.keys.first_cold(std::iter::once(name)).is_some()
     }
 
-    pub(crate) fn put(mut self, field: Field, value: &impl Wire) -> Result<(), Refusal> {
+    pub(crate) fn put(self, field: Field, value: &impl Wire) -> Result<(), Refusal> {
+        self.replace(&[], field, value)
+    }
+
+    /// Removes some fields and puts one, in a single write.
+    pub(crate) fn replace(
+        mut self,
+        old: &[Field],
+        field: Field,
+        value: &impl Wire,
+    ) -> Result<(), Refusal> {
         let name = self.select();
         let mut change = self.keys.change(name, Kind::Hash)?;
         change.put_field(&codec::encode(&field), &codec::encode(value));
+        for field in old {
+            change.remove(&codec::encode(field));
+        }
         Ok(())
     }
 

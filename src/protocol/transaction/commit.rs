@@ -148,7 +148,8 @@ impl Commit {
         } else {
             Phase::Validate(writes.pop().map(|(at, writes)| {
                 if is_revocable {
-                    (at, Step::Pop { writes })
+                    let forgets = Vec::new();
+                    (at, Step::Pop { writes, forgets })
                 } else {
                     (at, Step::Commit { writes })
                 }
@@ -185,7 +186,7 @@ impl Commit {
                 (Some(outcome), _) => self.abort(outcome),
                 (None, Some((at, step))) => {
                     self.phase = match &step {
-                        Step::Pop { writes } => Phase::Pop(writes.effects.clone()),
+                        Step::Pop { writes, .. } => Phase::Pop(writes.effects.clone()),
                         _ => Phase::Commit,
                     };
                     Next::Send(vec![(at, step)])

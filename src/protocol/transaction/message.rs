@@ -5,7 +5,7 @@
 use super::codec::{wire_enum, wire_struct};
 use super::effect::{Effect, Text};
 use super::ledger::{Decision, Participants};
-use super::{Key, Owner, Verdict};
+use super::{Key, Owner, TransactionId, Verdict};
 use crate::record::stream::Writer;
 use crate::types::{PartitionId, WallMs};
 
@@ -203,7 +203,11 @@ pub(crate) enum Step {
     Forget,
     /// A `Commit` whose effects only [pop](Effect::pops). It also stores the decision "commit". This step and the next
     /// need the capability `revocable-pops`.
-    Pop { writes: Writes },
+    Pop {
+        writes: Writes,
+        /// Earlier transactions whose decisions it deletes, which saves their `Forget`.
+        forgets: Vec<TransactionId>,
+    },
     /// Get the verdict on a `Pop` that was not acknowledged. If no reachable owner has the pop, give its elements new
     /// versions. It then removes nothing, whenever it arrives.
     Revoke { effects: Vec<Effect> },
@@ -218,7 +222,7 @@ wire_enum!(Step {
     5 => Resolve { verdict },
     6 => Release {},
     7 => Forget {},
-    8 => Pop { writes },
+    8 => Pop { writes, forgets },
     9 => Revoke { effects },
 });
 

@@ -338,9 +338,9 @@ fn the_steps_of_a_pop_keep_their_encoding() {
         now: WallMs(5),
         denyoom: false,
     };
-    let effects = Vec::new();
-    let steps = (Step::Pop { writes }, Step::Revoke { effects });
-    assert_eq!(hex(&encode(&steps)), "0108000005000900");
+    let (forgets, effects) = (Vec::new(), Vec::new());
+    let steps = (Step::Pop { writes, forgets }, Step::Revoke { effects });
+    assert_eq!(hex(&encode(&steps)), "010800000500000900");
     assert_eq!(decode(&encode(&steps)), Ok(steps));
 }
 

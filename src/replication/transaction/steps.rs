@@ -54,7 +54,6 @@ impl<'a> Seat<'a> {
         let partition = one.partition;
         let is_seated = is_seated(self.view, partition);
         let tenure = Some(Tenure::of(self.view, partition));
-        let pop_at = matches!(one.step, Step::Pop { .. }).then_some(partition);
         let written = match &mut one.step {
             Step::Lock { keys: wanted } => {
                 return self.lock(&mut keys, (partition, &mut one.ticket), wanted);
@@ -69,13 +68,21 @@ impl<'a> Seat<'a> {
                 }
                 return Ok(Answer::DONE);
             }
-            Step::Commit { writes } | Step::Pop { writes } => {
-                if !self.validate(&mut keys, partition, &writes.reads) {
-                    return Ok(Answer::retry(CONTENDED));
-                }
-                load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
+            Step::Commit { writes } => {
+                let answer = self.commit((keys, room), hook, (partition, &*writes), None)?;
                 one.releases = true;
-                return Ok(self.commit((keys, room), hook, writes, pop_at));
+                return Ok(answer);
+            }
+            Step::Pop { writes, forgets } => {
+                let answer = self.commit(
+                    (keys, room),
+                    hook,
+                    (partition, &*writes),
+                    Some(forgets.as_slice()),
+                )?;
+                // As after a pop in place, the next command on the queue does not wait for the replicas.
+                self.node.transactions.locks.release((partition, self.id()));
+                return Ok(answer);
             }
             Step::Revoke { effects } => {
                 let effects = effects.clone();
@@ -120,10 +127,9 @@ impl<'a> Seat<'a> {
                     .map(|()| Answer::DONE)
             }
             Step::Forget => {
-                let entries = Ledger::new(&mut keys, partition).view().entries();
-                let is_its =
-                    |field: &Field| matches!(field, Field::Decision { id, .. } if *id == self.id());
-                let fields: Vec<Field> = entries.map(|(field, _)| field).filter(is_its).collect();
+                let fields = Ledger::new(&mut keys, partition)
+                    .view()
+                    .decisions_of(&[self.id()]);
                 Ledger::new(&mut keys, partition)
                     .remove(&fields)
                     .map(|()| Answer::DONE)
@@ -211,18 +217,30 @@ impl<'a> Seat<'a> {
             || is_planted(Wrong::PrepareIsUnchecked)
     }
 
-    /// Applies validated writes in one phase. A pop stores its decision in the same unit, so replicas merge both together.
+    /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together.
     fn commit(
         &self,
         (mut keys, room): (Locked<'a>, &'a mut ReplayRoom),
         hook: &mut Hook<'_>,
-        writes: &Writes,
-        pop_at: Option<PartitionId>,
-    ) -> Answer {
-        if let Some(partition) = pop_at {
+        (partition, writes): (PartitionId, &Writes),
+        pop_forgets: Option<&[TransactionId]>,
+    ) -> Tried {
+        if !self.validate(&mut keys, partition, &writes.reads) {
+            return Ok(Answer::retry(CONTENDED));
+        }
+        load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
+        if let Some(forgets) = pop_forgets {
             let decision = Decision::of_pop(partition, Verdict::Commit);
-            if let Err(refusal) = self.store_decision(&mut keys, partition, &decision) {
-                return Answer::refused(&refusal);
+            let old = Ledger::new(&mut keys, partition)
+                .view()
+                .decisions_of(forgets);
+            let stored = Ledger::new(&mut keys, partition).replace(
+                &old,
+                self.decision_field(partition),
+                &decision,
+            );
+            if let Err(refusal) = stored {
+                return Ok(Answer::refused(&refusal));
             }
         }
         let effects = writes.effects.iter().map(|it| (it, Applier::DIRECT));
@@ -234,7 +252,7 @@ impl<'a> Seat<'a> {
             writes.now,
             finish,
         );
-        Answer::Done { replies }
+        Ok(Answer::Done { replies })
     }
 
     /// See [`Step::Revoke`].
@@ -334,18 +352,13 @@ impl<'a> Seat<'a> {
             verdict,
             participants: proposal.participants.clone(),
         };
-        self.store_decision(keys, partition, &decision)?;
+        Ledger::new(keys, partition).put(self.decision_field(partition), &decision)?;
         Ok(Answer::Decided { verdict })
     }
 
-    fn store_decision(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-        decision: &Decision,
-    ) -> Result<(), Refusal> {
+    fn decision_field(&self, partition: PartitionId) -> Field {
         let (id, epoch) = (self.id(), self.view.seats.promised(partition));
-        Ledger::new(keys, partition).put(Field::Decision { id, epoch }, decision)
+        Field::Decision { id, epoch }
     }
 
     /// Applies the effects and removes the intent under one lock, so that replicas merge both together.

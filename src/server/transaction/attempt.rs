@@ -39,6 +39,9 @@ const AUDIENCE_PATIENCE: Duration = Duration::from_millis(250);
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
 
+/// The decision of a pop waits this long for the next pop in its partition.
+const POP_FORGET_DELAY: Duration = Duration::from_millis(100);
+
 /// With a pause that doubles, these retries span 0.6 s.
 const SLOPPY_CLEANUP_RETRIES: u32 = 6;
 
@@ -54,6 +57,8 @@ pub(super) struct Attempt {
     pub(super) troubled: BTreeSet<PartitionId>,
     /// Time spent running commands. It does not count as waiting.
     pub(super) running: Duration,
+    /// It has sent a [`Step::Pop`].
+    has_popped: bool,
 }
 
 impl Attempt {
@@ -66,6 +71,7 @@ impl Attempt {
             locked: BTreeSet::new(),
             troubled: BTreeSet::new(),
             running: Duration::ZERO,
+            has_popped: false,
         }
     }
 
@@ -236,7 +242,16 @@ impl Attempt {
         }
     }
 
-    async fn send(&mut self, steps: Steps) -> Answers {
+    async fn send(&mut self, mut steps: Steps) -> Answers {
+        if let [(partition, Step::Pop { forgets, .. })] = steps.as_mut_slice() {
+            let mut ended = self.worker.transactions.ended_pops.borrow_mut();
+            forgets.extend(
+                ended
+                    .extract_if(.., |(at, _)| *at == *partition)
+                    .map(|(_, id)| id),
+            );
+            self.has_popped = true;
+        }
         if steps.is_empty() {
             return Answers::new();
         }
@@ -254,9 +269,17 @@ impl Attempt {
             ..self.terms
         };
         if !steps.is_empty() {
-            let worker = Rc::clone(&self.worker);
+            let (worker, has_popped) = (Rc::clone(&self.worker), self.has_popped);
             task::local("transaction cleanup", async move {
-                if matches!(*steps, [(_, Step::Forget)]) {
+                if has_popped && let [(partition, Step::Forget)] = *steps {
+                    let (ended, pop) =
+                        (&worker.transactions.ended_pops, (partition, terms.owner.id));
+                    ended.borrow_mut().insert(pop);
+                    sleep(POP_FORGET_DELAY).await;
+                    if !ended.borrow_mut().remove(&pop) {
+                        return;
+                    }
+                } else if matches!(*steps, [(_, Step::Forget)]) {
                     let next_commit = worker.transactions.committing.notified();
                     let _ = tokio::time::timeout(FORGET_DELAY, next_commit).await;
                 }
