@@ -1,5 +1,7 @@
 //! A job queue of pipelined scripts over untagged keys, some of them undeclared. A job runs at least once. In a healthy
 //! cluster it runs exactly once, and the jobs of a pipeline keep their order.
+//!
+//! Some jobs go through a plain list instead. A blocking pop loses one only if its own outcome is unknown.
 
 use std::rc::Rc;
 
@@ -15,10 +17,14 @@ const TAKE: &str = "local id = redis.call('LPOP', KEYS[1]) if not id then return
 struct Pipeline {
     added: Vec<(String, Ended)>,
     taken: Vec<String>,
+    /// The job that it has added to the plain list, if that was acknowledged.
+    pushed: Option<String>,
+    popped: Option<Response>,
 }
 
 pub(super) async fn check(run: &Rc<Run>) {
     let pipelines = run.drive(4, step).await;
+    check_pops(run, &pipelines).await;
     let done = run.must("LRANGE done 0 -1").await.items();
     let waiting = run.must("LRANGE waiting 0 -1").await.items();
     let count = |list: &[String], id: &String| list.iter().filter(|it| *it == id).count();
@@ -63,7 +69,40 @@ pub(super) async fn check(run: &Rc<Run>) {
     }
 }
 
+async fn check_pops(run: &Run, pipelines: &[Pipeline]) {
+    let pops = || pipelines.iter().filter_map(|it| it.popped.as_ref());
+    let mut found = run.must("LRANGE plain 0 -1").await.items();
+    found.extend(pops().filter_map(|it| it.items().pop()));
+    let pushed: Vec<&String> = pipelines
+        .iter()
+        .filter_map(|it| it.pushed.as_ref())
+        .collect();
+    let lost = pushed
+        .iter()
+        .copied()
+        .filter(|id| !found.contains(id))
+        .count();
+    let unknown = pops().filter(|it| it.ended() == Ended::Unknown).count();
+    run.require(
+        lost <= unknown,
+        "a blocking pop loses no job",
+        (unknown, &pushed, &found),
+    );
+    run.require(
+        !run.is_healthy || found.len() == pushed.len(),
+        "a job is popped once",
+        (&pushed, &found),
+    );
+}
+
 async fn step(run: &Run, node: Host) -> Pipeline {
+    let (mut pushed, mut popped) = (None, None);
+    if run.below(3) == 0 {
+        let id = run.next_id().to_string();
+        let is_pushed = run.send(node, &format!("RPUSH plain {id}")).await.is_ok();
+        pushed = is_pushed.then_some(id);
+        popped = Some(run.send(node, "BRPOP plain 0.05").await);
+    }
     let ids: Vec<String> = (0..run.below(3))
         .map(|_| run.next_id().to_string())
         .collect();
@@ -74,6 +113,8 @@ async fn step(run: &Run, node: Host) -> Pipeline {
         .await;
     let taken = responses.split_off(ids.len());
     Pipeline {
+        pushed,
+        popped,
         added: ids
             .into_iter()
             .zip(responses.iter().map(Response::ended))
