@@ -10,6 +10,7 @@ pub mod docs;
 pub mod elsewhere;
 pub mod error;
 pub mod registry;
+pub(crate) mod repeat;
 pub mod scratch;
 pub mod spec;
 

@@ -44,6 +44,8 @@ pub struct ClientConfig {
     pub busy_reply_threshold_ms: u64,
     /// Every command of a pipeline waits for the earlier ones.
     pub has_strict_pipelines: bool,
+    /// A write of unknown outcome closes its connection, and gets no error.
+    pub(crate) closes_on_unknown_outcome: bool,
     /// The password for AUTH; empty: none is required.
     pub password: String,
     /// The file that `password` is read from; empty: none.
@@ -94,6 +96,7 @@ impl Default for ClientConfig {
             max_clients: 10_000,
             busy_reply_threshold_ms: 1_000,
             has_strict_pipelines: false,
+            closes_on_unknown_outcome: false,
             password: String::new(),
             password_file: String::new(),
             protected_mode: true,

@@ -171,6 +171,17 @@ pub enum Engine {
     Memory,
 }
 
+/// Which writes of unknown outcome the entry node repeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RepeatWrites {
+    /// Removals.
+    Safe,
+    /// Also overwrites, if the seat's process has ended.
+    Crash,
+    /// Also overwrites, after any failure.
+    All,
+}
+
 /// `[cluster]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterConfig {
@@ -192,6 +203,8 @@ pub struct ClusterConfig {
     pub(crate) bootstrap_expect: u16,
     /// The request timeout in milliseconds.
     pub request_timeout_ms: u64,
+    /// Which writes of unknown outcome are repeated.
+    pub(crate) repeat_writes: RepeatWrites,
 }
 
 /// `[repair]`
@@ -300,6 +313,7 @@ impl Default for ClusterConfig {
             auto_join: true,
             bootstrap_expect: 0,
             request_timeout_ms: 1_000,
+            repeat_writes: RepeatWrites::Safe,
         }
     }
 }

@@ -157,6 +157,8 @@ fn cluster(node: &Node, page: &mut Page) {
                 counts.gossip_messages.load(Relaxed),
             ),
             (catalog::FORWARDED, counts.forwarded.load(Relaxed)),
+            (catalog::RECOVERED_REPLIES, counts.recovered.load(Relaxed)),
+            (catalog::REPEATED_WRITES, counts.repeated.load(Relaxed)),
             (catalog::SERVED, counts.served.load(Relaxed)),
             (catalog::READ_REPAIRS, node.stats.read_repairs.load(Relaxed)),
             (catalog::HEDGED_READS, node.stats.hedged_reads.load(Relaxed)),

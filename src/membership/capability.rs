@@ -46,6 +46,8 @@ pub(crate) enum Capability {
     SeatEviction = 17,
     /// Wait queues that know the consumer group of a blocked client.
     ConsumerTurns = 20,
+    /// Receipts for forwarded writes, repeats of lost ones, and early replies.
+    Replies = 21,
     /// The census, folded counter runs, and floors that are sent in part.
     Retirement = 25,
     /// Requests to shrink partitions of the disk engine.
@@ -74,6 +76,7 @@ impl Capability {
         Self::LocalCopies,
         Self::SeatEviction,
         Self::ConsumerTurns,
+        Self::Replies,
         Self::Retirement,
         Self::DiskEviction,
         Self::Redis8Commands,
@@ -97,6 +100,7 @@ impl Capability {
             Self::LocalCopies => "local-copies",
             Self::SeatEviction => "seat-eviction",
             Self::ConsumerTurns => "consumer-turns",
+            Self::Replies => "replies",
             Self::Retirement => "retirement",
             Self::DiskEviction => "disk-eviction",
             Self::Redis8Commands => "redis-8-commands",

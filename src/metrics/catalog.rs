@@ -98,6 +98,8 @@ catalog! {
     GOSSIP_MESSAGES: Counter "gossip_messages_total" [], "messages", "Gossip messages sent.";
 
     FORWARDED: Counter "forwarded_commands_total" [], "commands", "Client commands forwarded to other nodes.";
+    RECOVERED_REPLIES: Counter "recovered_replies_total" [], "commands", "Forwarded writes whose seat failed, and whose reply came from another owner.";
+    REPEATED_WRITES: Counter "repeated_writes_total" [], "commands", "Forwarded writes whose seat failed, and which were sent again.";
     SERVED: Counter "served_commands_total" [], "commands", "Client commands that other nodes forwarded to this one.";
     QUORUM_FAILURES: Counter "quorum_failures_total" ["kind"], "commands", "Commands that failed in the cluster, by kind: w or r (quorum timed out), unreachable, busy.";
     READ_REPAIRS: Counter "read_repairs_total" [], "records", "Stale copies repaired by reads.";

@@ -157,6 +157,7 @@ impl Node {
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: Wholeness::new(keeps.then(|| directory.to_owned())),
             monitors: Monitors::default(),
+            receipts: super::replication::receipts::Receipts::default(),
             users: super::clients::users::Users::new(config.client.disabled_commands.clone()),
             guesses: Guesses::default(),
             handovers: Handovers::default(),

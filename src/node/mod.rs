@@ -164,6 +164,8 @@ pub struct Node {
     pub(crate) functions: clients::functions::Functions,
     /// Locks and counters of transactions across partitions.
     pub(crate) transactions: transaction::Transactions,
+    /// The replies to forwarded writes of which this node has a copy.
+    pub(crate) receipts: replication::receipts::Receipts,
     /// Notified to request a shutdown.
     pub stopping: Notify,
     /// The node is stopping.

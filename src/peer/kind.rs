@@ -74,6 +74,7 @@ kinds! {
     PUBLISH = 24, "publish", "Messages of pub/sub.";
     FAREWELL = 25, "farewell", "The sender is stopping, and has answered every command that it ran.";
     FORMER = 26, "former", "The sender's last information about the receiver's previous incarnation.";
+    RECEIPTS = 31, "receipts", "The replies to the forwarded writes among the next operations.";
     BOOTSTRAP = 32, "bootstrap", "A node without a cluster polls another one, or proposes a roster.";
     BOOTSTRAP_ANSWER = 33, "bootstrap-answer", "The other node's entry and vote.";
 }

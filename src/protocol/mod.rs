@@ -19,6 +19,7 @@ pub mod hints;
 pub mod missed_keys;
 pub mod partition_sync;
 pub mod rebalance;
+pub(crate) mod receipts;
 pub mod seat;
 pub(crate) mod snapshot;
 pub mod throttle;

@@ -24,6 +24,7 @@ pub(crate) mod transaction;
 pub(crate) mod watermarks;
 
 use crate::node::Place;
+use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::tracking::{Writer, decode_writer, encode_writer};
 use crate::resp::OwnedArgv;
 use crate::types::{Actor, Database, PartitionId, Token};
@@ -103,12 +104,32 @@ pub(super) fn by_client(writer: Option<Writer>, mut words: Vec<Box<[u8]>>) -> Ve
     words
 }
 
+/// Extension of command frames: the origin of the link's request IDs (8 bytes).
+pub(super) const ORIGIN: u64 = 2;
+
+/// Flag: the first two words are a request ID and a repeat mark. Either may be empty. Needs the capability `replies`.
+pub(super) const MARKED: u8 = 128;
+
+/// The words that [`MARKED`] announces.
+pub(super) fn marks(id: Option<RequestId>, repeat: Option<Repeat>) -> [Box<[u8]>; 2] {
+    [id.map(RequestId::encode), repeat.map(Repeat::encode)]
+        .map(|mark| mark.into_iter().flatten().collect())
+}
+
 impl Words<'_> {
     /// Placeholder for encoding an item, whose arguments are passed separately.
     pub(super) const NONE: Words<'static> = Words {
         count: 0,
         bytes: &[],
     };
+
+    /// Removes the words of [`marks`].
+    pub(super) fn take_marks(&mut self) -> Result<(Option<RequestId>, Option<Repeat>), Malformed> {
+        let mut reader = Reader::new(self.bytes);
+        let (id, repeat) = (take_bytes(&mut reader)?, take_bytes(&mut reader)?);
+        (self.count, self.bytes) = (self.count.saturating_sub(2), reader.rest());
+        Ok((RequestId::decode(id), Repeat::decode(repeat)))
+    }
 
     /// Removes the user that [`as_user`] has put first, if there is one.
     pub(super) fn take_user(&mut self) -> Option<Box<[u8]>> {
@@ -151,6 +172,8 @@ pub(crate) enum Outcome {
     NotSeat = 1,
     /// Not executed: overload.
     Busy = 2,
+    /// The seat has logged the write. Another answer follows.
+    Logged = 3,
 }
 
 /// A replica's answer to a digest read.
@@ -302,6 +325,7 @@ pub(super) fn take_answer<'a>(
         0 => Outcome::Replied,
         1 => Outcome::NotSeat,
         2 => Outcome::Busy,
+        3 => Outcome::Logged,
         _ => return Err(Malformed),
     };
     Ok((number, outcome, take_bytes(reader)?))

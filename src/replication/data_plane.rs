@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::Malformed;
 use super::codec::operations::{given_up, name_actors, stamps, take_ack};
+use super::early_replies::EarlyReplies;
 use super::link::in_flight::Standing;
 use super::link::{Fate, Link, Told};
 use super::quorum::acks::Held;
@@ -48,6 +49,9 @@ pub struct Plane {
     /// Shadowed writes that are being restamped.
     pub(super) again: Again,
     pub(super) refusals: Refusals,
+    pub(super) early: EarlyReplies,
+    /// Until then, a write that cannot run is rejected without retries.
+    pub(super) fails_fast_until_us: u64,
 }
 
 impl Plane {
@@ -71,6 +75,8 @@ impl Plane {
             held: Vec::new(),
             again: Again::default(),
             refusals: Refusals::default(),
+            early: EarlyReplies::default(),
+            fails_fast_until_us: 0,
         }
     }
 
@@ -79,6 +85,7 @@ impl Plane {
         let newest = self.node.view.load();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
+            self.early.adopt(&newest);
             for (place, node) in newest.nodes.iter().enumerate().skip(1) {
                 let to = NodeIndex(place as u16);
                 // This marks every link as used, because the new table may require abandoning its operations.
@@ -86,6 +93,9 @@ impl Plane {
                 if !node.reachable {
                     link.abandoned();
                     continue;
+                }
+                if !before.is_reachable(to) {
+                    self.fails_fast_until_us = 0;
                 }
                 // A network partition can end without a reconnect. The peer still needs the flush markers.
                 if !before.is_reachable(to) && self.is_up(to) {
@@ -279,6 +289,9 @@ impl Plane {
                 batch.reuse(self.link(to).take_spare());
                 let stamps = stamps(&self.view, to, &ops);
                 let link = self.link(to);
+                if !batch.receipts.is_empty() {
+                    link.push_receipts(&header, batch.last, &mut batch.receipts);
+                }
                 let marks = (&stamps, wants_disk);
                 link.push_ops(&header, &actors, marks, (batch.last, count), ops);
                 link.limit_restamps(restamp_until_us);
@@ -370,7 +383,11 @@ impl Plane {
                 self.link(from).timer.acknowledged(ack.committed, now_us);
                 self.acknowledged(from, ack);
             }
-            FrameKind::ANSWER => self.link(from).take_answers(frame, now_us)?,
+            FrameKind::ANSWER => {
+                for id in self.link(from).take_answers(frame, now_us)? {
+                    self.early.logged.push((from, id));
+                }
+            }
             FrameKind::READ_ANSWER => self.compared(from, frame, stage)?,
             FrameKind::FAREWELL => self.link(from).parted(),
             _ => {}

@@ -147,6 +147,8 @@ pub struct Link {
     consulting: bool,
     pub(super) commands: Requests<Answered>,
     pub(super) clock: PeerClock,
+    /// Names this link in request IDs, from its first write on.
+    pub(super) origin: Option<u64>,
     dates: outgoing::Dates,
     /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
@@ -257,6 +259,18 @@ impl Link {
             ops,
             restamp_until_us: u64::MAX,
         });
+    }
+
+    /// Sends the receipts of the next group, which ends with operation `last`. They are not retained.
+    pub(super) fn push_receipts(&mut self, header: &Header, last: u64, receipts: &mut Vec<u8>) {
+        if self.up {
+            put_frame(header, FrameKind::RECEIPTS, &mut self.out, |out| {
+                codec::put_numbers(out, &[last]);
+                out.extend_from_slice(receipts);
+            });
+        }
+        receipts.clear();
+        receipts.shrink_to(SPARE_BYTES_MAX);
     }
 
     /// Gives up a group of operations without sending it.

@@ -18,11 +18,13 @@
 //! - `read_repair`: replicas that differ.
 //! - `data_plane`, `link`, `wakeups`: the coordinator's side of peer links.
 //! - `replica`, `rpc`: the replica's side, and internal requests.
+//! - `early_replies`: one round trip on long links.
 //! - `expiry`: expiry of collections.
 //! - `codec`: the wire format.
 
 mod codec;
 mod data_plane;
+mod early_replies;
 mod expiry;
 mod link;
 mod pipeline;
@@ -40,6 +42,7 @@ pub use codec::Malformed;
 pub use codec::forwarded::{Ask, NOT_SEAT_REPLY, TOO_LATE, put_answers, put_farewell};
 pub use data_plane::Plane;
 pub use link::{Fate, Link};
+pub(crate) use pipeline::lost::{Finding, LostWrite};
 pub use pipeline::{Anew, Asked, Pass, Span};
 pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;

@@ -3,6 +3,7 @@
 
 pub(super) mod fence;
 mod forwarded;
+pub(super) mod lost;
 mod order;
 pub(super) mod overtime;
 mod publish;
@@ -17,6 +18,7 @@ use super::link::in_flight::ReplyBytes;
 use super::quorum::read_before_write::Consulted;
 use crate::node::LOG_FAILED;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::receipts::Repeat;
 use crate::resp::{MAX_REPLY_BYTES, REPLY_TOO_LONG};
 use crate::session::{Queue, Quorum, Watched};
 use crate::types::Database;
@@ -46,6 +48,8 @@ pub struct Asked {
     pub once: Option<Quorum>,
     /// For an EXEC, its commands and watched keys.
     pub unit: Option<Box<Unit>>,
+    /// Set once the request has been lost, and is being repeated.
+    pub(crate) repeat: Option<Box<Repeat>>,
 }
 
 /// The state needed to retry a request.
@@ -98,6 +102,8 @@ pub struct Pass {
     /// The total size of the replies from other nodes.
     bytes: usize,
     overtime: Overtime,
+    /// The items that are lost writes with a tracer.
+    lost: Vec<usize>,
     /// Published messages that peers have not confirmed yet, as node and request number.
     pub(super) told: Vec<(NodeIndex, u64)>,
 }
@@ -265,6 +271,7 @@ impl Pass {
         while let Some(item) = self.items.get_mut(self.settled.len()) {
             let last =
                 last && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
+            let mut is_lost = false;
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => {
                     super::quorum::check::written(plane, copies, *wanted, last)
@@ -274,26 +281,38 @@ impl Pass {
                 Waits::Lock(ticket) => ticket.ends(last).then_some(Settled::Stands),
                 Waits::Replied(reply) => Some(Settled::Reply(reply.as_slice().into())),
                 Waits::Anew { .. } if last => Some(Settled::Error(TOO_LATE.to_owned())),
-                Waits::Anew { .. } => Some(Settled::Retry),
+                Waits::Unable { error, .. } if last => {
+                    plane.fail_fast();
+                    Some(Settled::Error(std::mem::take(error)))
+                }
+                Waits::Anew { .. } | Waits::Unable { .. } => Some(Settled::Retry),
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent {
                     to,
                     number,
                     write,
                     partitions,
+                    tracer,
                     ..
                 } => {
                     let last = last && !plane.is_growing(*to);
                     let what = (*write, partitions.as_slice());
                     let asked = (*to, *number, item.asked.unit.is_some());
-                    let settled = forwarded::sent(plane, &self.order, asked, what, last);
+                    let settled =
+                        forwarded::sent(plane, &self.order, asked, what, (last, &mut is_lost));
+                    is_lost &= tracer.is_some();
                     let settled = settled.map(|settled| self.order.kept(what, settled));
                     settled.map(|settled| forwarded::bounded(settled, &mut self.bytes))
                 }
             };
             match settled {
-                Some(settled) => {
-                    if let Settled::Error(text) = &settled {
+                Some(mut settled) => {
+                    if item.asked.repeat.is_some() {
+                        settled = lost::of_repeat(plane, settled);
+                    }
+                    if is_lost {
+                        self.lost.push(self.settled.len());
+                    } else if let Settled::Error(text) = &settled {
                         plane.node.stats.unmet(text);
                     }
                     self.settled.push(settled);
@@ -331,6 +350,7 @@ impl Pass {
         let items = std::mem::take(&mut self.items);
         let settled = std::mem::take(&mut self.settled);
         self.bytes = 0;
+        self.lost.clear();
         self.order = Order::default();
         let plain = settled.iter().all(|one| *one == Settled::Stands);
         if !plain {
@@ -346,7 +366,9 @@ impl Pass {
                 from = to;
                 let refused = matches!(item.waits, Waits::Sent { .. });
                 let (silent, consulted) = match item.waits {
-                    Waits::Sent { silent, .. } => (silent, Consulted::default()),
+                    Waits::Sent { silent, .. } | Waits::Unable { silent, .. } => {
+                        (silent, Consulted::default())
+                    }
                     Waits::Anew { consulted, silent } => (silent, consulted),
                     Waits::Replied(_) => (false, Consulted::default()),
                     // Every command that runs here replies, unless the client wants none.

@@ -8,6 +8,7 @@ mod hints;
 mod merge;
 mod prefetch;
 mod reads;
+mod receipts;
 mod seat_check;
 
 use std::collections::VecDeque;
@@ -64,6 +65,7 @@ pub struct Served {
     searches: Searches,
     /// Reads that wait for keys to load.
     unread: Vec<Unread>,
+    receipts: receipts::Collector,
 }
 
 impl Served {
@@ -91,6 +93,7 @@ impl Served {
         self.is_late = frame.header.layout < plane.view.least;
         match frame.header.kind {
             FrameKind::ACTORS => name_actors(&node, &mut self.actors, frame.body)?,
+            FrameKind::RECEIPTS => self.receipts.begin(frame)?,
             FrameKind::APPLY => {
                 self.stamps = stamps(frame)?;
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
@@ -144,6 +147,7 @@ impl Served {
             return Err(Malformed);
         }
         self.taken = self.taken.max(number - 1);
+        self.receipts.taken(self.taken);
         Ok(())
     }
 
@@ -175,6 +179,16 @@ impl Served {
                 payload,
             };
             let is_unit = numbers.start() != numbers.end();
+            if self.receipts.is_open() && entry.flags & PASSED_ON == 0 {
+                self.receipts.group.add_key(named.database, named.key);
+                if is_unit {
+                    for one in Operation::all(bytes, (0, None)).skip(1) {
+                        self.receipts
+                            .group
+                            .add_key(one.named.database, one.named.key);
+                    }
+                }
+            }
             self.take(node, (first, is_unit), bytes, stage, now);
             return Ok(());
         }
@@ -233,6 +247,7 @@ impl Served {
                 .observed
                 .notices(&plane.node, self.peer.unwrap_or(NodeId(0))),
         };
+        self.acknowledge_receipts(plane, &acknowledged);
         put_ack(&plane.header(), &mut self.out, &acknowledged);
     }
 }

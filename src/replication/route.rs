@@ -5,6 +5,7 @@
 mod atomicity;
 mod locate;
 mod locks;
+mod patience;
 mod precheck;
 mod quorum;
 pub(crate) mod reroute;
@@ -21,7 +22,7 @@ use self::locks::LockGate;
 use self::scripts::user_for_scripts;
 use super::codec::forwarded::Ask;
 use super::codec::transaction::{item, quorum_of, unit_words};
-use super::codec::{PASSED_ON, UNIT, as_user, by_client};
+use super::codec::{MARKED, PASSED_ON, UNIT, as_user, by_client, marks};
 use super::data_plane::Plane;
 use super::pipeline::fence::{Fence, Role};
 use super::pipeline::{Asked, Pass, Span, Waits};
@@ -33,6 +34,7 @@ use crate::commands::{Command, CommandError, Group, KeySpec, Semantics, Trait, q
 use crate::membership::Capability;
 use crate::node::Locked;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::transaction::message::CONTENDED;
 use crate::resp::Argv;
 use crate::session::{Queue, Quorum, ReplyMode, Session, Watched};
@@ -77,6 +79,14 @@ pub struct Hook<'a> {
     deadline_us: Option<u64>,
     /// It was forwarded here as a brief write.
     came_brief: bool,
+    /// The ID that a forwarded command keeps on its second hop.
+    id: Option<RequestId>,
+    /// Set if the command is the second run of a lost write.
+    repeat: Option<Repeat>,
+    /// The first run may have arrived, so the second must not run.
+    declines_repeat: bool,
+    /// A write that cannot run now is retried.
+    is_patient: bool,
 }
 
 impl<'a> Hook<'a> {
@@ -103,6 +113,10 @@ impl<'a> Hook<'a> {
             is_strict: None,
             deadline_us: None,
             came_brief: false,
+            id: None,
+            repeat: None,
+            declines_repeat: false,
+            is_patient: false,
         }
     }
 
@@ -115,6 +129,8 @@ impl<'a> Hook<'a> {
             anyway: ask.local,
             left_ms,
             came_brief: ask.is_brief,
+            id: ask.id,
+            repeat: ask.repeat.as_deref().copied(),
             deadline_us: Some(ask.deadline_us(plane.view.request_timeout_ms)),
             ..Self::new(plane, pass)
         }
@@ -152,6 +168,7 @@ impl<'a> Hook<'a> {
             database,
             once,
             unit: None,
+            repeat: None,
         };
         self.pass.push_of(waits, Span::default(), asked);
     }
@@ -170,7 +187,16 @@ impl<'a> Hook<'a> {
         for partition in &places.partitions {
             self.pass.order.follow(*partition, to, written);
         }
+        let mut tracer = if write {
+            self.plane.tracer(to, number)
+        } else {
+            None
+        };
+        if let (Some(tracer), Some(id)) = (&mut tracer, self.id) {
+            tracer.id = id;
+        }
         let waits = Waits::Sent {
+            tracer,
             to,
             number,
             write,
@@ -236,17 +262,35 @@ impl<'a> Hook<'a> {
             if self.forwarded && write && self.is_losing_seat(unable.is_some()) {
                 return self.refuse(places, write);
             }
-            return unable.map_or(Routed::Here, Routed::Refused);
+            return unable.map_or(Routed::Here, |error| {
+                self.retry_or_reject(session, places, error)
+            });
         }
         if self.anyway {
             return Routed::Here;
         }
-        if self.forwarded && (self.passed_on || !self.plane.is_up(to)) {
+        // A repeat is not passed on, because this node may still take the failed seat for alive.
+        if self.forwarded && (self.passed_on || self.repeat.is_some() || !self.plane.is_up(to)) {
             return self.refuse(places, write);
         }
         if self.plane.is_full(to) {
+            if write {
+                return self.retry_or_reject(session, places, quorum::OVERLOAD);
+            }
             return Routed::Refused(self.overloaded());
         }
+        self.forward(session, (to, places), send)
+    }
+
+    /// Sends a request to the node that runs it.
+    #[inline]
+    fn forward(
+        &mut self,
+        session: &Session,
+        (to, places): (NodeIndex, &Places),
+        send: &Send<'_>,
+    ) -> Routed {
+        let write = send.write;
         let user = user_for_scripts(session, &send.what);
         let has = |wanted| {
             let known = self.plane.view.node(to);
@@ -263,18 +307,28 @@ impl<'a> Hook<'a> {
                 Routed::Split
             };
         }
+        let is_marked =
+            write && (self.id.is_some() || self.repeat.is_some()) && has(Capability::Replies);
+        if self.repeat.is_some() && !is_marked {
+            self.declines_repeat = true;
+            return Routed::Again;
+        }
         // At most two hops: the second recipient must run or refuse the command.
         let hop = if self.forwarded { PASSED_ON } else { 0 };
         self.tell_scripts(session, to, &send.what);
-        let (flags, words) = match send.what {
-            What::Command(_, argv) if user.is_none() && writer.is_none() => {
+        let (mut flags, words) = match send.what {
+            What::Command(_, argv) if user.is_none() && writer.is_none() && !is_marked => {
                 self.send_words(session, (to, places), hop, write, argv.iter());
                 return Routed::Sent;
             }
             What::Command(_, argv) => (hop, argv.iter().map(Box::from).collect()),
             What::Unit => (hop | UNIT, unit_words(session)),
         };
-        let words = by_client(writer, as_user(user, words));
+        let mut words = by_client(writer, as_user(user, words));
+        if is_marked {
+            flags |= MARKED;
+            words.splice(..0, marks(self.id, self.repeat));
+        }
         let words = words.iter().map(|word| &**word);
         self.send_words(session, (to, places), flags, write, words);
         Routed::Sent
@@ -408,7 +462,10 @@ impl Elsewhere for Hook<'_> {
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
-        self.may_write(keys, named)
+        match self.repeat {
+            None => self.may_write(keys, named),
+            Some(repeat) => self.may_repeat(keys, named, repeat),
+        }
     }
 
     fn before_read(

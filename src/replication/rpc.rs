@@ -23,6 +23,7 @@
 //!   cells QUESTION             bulk     syncs part of a large collection (`protocol::collection_sync`)
 //!   txn REQUEST                bulk     runs steps of a transaction (`protocol::transaction::message`)
 //!   snapshot STEP              bulk     runs a step of a snapshot (`protocol::snapshot`)
+//!   receipts INQUIRY           bulk     reports on writes whose seat has failed (`protocol::receipts`)
 //!   evict KEYS                 bulk     evicts keys for a full node, with one verdict for each
 //!   shrink PARTITIONS_AND_SIZE OK       evicts from the disk engine until these partitions have that size
 //!   audience NAMES             bulk     counts this node's subscribers of each channel
@@ -97,6 +98,8 @@ pub const CELLS: &[u8] = b"cells";
 pub(crate) const TRANSACTION: &[u8] = b"txn";
 /// A step of a snapshot. The driver answers, because steps wait.
 pub(crate) const SNAPSHOT: &[u8] = b"snapshot";
+/// Asks about writes whose seat has failed. The driver answers, because it may copy their keys first.
+pub(crate) const RECEIPTS: &[u8] = b"receipts";
 /// Keys to evict. The driver answers, after it has sent their removals.
 pub(crate) const EVICT: &[u8] = b"evict";
 /// Partitions to evict from. The driver answers when it has finished.

@@ -22,6 +22,7 @@ impl Plane {
         let to = fanout.filled.remove(place);
         let batch = fanout.batch(to);
         let (count, ops) = batch.take();
+        batch.receipts.clear();
         self.link(to).skip_ops(batch.last, count);
         given_up(to, &Arc::clone(&self.view), &[ops], &mut self.refused);
     }

@@ -26,6 +26,7 @@ use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, Terms, UNANSWERED};
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::counter::IntentId;
+use crate::resp::{Protocol, Reply};
 use crate::types::{Database, Hlc, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
@@ -129,6 +130,17 @@ impl Participant {
 
     pub(crate) fn is_answered(&self) -> bool {
         self.answer.is_some()
+    }
+
+    /// The encoded answer of a one-phase commit that has just been applied.
+    pub(crate) fn commit_reply(&self) -> Option<Vec<u8>> {
+        let (Step::Commit { .. }, Some(answer @ Answer::Done { .. })) = (&self.step, &self.answer)
+        else {
+            return None;
+        };
+        let (answers, mut reply) = (vec![(self.partition, answer.clone())], Vec::new());
+        Reply::new(&mut reply, Protocol::Resp2).bulk(&codec::encode(&answers));
+        Some(reply)
     }
 
     pub(crate) fn ticket(&self) -> Option<&Ticket> {

@@ -149,6 +149,7 @@ impl Plane {
     }
 
     fn wake_those(&mut self, is_meant: impl Fn(&Self, &Waiting) -> bool) {
+        self.answer_early();
         let mut waiting = std::mem::take(&mut self.waiting);
         let plane = &*self;
         waiting.retain(|one| {

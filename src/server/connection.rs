@@ -73,7 +73,7 @@ impl Connection {
                 return Ok(Exit::Closed);
             }
             loop {
-                let step = migrate::run_movable(worker, session, pipeline);
+                let mut step = migrate::run_movable(worker, session, pipeline);
                 let waits_since = (!pipeline.pass.is_empty()).then(|| worker.node.clock.now());
                 pipeline.commit(session).await;
                 if !pipeline.pass.is_empty() {
@@ -86,6 +86,9 @@ impl Connection {
                     pipeline.await_woken().await;
                 }
                 pipeline.end_batch(session, &step);
+                if waits_since.is_some() && pipeline.cut_at_unknown_outcome() {
+                    step = Step::Refuse;
+                }
                 if session.is_tracking
                     && (!pipeline.output.is_empty() || matches!(step, Step::Read))
                 {
@@ -104,6 +107,11 @@ impl Connection {
                             return Ok(Exit::MoveTo(worker));
                         }
                         pipeline.wait(session, socket, ended).await;
+                        if pipeline.cut_at_unknown_outcome() {
+                            socket.flush(session, &mut pipeline.output).await?;
+                            socket.linger(session).await;
+                            return Ok(Exit::Closed);
+                        }
                         if socket.is_gone {
                             return Ok(Exit::Closed);
                         }

@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use self::batch::{Batch, Ran};
@@ -212,6 +213,10 @@ impl Forwarded {
                     task::local("shrink", Rc::clone(self).shrink(ask));
                     continue;
                 }
+                Some(rpc::RECEIPTS) => {
+                    task::local("receipts", Rc::clone(self).receipts(ask));
+                    continue;
+                }
                 Some(rpc::REACHED) => {
                     task::local("reached", Rc::clone(self).reached(ask));
                     continue;
@@ -295,8 +300,8 @@ impl Forwarded {
         if self.is_over.get() || is_too_late(ask, tools.began_us, shipped) {
             Reply::new(output, protocol_of(ask)).error(TOO_LATE);
             *consulted = Consulted::default();
-            // The client's node sends a brief write again, so no later write may run before it.
-            let refused = ask.is_brief && !ask.local;
+            // The client's node sends the write again, so no later write may run before it.
+            let refused = (ask.is_brief || ask.id.is_some()) && !ask.local;
             if refused {
                 pass.refuse_writes();
             }
@@ -306,8 +311,16 @@ impl Forwarded {
                 refused,
             };
         }
+        if ask.passed_on && ask.repeat.is_none() {
+            let now = worker.node.keyspace.clock.last();
+            worker
+                .node
+                .receipts
+                .last_relayed
+                .fetch_max(now.0, Ordering::Relaxed);
+        }
         stage.fan_out(true);
-        let mut hook = Hook::forwarded(tools.plane, pass, ask);
+        let mut hook = Hook::forwarded(tools.plane, pass, ask).patient();
         hook.set_consulted(std::mem::take(consulted));
         hook.set_compared(compared);
         let writes = stage.writes;
@@ -326,7 +339,7 @@ impl Forwarded {
         } else {
             ask.words.argv()
         };
-        let ended = dispatch.execute_placed(tools.session, (argv, foreseen), output);
+        let mut ended = dispatch.execute_placed(tools.session, (argv, foreseen), output);
         tools.instant = dispatch.instant;
         let wrote = stage.writes != writes;
         stage.fan_out(false);
@@ -341,6 +354,12 @@ impl Forwarded {
             asked_from: place,
             asked_to: place,
         });
+        if hook.declines_repeat() {
+            Reply::new(output, protocol_of(ask)).error(&tools.plane.unknown_outcome());
+            ended = Ended::Replied;
+        } else if let (Some(id), true, Ended::Replied) = (ask.id, wrote, &ended) {
+            pass.issue_receipt(stage, place, id, output.get(from..).unwrap_or_default());
+        }
         Ran {
             ended,
             wrote,

@@ -5,6 +5,7 @@
 //! - `multi_node`, `subrequests`: commands that are made of other requests.
 //! - `peers`, `forwarded`: peer links and the commands that peers forward.
 //! - `retry`, `suspend`: the waits that both kinds of command share.
+//! - `lost_writes`: the outcome of writes whose seat has failed.
 //! - `housekeeping`, `idle_clients`: periodic tasks.
 //! - `eviction`: eviction in a cluster.
 //! - `snapshot`: snapshots of the cluster, for backups and exports.
@@ -18,6 +19,7 @@ mod forwarded;
 mod housekeeping;
 mod idle_clients;
 pub(crate) mod listener;
+mod lost_writes;
 mod multi_node;
 mod peers;
 mod pipeline;

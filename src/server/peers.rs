@@ -73,6 +73,15 @@ fn each(
     Ok(any)
 }
 
+/// Withdraws a socket from its worker, also if the task is dropped. So a simulated kill closes it, as a real one does.
+struct Attached<'a>(&'a Worker, NodeIndex);
+
+impl Drop for Attached<'_> {
+    fn drop(&mut self) {
+        self.0.set_wire(self.1, None);
+    }
+}
+
 /// Runs an outgoing connection from the end of its handshake until it breaks.
 pub(crate) async fn talk(
     worker: &Rc<Worker>,
@@ -88,6 +97,7 @@ pub(crate) async fn talk(
         wire.send(&mut link.out);
     }
     worker.set_wire(to, Some(Rc::clone(&wire)));
+    let attached = Attached(worker, to);
     // Send what the peer has missed now, above all flush markers, because there may be no other traffic.
     worker.want_fan_out();
     // A peer that was down has lost its wait queues.
@@ -107,7 +117,7 @@ pub(crate) async fn talk(
         // Otherwise the kernel keeps retransmitting, and old commands could arrive after those of the next connection.
         let _ = forget_unsent(&wire.stream);
     }
-    worker.set_wire(to, None);
+    drop(attached);
     if is_replaced {
         worker.plane.borrow_mut().replaced(to);
     } else {
@@ -183,17 +193,26 @@ pub(crate) async fn serve(
     }
     let wire = Rc::new(Wire::new(stream));
     let forwarded = Forwarded::new(Rc::clone(repair), Rc::clone(&wire), peer);
-    let mut requests = Requests::new(worker, &wire, &forwarded, (peer, from));
+    let mut requests = Requests::new(worker, &wire, &forwarded, (peer, life, from));
     let broken = tokio::select! {
         biased;
         error = requests.serve() => error,
-        error = wire.drain() => error.map_or_else(Broken::from, |()| Broken::Closed),
+        error = write_answers(&wire, &forwarded) => error,
         () = mute(worker, peer, &wire) => Broken::Cut,
         () = not_heard(&worker.node, peer) => Broken::Cut,
         () = part(worker, &wire) => Broken::Closed,
     };
     forwarded.end();
     broken
+}
+
+/// Writes until that fails. The socket may still hold the last writes of a peer that has died, so reading goes on.
+async fn write_answers(wire: &Wire, forwarded: &Forwarded) -> Broken {
+    const READ_ON: Duration = Duration::from_secs(1);
+    let drained = wire.drain().await;
+    forwarded.end();
+    sleep(READ_ON).await;
+    drained.map_or_else(Broken::from, |()| Broken::Closed)
 }
 
 /// At shutdown, waits for the running commands, sends a farewell, and lets the peer close the connection. Closing with

@@ -6,6 +6,7 @@
 mod commit;
 mod load;
 mod timings;
+mod unknown;
 mod wait;
 
 use std::rc::Rc;
@@ -182,7 +183,7 @@ impl Pipeline {
             return self.run_all(session, worker, dispatch);
         }
         let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Hook::new(plane, &mut pass);
+        let mut hook = Hook::new(plane, &mut pass).patient();
         hook.set_consulted(consulted);
         dispatch.elsewhere = Some(&mut hook);
         let step = self.run_all(session, worker, dispatch);

@@ -5,8 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use super::lost_writes;
 use crate::env::clock::sleep;
-use crate::replication::{Anew, Pass, Span};
+use crate::replication::{Anew, Asked, Pass, Span};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
 use crate::worker::Worker;
@@ -31,6 +32,11 @@ pub(super) trait Retryable {
     /// Every reply of `pass` has its outcome. Called before any request is retried.
     fn settled(&mut self, pass: &mut Pass);
 
+    /// Whether a lost write may run again. Only the node that has the client decides so.
+    fn may_repeat(&self, _: Span, _: &Asked, _has_crashed: bool) -> bool {
+        false
+    }
+
     /// Runs one request again and appends its reply to `out`. A request that still cannot finish adds itself to
     /// [`Self::pending`], and returns the key that it needs from disk, if any.
     fn retry(
@@ -54,6 +60,17 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
         let mut pass = std::mem::take(pipeline.pending());
         worker.settle(&mut pass, extended.unwrap_or(deadline)).await;
         extended = extended.or(pass.retry_until());
+        if pass.has_lost_writes() {
+            let time = pass.recovery_time(&worker.plane.borrow());
+            extended = extended.or(time.map(|time| deadline + time));
+            let (lost, by) = (pass.lost_writes(), extended.unwrap_or(deadline));
+            let findings = Box::pin(lost_writes::find(worker, &lost, by)).await;
+            pass.recover(
+                &worker.plane.borrow(),
+                findings,
+                |span, asked, has_crashed| pipeline.may_repeat(span, asked, has_crashed),
+            );
+        }
         let deadline = extended.unwrap_or(deadline);
         pipeline.settled(&mut pass);
         if pass.retries() {

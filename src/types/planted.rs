@@ -38,6 +38,8 @@ wrong! {
     RefusedCounts "an acknowledgement covers what it lists as refused"
     FailedLogAcknowledges "a node whose log has failed goes on acknowledging"
     ForwardIsRepeated "a forwarded write that may have been sent is sent again"
+    OneReceiptIsEnough "a lost write is acknowledged although only one surviving owner has it"
+    RepeatIsUnchecked "a lost write is repeated although its first run has arrived"
     HintsGoByAge "old hints are dropped"
     FlushIsScalar "a flush marker is one time for all actors"
     HistoryIsFlat "an actor's history is one interval from its beginning"

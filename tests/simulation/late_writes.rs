@@ -111,9 +111,10 @@ fn a_write_that_waits_at_a_paused_seat() {
             let key = case.set_up(&cluster, set_up_through).await;
             let writes = case.write_twice(&cluster, &key, (2, 1));
             let ((), reply) = tokio::join!(cluster.stand_still(SEAT, pause_ms), writes);
+            let is_repeated = matches!(case.1, ["DEL K" | "SREM K m"]);
             assert_eq!(
                 reply.starts_with('-'),
-                pause_ms > limit_ms,
+                pause_ms > limit_ms && !is_repeated,
                 "{pause_ms} ms: {reply}"
             );
             case.check(

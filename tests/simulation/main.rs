@@ -20,6 +20,7 @@ mod eviction;
 mod flushes;
 mod late_applies;
 mod late_writes;
+mod lost_writes;
 mod merges;
 mod one_node_fails;
 mod oracle;

@@ -31,6 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .since("7.0.0"),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::SetsExpiry],
         run: expiry::expire,
         ..CommandSpec::DEFAULT
     },
@@ -60,6 +61,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .since("7.0.0"),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::SetsExpiry],
         run: expiry::pexpire,
         ..CommandSpec::DEFAULT
     },
@@ -89,6 +91,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .since("7.0.0"),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::SetsExpiry],
         run: expiry::expireat,
         ..CommandSpec::DEFAULT
     },
@@ -118,6 +121,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .since("7.0.0"),
         ],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::SetsExpiry],
         run: expiry::pexpireat,
         ..CommandSpec::DEFAULT
     },
@@ -198,6 +202,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Removes a key's expiry.",
         args: &[Arg::key("key")],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::SetsExpiry],
         run: expiry::persist,
         ..CommandSpec::DEFAULT
     },

@@ -3,7 +3,7 @@
 use super::{fields, numbers, show};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 use crate::record::Kind;
 use crate::record::collection::Reach;
@@ -33,6 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: fields::hset,
         ..CommandSpec::DEFAULT
     },
@@ -81,6 +82,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ],
         semantics: Semantics::QuorumWrite,
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: fields::hmset,
         ..CommandSpec::DEFAULT
     },
@@ -209,6 +211,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of fields to be removed.",
         args: &[Arg::key("key"), Arg::new("field", ArgKind::String).many()],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::RemovesByName],
         run: fields::hdel,
         ..CommandSpec::DEFAULT
     },

@@ -3,7 +3,7 @@
 use super::{chance, members};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 use crate::record::Kind;
 
@@ -22,6 +22,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
         semantics: Semantics::QuorumWrite,
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: members::sadd,
         ..CommandSpec::DEFAULT
     },
@@ -38,6 +39,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of members to be removed.",
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::RemovesByName],
         run: members::srem,
         ..CommandSpec::DEFAULT
     },

@@ -40,6 +40,12 @@ pub enum Trait {
     Limited,
     /// Deletes all its keys.
     Deletes,
+    /// Removes the elements that it names.
+    RemovesByName,
+    /// Stores the values or elements that it names, unless an option says otherwise.
+    Overwrites,
+    /// Sets or clears the TTL of its key. A third argument is a condition.
+    SetsExpiry,
     /// Replaces its first key without reading it.
     StoresFirst,
     /// Replaces the last of two or more keys without reading it.

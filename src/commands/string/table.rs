@@ -62,6 +62,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::None,
         narrower_usage: |argv| (!has_word(argv, 3, "get")).then_some(&["OW", "update"]),
         dependence: |argv| Dependence::of_set(argv.from(3)),
+        traits: &[Trait::Overwrites],
         run: set::set,
         ..CommandSpec::DEFAULT
     },
@@ -342,6 +343,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::None,
         plan: Plan::PerKey(Join::Ok),
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: several::mset,
         ..CommandSpec::DEFAULT
     },
@@ -538,6 +540,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: set::setex,
         ..CommandSpec::DEFAULT
     },
@@ -558,6 +561,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::QuorumWrite,
         cells: Cells::None,
         dependence: |_| Dependence::Blind,
+        traits: &[Trait::Overwrites],
         run: set::psetex,
         ..CommandSpec::DEFAULT
     },

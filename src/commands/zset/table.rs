@@ -3,7 +3,7 @@
 use super::{add, members, pop};
 use crate::commands::collection::{reach_of_draws, reach_of_step};
 use crate::commands::{
-    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics,
+    Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, KeySpec, Semantics, Trait,
 };
 use crate::record::Kind;
 
@@ -45,6 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
         semantics: Semantics::ReadModifyWrite,
         dependence: Dependence::of_zadd,
+        traits: &[Trait::Overwrites],
         run: add::zadd,
         ..CommandSpec::DEFAULT
     },
@@ -84,6 +85,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key"), Arg::new("member", ArgKind::String).many()],
 
         semantics: Semantics::ReadModifyWrite,
+        traits: &[Trait::RemovesByName],
         run: add::zrem,
         ..CommandSpec::DEFAULT
     },

@@ -7,6 +7,8 @@ use crate::config::value::{
 };
 use crate::types::{EventClasses, Printable};
 
+const OUTCOMES: &[(&str, bool)] = &[("error", false), ("close", true)];
+
 pub(super) const PORT: &str = "a port from 0 to 65535";
 pub(super) const ADDRESS: &str = "an IP address, localhost or *";
 pub(super) const ADVERTISED: &str = "a host or an address, with or without a port; not 0.0.0.0";
@@ -257,6 +259,18 @@ pub(super) const ROWS: &[Setting] = &[
             (is_strict || text.eq_ignore_ascii_case("relaxed"))
                 .then(|| c.client.has_strict_pipelines = is_strict)
         },
+        ..PLAIN
+    },
+    Setting {
+        name: "client.unknown_outcome",
+        default: "\"error\"",
+        allowed: "error or close",
+        doc: "How a client learns that a write may or may not have happened. With error, it gets NOQUORUM. With \
+              close, it gets the earlier replies and its connection is closed, as if a Redis server had failed.",
+        mutable: true,
+        shared: true,
+        get: |c| word_of(&c.client.closes_on_unknown_outcome, OUTCOMES),
+        put: |c, text| word(text, OUTCOMES).map(|it| c.client.closes_on_unknown_outcome = it),
         ..PLAIN
     },
     Setting {

@@ -32,6 +32,7 @@ pub(crate) mod merge_policy;
 pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;
+mod repeats;
 mod rewrites;
 pub(super) mod scan;
 mod sums;

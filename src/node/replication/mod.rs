@@ -1,9 +1,11 @@
 //! The part of replication that the write path uses under the partition lock.
 //!
 //! - `outbox`: operations queued for replicas.
+//! - `receipts`: the replies to writes that other nodes have run.
 //! - `restamp`: a new timestamp for a hidden write.
 //! - `routing_table`: the routing snapshot.
 
 pub mod outbox;
+pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;

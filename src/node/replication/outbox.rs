@@ -36,6 +36,8 @@ pub struct Batch {
     /// The encoded log entries, without the bytes of large records.
     ops: Vec<u8>,
     left_out: LeftOut,
+    /// The encoded receipts of the forwarded writes among the operations.
+    pub(crate) receipts: Vec<u8>,
     /// The number of queued operations.
     pub count: u32,
     /// The sequence number of the last operation queued. The first has number 1.

@@ -19,6 +19,10 @@ pub struct Peers {
     pub links_lost: AtomicU64,
     /// Commands passed on to other nodes.
     pub forwarded: AtomicU64,
+    /// Lost writes whose reply an owner had.
+    pub(crate) recovered: AtomicU64,
+    /// Lost writes that were sent again.
+    pub(crate) repeated: AtomicU64,
     /// Commands that other nodes passed on to this one.
     pub served: AtomicU64,
     /// Batches of forwarded commands that are being served.

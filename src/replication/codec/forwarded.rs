@@ -3,6 +3,7 @@
 use super::framing::{put_extended, put_frame};
 use super::{CommandItem, Malformed, Outcome};
 use crate::peer::{FrameKind, Parsed};
+use crate::protocol::receipts::{Repeat, RequestId};
 use crate::protocol::tracking::Writer;
 use crate::replication::codec;
 use crate::replication::data_plane::Plane;
@@ -39,6 +40,10 @@ pub struct Ask {
     pub(crate) writer: Option<Writer>,
     /// The name and permissions of the user whose scripts these are. `None`: unrestricted.
     pub(crate) user: Option<Box<[u8]>>,
+    /// The ID for its receipt, if the entry node supports receipts.
+    pub(crate) id: Option<RequestId>,
+    /// Set if it is the second run of a lost write.
+    pub(crate) repeat: Option<Box<Repeat>>,
     /// Name and arguments.
     pub words: OwnedArgv,
 }
@@ -101,6 +106,11 @@ pub(in crate::replication) fn commands(
     asks: &mut Vec<Ask>,
 ) -> Result<(), Malformed> {
     let since_us = clock_of(frame)?.map_or(now_us, |due_us| due_us.min(now_us));
+    let origin = frame
+        .extensions
+        .get(codec::ORIGIN)
+        .and_then(<[u8]>::first_chunk::<8>);
+    let origin = origin.map(|origin| u64::from_le_bytes(*origin));
     let mut reader = Reader::new(frame.body);
     let (first, count) = (reader.varint()?, reader.varint()?);
     let mut rest = reader.rest();
@@ -109,7 +119,14 @@ pub(in crate::replication) fn commands(
     asks.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {
         let mut item: CommandItem<'_> = codec::take_command(&mut rest)?;
+        let (id, repeat) = if item.flags & codec::MARKED == 0 {
+            (None, None)
+        } else {
+            item.words.take_marks()?
+        };
         asks.push(Ask {
+            id: id.or(origin.map(|origin| RequestId { origin, number })),
+            repeat: repeat.map(Box::new),
             number,
             local: item.flags & codec::LOCAL != 0,
             unit: item.flags & codec::UNIT != 0,

@@ -2,9 +2,12 @@
 
 use std::rc::Rc;
 
+use smallvec::SmallVec;
+
 use super::in_flight::Answered;
 use super::{Link, Told};
 use crate::peer::{FrameKind, Header, Parsed};
+use crate::protocol::receipts::RequestId;
 use crate::replication::codec::epochs::PROMISES;
 use crate::replication::codec::framing::put_extended;
 use crate::replication::codec::transaction::PLAIN;
@@ -37,6 +40,22 @@ pub(super) struct Dates {
     reading: PeerClock,
     /// No new frame leaves, because the connection is about to be replaced.
     is_draining: bool,
+}
+
+/// The extensions of a frame of commands.
+#[inline]
+fn extensions<'a>(
+    clock: Option<&'a [u8; 8]>,
+    origin: Option<&'a [u8; 8]>,
+) -> SmallVec<[(u64, &'a [u8]); 2]> {
+    let mut all = SmallVec::new();
+    if let Some(clock) = clock {
+        all.push((CLOCK, clock.as_slice()));
+    }
+    if let Some(origin) = origin {
+        all.push((codec::ORIGIN, origin.as_slice()));
+    }
+    all
 }
 
 impl Link {
@@ -160,11 +179,11 @@ impl Link {
             self.dates.undated.extend(body.map(|body| (due_us, body)));
             return;
         }
-        let clock = clock.as_ref().map(|clock| (CLOCK, clock.as_slice()));
+        let origin = self.origin.filter(|_| has_write).map(u64::to_le_bytes);
         self.commands.flush(
             FrameKind::COMMAND,
             header,
-            clock.as_slice(),
+            &extensions(clock.as_ref(), origin.as_ref()),
             None,
             &mut self.out,
         );
@@ -185,12 +204,13 @@ impl Link {
         if !reading.is_known() {
             return;
         }
+        let origin = self.origin.map(u64::to_le_bytes);
         for (due_us, body) in self.dates.undated.drain(..) {
             let clock = reading.shows(due_us).unwrap_or(0).to_le_bytes();
             put_extended(
                 header,
                 FrameKind::COMMAND,
-                &[(CLOCK, &clock)],
+                &extensions(Some(&clock), origin.as_ref()),
                 &mut self.out,
                 |out| {
                     out.extend_from_slice(&body);
@@ -274,12 +294,13 @@ impl Link {
         self.reads.answer(number, told);
     }
 
-    /// Handles a frame of answers to commands.
+    /// Handles a frame of answers to commands. Returns the writes that the peer has only logged so far.
     pub(in crate::replication) fn take_answers(
         &mut self,
         frame: &Parsed<'_>,
         now_us: u64,
-    ) -> Result<(), Malformed> {
+    ) -> Result<Vec<RequestId>, Malformed> {
+        let mut logged = Vec::new();
         let shown_us = clock_of(frame)?;
         let mut reader = Reader::new(frame.body);
         while !reader.is_empty() {
@@ -291,11 +312,16 @@ impl Link {
                     Answered::NotSeat
                 }
                 Outcome::Busy => Answered::Busy,
+                Outcome::Logged => {
+                    logged.extend(self.origin.map(|origin| RequestId { origin, number }));
+                    self.hear_clock(number, shown_us, now_us);
+                    continue;
+                }
             };
             self.hear_clock(number, shown_us, now_us);
             self.answered(number, answered);
         }
-        Ok(())
+        Ok(logged)
     }
 
     /// The peer has answered a command.

@@ -9,13 +9,13 @@ use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId};
 
 /// Returns a forwarded command's outcome, or `None` while it may still be answered. `is_unit` marks an EXEC, which goes
-/// to the seat even if it only reads.
+/// to the seat even if it only reads. `is_lost` is set for a write of unknown outcome.
 pub(super) fn sent(
     plane: &mut Plane,
     order: &Order,
     (to, number, is_unit): (NodeIndex, u64, bool),
     (write, partitions): (bool, &[PartitionId]),
-    last: bool,
+    (last, is_lost): (bool, &mut bool),
 ) -> Option<Settled> {
     match plane.take_answer(to, number, last) {
         Standing::Waiting => None,
@@ -29,7 +29,7 @@ pub(super) fn sent(
             }
             Some(Settled::Retry)
         }
-        Standing::Unsent if !last => Some(Settled::Retry),
+        Standing::Unsent | Standing::Answered(Answered::Busy) if !last => Some(Settled::Retry),
         Standing::Unsent => Some(Settled::Error(
             "CLUSTERDOWN the node that keeps this key cannot be reached; nothing was written"
                 .to_owned(),
@@ -40,10 +40,10 @@ pub(super) fn sent(
         Standing::Lost if write && !last && is_planted(Wrong::ForwardIsRepeated) => {
             Some(Settled::Retry)
         }
-        Standing::Lost if write => Some(Settled::Error(format!(
-            "NOQUORUM W={} not met (acked 0); the write may still become visible",
-            plane.view.w
-        ))),
+        Standing::Lost if write => {
+            *is_lost = true;
+            Some(Settled::Error(plane.unknown_outcome()))
+        }
         // Do not retry a read if a later write may have run, because the read would see that write.
         Standing::Lost if !last && !order.is_overtaken(number, partitions) => Some(Settled::Retry),
         Standing::Lost => Some(Settled::Error(format!(
@@ -58,7 +58,8 @@ impl Pass {
     /// apparently did not run. A SELECT inside it must then have no effect.
     pub fn not_chosen(&self, asked_to: usize) -> Option<Database> {
         let (item, settled) = self.items.last().zip(self.settled.last())?;
-        let was_sent = matches!(item.waits, Waits::Sent { .. }) && item.asked.unit.is_some();
+        let was_sent = matches!(item.waits, Waits::Sent { .. } | Waits::Unable { .. })
+            && item.asked.unit.is_some();
         let is_last = item.span.asked_to == asked_to;
         let is_refused = match settled {
             Settled::Reply(reply) => !reply.starts_with(b"*") || reply.starts_with(b"*-"),

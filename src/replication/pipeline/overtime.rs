@@ -32,6 +32,13 @@ impl Pass {
         self.overtime.is_allowed = true;
     }
 
+    /// The extra time for finding and repeating lost writes. A timeout that is final gets none.
+    pub(crate) fn recovery_time(&self, plane: &Plane) -> Option<Duration> {
+        let timeout_ms = plane.view.request_timeout_ms;
+        (self.overtime.is_allowed && timeout_ms >= TIMEOUT_MIN_MS)
+            .then(|| Duration::from_millis(timeout_ms))
+    }
+
     /// The deadline for retries, if a busy peer has used up their time.
     pub(crate) fn retry_until(&self) -> Option<Instant> {
         self.overtime.retry_until
@@ -84,6 +91,7 @@ impl Waits {
             }
             Self::Before(_)
             | Self::Anew { .. }
+            | Self::Unable { .. }
             | Self::Lock(_)
             | Self::Replied(_)
             | Self::Unlogged => false,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::lost::Tracer;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::replication::data_plane::Plane;
@@ -30,6 +31,8 @@ pub(crate) enum Waits {
         /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,
     },
+    /// More reachable nodes. The write is retried, and gets this error if its time is up.
+    Unable { error: String, silent: bool },
     /// A transaction to release a key. The command runs afterwards, and this item has no reply.
     Lock(Arc<Ticket>),
     /// Nothing: the connection has run the request as a transaction, and this is the reply.
@@ -41,6 +44,8 @@ pub(crate) enum Waits {
         to: NodeIndex,
         number: u64,
         write: bool,
+        /// Set for a write that gets a receipt.
+        tracer: Option<Tracer>,
         /// The partitions of its keys. Empty if the request addresses that node, seat or not.
         partitions: SmallVec<[PartitionId; 4]>,
         /// The client wants no reply (CLIENT REPLY OFF or SKIP).
@@ -56,7 +61,11 @@ impl Waits {
             Self::Before(asked) => plane.forget_reads(&mut asked.sent),
             Self::Sent { to, number, .. } => plane.link(*to).commands.forget(*number),
             Self::Written { copies, .. } => copies.iter().for_each(|one| plane.again.give_up(one)),
-            Self::Anew { .. } | Self::Lock(_) | Self::Replied(_) | Self::Unlogged => {}
+            Self::Anew { .. }
+            | Self::Unable { .. }
+            | Self::Lock(_)
+            | Self::Replied(_)
+            | Self::Unlogged => {}
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Rejects a write early when it cannot reach W replicas.
 //!
-//! The check precedes the write, so the client learns at once that nothing was written.
+//! The check precedes the write, so the client learns that nothing was written.
 
 use super::{Hook, What};
 use crate::commands::{CommandError, is_to_write, queued};
@@ -16,7 +16,7 @@ impl Hook<'_> {
         let view = &self.plane.view;
         let mut routes = self.partitions.iter().map(|at| view.route(*at));
         if routes.clone().any(|route| self.is_full(route)) {
-            return Some(self.overloaded());
+            return Some(super::quorum::OVERLOAD);
         }
         if routes.all(|route| route.short_of(view.widest).is_none()) {
             return None;
@@ -60,7 +60,7 @@ impl Hook<'_> {
             let w = Some(w.min(view.widest)).filter(|w| *w > 1)?;
             view.route(keyspace.partition_of(key)).short_of(w)
         })?;
-        Some(self.short_of(w, reached))
+        Some(Self::short_of(w, reached))
     }
 
     /// Returns the error that rejects a transaction's write to this partition, if any.
@@ -76,11 +76,11 @@ impl Hook<'_> {
         let w = Some(w.min(self.plane.view.widest)).filter(|w| *w > 1)?;
         route
             .short_of(w)
-            .map(|(w, reached)| self.short_of(w, reached))
+            .map(|(w, reached)| Self::short_of(w, reached))
+            .inspect(|_| self.count_unreachable())
     }
 
-    fn short_of(&self, w: u8, reached: u8) -> CommandError {
-        self.count_unreachable();
+    fn short_of(w: u8, reached: u8) -> CommandError {
         format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written").into()
     }
 

@@ -24,7 +24,7 @@ use crate::types::planted::{Wrong, is_planted};
 const NO_SEAT: CommandError = CommandError::text(
     "CLUSTERDOWN no node that keeps this key can be reached; nothing was written",
 );
-const OVERLOAD: CommandError = CommandError::text(
+pub(super) const OVERLOAD: CommandError = CommandError::text(
     "TRYAGAIN a node that keeps this key is too far behind; nothing was written",
 );
 

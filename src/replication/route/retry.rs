@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Hook;
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::receipts::Repeat;
 use crate::replication::codec::{BRIEF, CommandItem};
 use crate::replication::pipeline::{Asked, Waits};
 use crate::replication::quorum::read_before_write::Consulted;
@@ -30,6 +31,16 @@ impl Hook<'_> {
     /// The write that runs next must begin by this time, in microseconds since this node began.
     pub(in crate::replication) fn set_deadline(&mut self, deadline_us: Option<u64>) {
         self.deadline_us = deadline_us;
+    }
+
+    /// Marks the next command as the second run of a lost write.
+    pub(crate) fn set_repeat(&mut self, repeat: Option<Repeat>) {
+        self.repeat = repeat;
+    }
+
+    /// Whether the command was such a run, and must not be tried again.
+    pub(crate) fn declines_repeat(&self) -> bool {
+        self.declines_repeat
     }
 
     /// How many replies of the pass wait.

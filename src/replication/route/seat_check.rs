@@ -8,6 +8,7 @@ use super::Hook;
 use crate::commands::elsewhere::Before;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place};
+use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Standing;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read_before_write::{Asked, Heard, wanted_epoch};
@@ -29,6 +30,31 @@ impl Hook<'_> {
         match self.wait_for_locks(keys, &named) {
             Before::Run => self.may_run(keys, &mut named.into_iter()),
             Before::Again => Before::Again,
+        }
+    }
+
+    /// Like [`Self::may_write`], for the second run of a lost write.
+    #[cold]
+    pub(super) fn may_repeat(
+        &mut self,
+        keys: &mut Locked<'_>,
+        named: &mut dyn Iterator<Item = (Database, &[u8])>,
+        repeat: Repeat,
+    ) -> Before {
+        let named: Vec<_> = named.collect();
+        if self.may_write(keys, &mut named.iter().copied()) == Before::Again {
+            return Before::Again;
+        }
+        let plane = &*self.plane;
+        // No repeatable command names a key of another database.
+        self.declines_repeat = !self.partitions.iter().all(|at| plane.view.route(*at).mine)
+            || !named
+                .iter()
+                .all(|(_, key)| keys.may_repeat(&plane.node, key, repeat));
+        if self.declines_repeat {
+            Before::Again
+        } else {
+            Before::Run
         }
     }
 

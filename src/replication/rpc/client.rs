@@ -8,6 +8,7 @@ use crate::record::Kind;
 use crate::replication::codec::transaction::{PLAIN, item};
 use crate::replication::codec::{CommandItem, INNER, LOCAL};
 use crate::replication::data_plane::Plane;
+use crate::replication::pipeline::lost::Tracer;
 use crate::replication::pipeline::{Pass, Span, Waits};
 use crate::replication::rpc;
 use crate::resp::Argv;
@@ -100,13 +101,14 @@ impl Plane {
         words: impl ExactSizeIterator<Item = &'k [u8]>,
         (timeout_ms, deadline_us): (u64, Option<u64>),
         pass: &mut Pass,
-    ) {
+    ) -> Option<Tracer> {
         let item = CommandItem {
             timeout_ms,
             ..PLAIN
         };
         let number = self.link(to).forward_write(&item, words, deadline_us);
         Self::await_answer(to, number, pass);
+        self.tracer(to, number)
     }
 
     fn await_answer(to: NodeIndex, number: u64, pass: &mut Pass) {
@@ -116,6 +118,7 @@ impl Plane {
             write: false,
             partitions: SmallVec::new(),
             silent: false,
+            tracer: None,
         };
         pass.push(waits, Span::default());
     }

@@ -669,6 +669,7 @@ impl Peer {
                 let ask = ask.map(|ask| Ask {
                     since_us: u64::MAX,
                     user: ask.user.clone(),
+                    repeat: ask.repeat.clone(),
                     words: ask.words.clone(),
                     ..*ask
                 });

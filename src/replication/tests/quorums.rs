@@ -548,6 +548,7 @@ fn log_failure_errors_keep_their_order_among_pending_replies() {
         number,
         write: false,
         partitions: smallvec::SmallVec::new(),
+        tracer: None,
         silent: false,
     };
     pass.push(sent(8), span(4, 4));

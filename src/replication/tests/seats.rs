@@ -320,6 +320,8 @@ fn ask(passed_on: bool) -> Ask {
         database: Database(0),
         quorum: crate::session::Quorum::default(),
         writer: None,
+        id: None,
+        repeat: None,
         user: None,
         since_us: 0,
         words: OwnedArgv::from_words([]),

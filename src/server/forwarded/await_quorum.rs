@@ -32,6 +32,14 @@ impl Forwarded {
             batch,
         };
         running.commit().await;
+        if worker.plane.borrow().has_long_links() {
+            let (batch, mut frame) = (&*running.batch, Vec::new());
+            worker
+                .plane
+                .borrow()
+                .put_logged(self.peer, (&batch.pass, &batch.asks), &mut frame);
+            self.wire.send(&mut frame);
+        }
         retry::settle(worker, &mut running, deadline).await;
     }
 }

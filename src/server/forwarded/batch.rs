@@ -140,6 +140,8 @@ mod tests {
             database: Database(0),
             quorum: Quorum::default(),
             writer: None,
+            id: None,
+            repeat: None,
             user: None,
             since_us: 0,
             words: OwnedArgv::from_words([]),

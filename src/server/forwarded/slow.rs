@@ -14,7 +14,7 @@ use crate::repair::writers;
 use crate::replication::{Ask, put_answers};
 use crate::resp::Reply;
 use crate::server::suspend::walk_off_thread;
-use crate::server::{disk_limit, eviction, snapshot, transaction};
+use crate::server::{disk_limit, eviction, lost_writes, snapshot, transaction};
 
 impl Forwarded {
     /// Serves one page of a partition sync. Answers once the peer has received the records that it lacks.
@@ -41,7 +41,7 @@ impl Forwarded {
         let serving = Serving::begin(&self.worker.node);
         let body = ask.words.argv().get(1).unwrap_or_default();
         let deadline_us = ask.deadline_us(self.worker.node.view.load().request_timeout_ms);
-        let answers = transaction::serve(&self.worker, body, deadline_us).await;
+        let answers = transaction::serve(&self.worker, body, (deadline_us, ask.id)).await;
         let mut out = Vec::new();
         match answers {
             Some(answers) => Reply::new(&mut out, protocol_of(&ask)).bulk(&answers),
@@ -86,6 +86,19 @@ impl Forwarded {
         disk_limit::serve(&self.worker, body).await;
         let mut out = Vec::new();
         Reply::new(&mut out, protocol_of(&ask)).ok();
+        self.send(ask.number, &out);
+    }
+
+    /// Reports on writes whose seat has failed.
+    pub(super) async fn receipts(self: Rc<Self>, ask: Ask) {
+        let body = ask.words.argv().get(1).unwrap_or_default();
+        let mut out = Vec::new();
+        match lost_writes::owner::serve(&self.worker, body).await {
+            Some(reports) => Reply::new(&mut out, protocol_of(&ask)).bulk(&reports),
+            None => {
+                Reply::new(&mut out, protocol_of(&ask)).error("ERR failed to confirm the writes");
+            }
+        }
         self.send(ask.number, &out);
     }
 

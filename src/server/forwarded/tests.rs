@@ -23,6 +23,8 @@ fn ask(words: &[&str]) -> Ask {
         database: Database(0),
         quorum: Quorum::default(),
         writer: None,
+        id: None,
+        repeat: None,
         user: None,
         since_us: 0,
         words: OwnedArgv::from_words(words.iter().map(|word| word.as_bytes())),

@@ -1,5 +1,6 @@
 //! Reads and answers the requests of a peer that has dialled this worker.
 
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +10,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameReader;
 use crate::replication::Served;
 use crate::server::forwarded::Forwarded;
-use crate::types::NodeId;
+use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
 use crate::worker::durable_acks::tell_once_synced;
 use crate::worker::net::shared_writer::Wire;
@@ -22,6 +23,15 @@ pub(super) struct Requests<'a> {
     from: Option<NodeIndex>,
     reader: FrameReader,
     served: Served,
+    /// The peer has closed the connection, between two frames.
+    is_read_to_end: bool,
+}
+
+impl Drop for Requests<'_> {
+    fn drop(&mut self) {
+        self.served
+            .close(self.worker.node.mono_us(), self.is_read_to_end);
+    }
 }
 
 impl<'a> Requests<'a> {
@@ -29,7 +39,7 @@ impl<'a> Requests<'a> {
         worker: &'a Rc<Worker>,
         wire: &'a Rc<Wire>,
         forwarded: &'a Rc<Forwarded>,
-        (peer, from): (NodeId, Option<NodeIndex>),
+        (peer, life, from): (NodeId, Actor, Option<NodeIndex>),
     ) -> Self {
         Self {
             worker,
@@ -37,7 +47,13 @@ impl<'a> Requests<'a> {
             forwarded,
             from,
             reader: FrameReader::new(worker.node.cluster),
-            served: Served::of(peer),
+            served: Served::of(peer).with_inbox(
+                worker
+                    .node
+                    .receipts
+                    .open((peer, life), worker.node.mono_us()),
+            ),
+            is_read_to_end: false,
         }
     }
 
@@ -45,6 +61,10 @@ impl<'a> Requests<'a> {
     pub(super) async fn serve(&mut self) -> Broken {
         loop {
             if let Err(broken) = self.turn().await {
+                let ends = [ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof];
+                let is_reset = matches!(&broken, Broken::Io(error) if ends.contains(&error.kind()));
+                self.is_read_to_end = (is_reset || matches!(broken, Broken::Closed))
+                    && self.reader.is_between_frames();
                 return broken;
             }
         }
@@ -135,6 +155,10 @@ impl<'a> Requests<'a> {
             }
             self.served
                 .committed(&worker.plane.borrow(), merged, synced);
+            if worker.plane.borrow().has_long_links() {
+                // This copy may complete the write of a client of this worker.
+                worker.plane.borrow_mut().wake_concerned();
+            }
         }
         self.wire.send(&mut self.served.out);
         Ok(())

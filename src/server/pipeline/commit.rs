@@ -149,7 +149,10 @@ impl Pipeline {
         plane.refresh(stage);
         stage.fan_out(true);
         let mut pass = std::mem::take(&mut self.pass);
-        let mut hook = Hook::new(&mut plane, &mut pass);
+        let repeat = how.asked.repeat.clone();
+        let unknown = repeat.is_some().then(|| plane.unknown_outcome());
+        let mut hook = Hook::new(&mut plane, &mut pass).patient();
+        hook.set_repeat(repeat.as_deref().copied());
         hook.set_consulted(how.consulted);
         hook.set_compared(how.compared);
         hook.set_refused(how.refused);
@@ -165,30 +168,29 @@ impl Pipeline {
             now: worker.node.clock.wall(),
             instant,
         };
-        let mode = session.reply_mode;
-        session.reply_mode = if how.silent {
-            ReplyMode::Off
-        } else {
-            ReplyMode::On
-        };
-        // Later requests of the pass may have ended with RESET, chosen another database, or opened a MULTI.
-        let authenticated = std::mem::replace(&mut session.authenticated, true);
         let database = how.asked.database;
-        let later = swap_state(session, how.asked);
         let writes = dispatch.stage.writes;
-        let is_reported = std::mem::replace(&mut session.is_reported, true);
-        let ended = dispatch.execute(session, request.argv(), out);
-        session.is_reported = is_reported;
+        let (mut ended, mut left) = as_asked(session, (how.asked, how.silent), |session| {
+            dispatch.execute(session, request.argv(), out)
+        });
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
-        let mut left = swap_state(session, later);
         if span.asked_to == self.executed {
             // No later request has run, so a SELECT in this EXEC takes effect.
             session.database = left.database;
         }
-        session.reply_mode = mode;
-        session.authenticated = authenticated;
         stage.fan_out(false);
         stage.notices.publish();
+        // A repeat that cannot run leaves the outcome of its first run unknown.
+        if let Some(error) = unknown
+            && (hook.declines_repeat() || ended == Ended::Split || out.get(start) == Some(&b'-'))
+        {
+            out.truncate(start);
+            worker.node.stats.unmet(&error);
+            if !how.silent {
+                Reply::new(out, session.protocol).error(&error);
+            }
+            ended = Ended::Replied;
+        }
         let mut cold = None;
         match ended {
             Ended::Load(database, key) => {
@@ -203,6 +205,7 @@ impl Pipeline {
                         database,
                         once: left.once,
                         unit: left.unit.take(),
+                        repeat: None,
                     },
                     silent: how.silent,
                 });
@@ -212,7 +215,11 @@ impl Pipeline {
             }
             Ended::Replied | Ended::Sent | Ended::Close => {}
         }
-        hook.keep_asked(Asked { database, ..left });
+        hook.keep_asked(Asked {
+            database,
+            repeat,
+            ..left
+        });
         let span = Span {
             from: start,
             to: out.len(),
@@ -249,6 +256,10 @@ impl Retryable for Subrequests<'_> {
         }
     }
 
+    fn may_repeat(&self, span: Span, asked: &Asked, has_crashed: bool) -> bool {
+        self.parent.may_repeat(span, asked, has_crashed)
+    }
+
     fn retry(&mut self, span: Span, how: Anew, by: Instant, out: &mut Vec<u8>) -> Option<ColdKey> {
         self.parent.retry(self.session, span, how, by, out)
     }
@@ -276,6 +287,28 @@ async fn run_deferred(sub: &mut Subrequests<'_>) {
     }
 }
 
+/// Runs a request again in the state that it came with. Returns the state that it leaves.
+fn as_asked(
+    session: &mut Session,
+    (asked, silent): (Asked, bool),
+    run: impl FnOnce(&mut Session) -> Ended,
+) -> (Ended, Asked) {
+    let mode = if silent {
+        ReplyMode::Off
+    } else {
+        ReplyMode::On
+    };
+    let mode = std::mem::replace(&mut session.reply_mode, mode);
+    // Later requests of the pass may have ended with RESET, chosen another database, or opened a MULTI.
+    let authenticated = std::mem::replace(&mut session.authenticated, true);
+    let is_reported = std::mem::replace(&mut session.is_reported, true);
+    let later = swap_state(session, asked);
+    let ended = run(session);
+    (session.reply_mode, session.authenticated) = (mode, authenticated);
+    session.is_reported = is_reported;
+    (ended, swap_state(session, later))
+}
+
 /// Gives the session the state that a request came with. Returns the state that it had.
 fn swap_state(session: &mut Session, asked: Asked) -> Asked {
     let (queue, watched) = asked.unit.map(|unit| *unit).unwrap_or_default();
@@ -285,5 +318,6 @@ fn swap_state(session: &mut Session, asked: Asked) -> Asked {
         database: std::mem::replace(&mut session.database, asked.database),
         once: std::mem::replace(&mut session.quorum_once, asked.once),
         unit: (queue.is_some() || !watched.is_empty()).then(|| Box::new((queue, watched))),
+        repeat: None,
     }
 }

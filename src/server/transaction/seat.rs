@@ -3,6 +3,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::Pass;
 use crate::replication::transaction::{Bench, ColdKeys, Participant, Pending};
@@ -22,7 +23,7 @@ pub(super) async fn carry_out(
     worker: &Worker,
     terms: &Terms,
     steps: Steps,
-    deadline_us: Option<u64>,
+    (deadline_us, id): (Option<u64>, Option<RequestId>),
 ) -> Answers {
     let node = &worker.node;
     let deadline = node.clock.now() + Duration::from_millis(terms.wait_ms);
@@ -55,6 +56,11 @@ pub(super) async fn carry_out(
                     Pending::Replicas => {}
                     Pending::Load(keys) => cold.extend(keys),
                     Pending::Lock | Pending::Hold => waits = true,
+                }
+                if let Some(id) = id
+                    && let Some(reply) = one.commit_reply()
+                {
+                    pass.issue_receipt(stage, index, id, &reply);
                 }
             }
             worker.add_sums(stage);

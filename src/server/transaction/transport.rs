@@ -3,14 +3,17 @@
 //! A node that is not the seat passes a step on once, as it does with a forwarded command.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::seat::{self, LOAD_GRACE};
 use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::codec;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
 use crate::replication::transaction::SEAT_MOVING;
-use crate::replication::{Pass, rpc, travel_ms};
+use crate::replication::{Finding, LostWrite, Pass, rpc, travel_ms};
+use crate::server::lost_writes;
 use crate::types::PartitionId;
 use crate::worker::Worker;
 
@@ -28,13 +31,20 @@ const UNREACHABLE: &str =
 
 /// One answer for each step.
 pub(super) async fn send(worker: &Worker, terms: Terms, steps: Steps) -> Answers {
-    relay(worker, terms, steps, None).await
+    relay(worker, terms, steps, (None, None)).await
 }
 
-/// The same for steps that another node has sent. `deadline_us` is the time by which a one-phase commit must begin.
-async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<u64>) -> Answers {
+/// The same for steps that another node has sent. `deadline_us` is the time by which a one-phase commit must begin,
+/// and `id` names its receipt.
+async fn relay(
+    worker: &Worker,
+    terms: Terms,
+    steps: Steps,
+    (deadline_us, id): (Option<u64>, Option<RequestId>),
+) -> Answers {
     let (mut answers, mut pass) = (Answers::with_capacity(steps.len()), Pass::default());
     let (mut here, mut asked) = (Steps::new(), Vec::new());
+    let (id, mut commit) = (id.filter(|_| steps.len() == 1), None);
     let mut patience = Duration::ZERO;
     {
         let plane = &mut *worker.plane.borrow_mut();
@@ -79,7 +89,15 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
             patience = patience.max(Duration::from_millis(terms.wait_ms + slack_ms) + extra);
             let words = [rpc::TRANSACTION, &body].into_iter();
             if commits {
-                plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass);
+                let tracer =
+                    plane.inquire_write(to, words, (terms.wait_ms, deadline_us), &mut pass);
+                commit = tracer
+                    .zip(asked.last().cloned())
+                    .map(|(tracer, partitions)| LostWrite {
+                        seat: to,
+                        tracer,
+                        partitions,
+                    });
             } else {
                 plane.inquire(to, words, &mut pass);
             }
@@ -90,7 +108,7 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
         worker.want_fan_out();
     }
     if !here.is_empty() {
-        answers.extend(seat::carry_out(worker, &terms, here, deadline_us).await);
+        answers.extend(seat::carry_out(worker, &terms, here, (deadline_us, id)).await);
     }
     if !asked.is_empty() {
         if terms.wait_ms > BRIEF_WAIT_MS {
@@ -98,7 +116,10 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
         }
         worker.settle(&mut pass, deadline).await;
     }
-    for (partitions, reply) in asked.into_iter().zip(pass.take_answers()) {
+    for (partitions, mut reply) in asked.into_iter().zip(pass.take_answers()) {
+        if let Some(lost) = commit.take_if(|it| reply.is_none() && it.partitions == partitions) {
+            reply = Box::pin(recover(worker, lost, terms.wait_ms)).await;
+        }
         let decoded = reply.and_then(|reply| codec::decode::<Answers>(rpc::bulk(&reply)?).ok());
         match decoded.filter(|decoded| decoded.len() == partitions.len()) {
             Some(decoded) => answers.extend(decoded),
@@ -112,6 +133,16 @@ async fn relay(worker: &Worker, terms: Terms, steps: Steps, deadline_us: Option<
     answers
 }
 
+/// Asks the other owners for the answer to a one-phase commit.
+async fn recover(worker: &Worker, lost: LostWrite, wait_ms: u64) -> Option<Box<[u8]>> {
+    let deadline = worker.node.clock.now() + Duration::from_millis(wait_ms);
+    let Finding::Reply(reply) = lost_writes::find(worker, &[lost], deadline).await.pop()? else {
+        return None;
+    };
+    worker.node.stats.peers.recovered.fetch_add(1, Relaxed);
+    Some(reply.into())
+}
+
 /// Does the step copy a large collection whole?
 fn reads_all(step: &Step) -> bool {
     matches!(step, Step::Lock { keys } if keys.iter().any(|want| want.parts == Parts::All))
@@ -121,13 +152,19 @@ fn reads_all(step: &Step) -> bool {
 pub(in crate::server) async fn serve(
     worker: &Worker,
     body: &[u8],
-    deadline_us: u64,
+    (deadline_us, id): (u64, Option<RequestId>),
 ) -> Option<Vec<u8>> {
     /// No client waits longer, so this only keeps the arithmetic on times in range.
     const DAY_MS: u64 = 86_400_000;
     let (terms, steps): (Terms, Steps) = codec::decode(body).ok()?;
     let wait_ms = terms.wait_ms.min(DAY_MS);
     Some(codec::encode(
-        &relay(worker, Terms { wait_ms, ..terms }, steps, Some(deadline_us)).await,
+        &relay(
+            worker,
+            Terms { wait_ms, ..terms },
+            steps,
+            (Some(deadline_us), id),
+        )
+        .await,
     ))
 }

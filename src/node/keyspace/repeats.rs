@@ -1,0 +1,39 @@
+//! Checks under the partition lock that the second run of a lost write cannot follow its first.
+//!
+//! The first run can arrive without its receipt: inside a later write of another worker, or by repair.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::locked::Locked;
+use super::policy::Conflict;
+use crate::node::Node;
+use crate::protocol::receipts::Repeat;
+use crate::types::planted::{Wrong, is_planted};
+
+impl Locked<'_> {
+    /// Whether the key has seen no write that could be the first run, and would show no conflict with that run.
+    pub(crate) fn may_repeat(&mut self, node: &Node, key: &[u8], repeat: Repeat) -> bool {
+        if is_planted(Wrong::RepeatIsUnchecked) {
+            return true;
+        }
+        let (keyspace, place) = (self.keyspace, self.place(key));
+        let header = self.collection_header(place, key);
+        let Some(record) = header.or_else(|| self.record(key).ok()) else {
+            return false;
+        };
+        let floor = self.floor_at(place.partition);
+        let dropped = self.partition(place.partition).last_dropped;
+        let actors = keyspace.actors.lock();
+        let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
+        let has_relayed = node.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
+        let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
+        let mut seen = record.history().iter();
+        keyspace.policies.load().of(key).conflict == Conflict::Lww
+            && !node.wholeness.lacks(place.partition)
+            && dropped.is_none_or(|at| at <= repeat.sent)
+            && !seen.any(|(actor, interval)| interval.to > repeat.sent && may_have_run(actor))
+            && !floor
+                .iter()
+                .any(|(actor, end)| end > repeat.sent && is_seat(actor))
+    }
+}

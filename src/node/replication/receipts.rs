@@ -1,0 +1,364 @@
+//! The receipts that this node has received as an owner (see `protocol::receipts`).
+//!
+//! Each incoming connection has an [`Inbox`], which outlives it. Receipts stay encoded until a node asks for one, and
+//! only such a search contends for an inbox's lock.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+
+use crate::protocol::receipts::{Holding, NO_REPLY, Receipt, Report, RequestId};
+use crate::types::{Actor, Database, NodeId};
+
+/// The memory of one inbox. A failed seat sends no more, so this needs to cover only the writes that were in flight.
+const INBOX_BYTES: usize = 1 << 20;
+
+/// The largest group whose buffers are used again.
+const SPARE_BYTES: usize = 16 << 10;
+
+/// How long an inbox outlives its connection. An entry node asks within its request timeout.
+const CLOSED_KEPT_US: u64 = 60_000_000;
+
+/// The most inboxes of closed connections, however often links break.
+const CLOSED_KEPT: usize = 128;
+
+/// The most early replies, and the length of each. Other replies come with the seat's answer.
+const EARLY_KEPT: usize = 4_096;
+const EARLY_BYTES: usize = 1_024;
+
+/// The receipts of one commit group of a peer.
+#[derive(Debug, Default)]
+pub(crate) struct Group {
+    /// The number of its last operation.
+    pub(crate) last: u64,
+    /// The layout by which the peer routed it.
+    pub(crate) layout: u64,
+    pub(crate) holding: Holding,
+    pub(crate) receipts: Vec<u8>,
+    /// For each operation: the database (1 byte), the key's length (7) and the key.
+    keys: Vec<u8>,
+}
+
+impl Group {
+    #[inline]
+    pub(crate) fn add_key(&mut self, database: Database, key: &[u8]) {
+        let head = (key.len() as u64) << 8 | u64::from(database.0);
+        self.keys.extend_from_slice(&head.to_le_bytes());
+        self.keys.extend_from_slice(key);
+    }
+
+    fn keys(&self) -> impl Iterator<Item = (Database, Box<[u8]>)> {
+        let mut left = self.keys.as_slice();
+        std::iter::from_fn(move || {
+            let (head, rest) = left.split_first_chunk()?;
+            let head = u64::from_le_bytes(*head);
+            let (key, rest) = rest.split_at_checked((head >> 8) as usize)?;
+            left = rest;
+            Some((Database(head as u8), Box::from(key)))
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.receipts.capacity() + self.keys.capacity()
+    }
+}
+
+/// The latest groups of one incoming connection.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    peer: (NodeId, Actor),
+    opened_us: u64,
+    closed_us: Option<u64>,
+    /// The peer closed the connection, and this node has read all of it.
+    pub(crate) is_read_to_end: bool,
+    groups: VecDeque<Group>,
+    /// How many of the last groups are not acknowledged.
+    unacknowledged: usize,
+    bytes: usize,
+}
+
+impl Inbox {
+    /// Stores a group, and returns an empty one.
+    pub(crate) fn store(&mut self, group: Group) -> Group {
+        let mut spare = Group::default();
+        self.bytes += group.bytes();
+        while self.bytes > INBOX_BYTES
+            && let Some(oldest) = self.groups.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+            if oldest.bytes() <= SPARE_BYTES {
+                (spare.receipts, spare.keys) = (oldest.receipts, oldest.keys);
+            }
+        }
+        self.unacknowledged = self.unacknowledged.min(self.groups.len()) + 1;
+        self.groups.push_back(group);
+        spare.receipts.clear();
+        spare.keys.clear();
+        spare
+    }
+
+    /// Notes an acknowledgement, and passes on each group that it makes clean. One with any objection spoils all
+    /// groups that it may concern.
+    pub(crate) fn acknowledge(
+        &mut self,
+        number: u64,
+        objects: bool,
+        mut on_clean: impl FnMut(&Group),
+    ) {
+        let count = self.groups.len();
+        while let Some(group) = self.groups.get_mut(count - self.unacknowledged)
+            && (objects || group.last <= number)
+        {
+            self.unacknowledged -= 1;
+            if objects {
+                group.holding = Holding::Trace;
+            } else if group.holding == Holding::Pending {
+                group.holding = Holding::Clean;
+                on_clean(group);
+            }
+        }
+    }
+
+    pub(crate) fn close(&mut self, now_us: u64) {
+        self.closed_us = Some(now_us);
+        self.acknowledge(0, true, |_| {});
+    }
+
+    fn was_open(&self, peer: NodeId, at_us: u64) -> bool {
+        /// A request can be sent to a dead process until its link is seen to break.
+        const SLACK_US: u64 = 500_000;
+        self.peer.0 == peer
+            && self.opened_us <= at_us
+            && self
+                .closed_us
+                .is_none_or(|closed| closed + SLACK_US >= at_us)
+    }
+}
+
+/// Replies to this node's own requests, from its clean receipts.
+#[derive(Debug, Default)]
+struct Early {
+    replies: BTreeMap<RequestId, Box<[u8]>>,
+    order: VecDeque<RequestId>,
+}
+
+/// All inboxes of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Receipts {
+    inboxes: Mutex<Vec<Arc<Mutex<Inbox>>>>,
+    /// The origins of this node's links.
+    origins: Mutex<BTreeSet<u64>>,
+    early: Mutex<Early>,
+    /// A hybrid time no earlier than the sending of any write that has reached this node in a second hop.
+    pub(crate) last_relayed: AtomicU64,
+}
+
+impl Receipts {
+    /// Names a new link. An actor is random, so the origins of different processes differ.
+    pub(crate) fn new_origin(&self, actor: Actor) -> u64 {
+        let mut origins = self.origins.lock();
+        let origin = actor.0 ^ (origins.len() as u64).reverse_bits();
+        origins.insert(origin);
+        origin
+    }
+
+    /// Creates the inbox of a new connection, and drops old ones.
+    pub(crate) fn open(&self, peer: (NodeId, Actor), now_us: u64) -> Arc<Mutex<Inbox>> {
+        let inbox = Arc::new(Mutex::new(Inbox {
+            peer,
+            opened_us: now_us,
+            closed_us: None,
+            is_read_to_end: false,
+            groups: VecDeque::new(),
+            unacknowledged: 0,
+            bytes: 0,
+        }));
+        let (mut inboxes, mut closed) = (self.inboxes.lock(), 0);
+        inboxes.retain(|inbox| {
+            inbox.lock().closed_us.is_none_or(|closed_us| {
+                closed += 1;
+                closed <= CLOSED_KEPT && now_us < closed_us + CLOSED_KEPT_US
+            })
+        });
+        inboxes.insert(0, Arc::clone(&inbox));
+        inbox
+    }
+
+    /// The process of a peer that was connected at this time.
+    pub(crate) fn actor_at(&self, peer: NodeId, at_us: u64) -> Option<Actor> {
+        self.inboxes.lock().iter().find_map(|inbox| {
+            let inbox = inbox.lock();
+            inbox.was_open(peer, at_us).then_some(inbox.peer.1)
+        })
+    }
+
+    fn search(&self, ids: &BTreeSet<RequestId>, mut found: impl FnMut(&Group, Receipt<'_>)) {
+        let inboxes = self.inboxes.lock().clone();
+        for inbox in inboxes {
+            for group in &inbox.lock().groups {
+                let receipts = Receipt::decode_all(&group.receipts);
+                for receipt in receipts.filter(|it| ids.contains(&it.id)) {
+                    found(group, receipt);
+                }
+            }
+        }
+    }
+
+    /// Reports on requests that were sent to `seat` at `sent_us`. Only copies that were routed by `layout` count.
+    pub(crate) fn report(
+        &self,
+        ids: &[RequestId],
+        (seat, sent_us): (NodeId, u64),
+        layout: u64,
+    ) -> Vec<Report> {
+        // Connections come first: the receipts of one that has ended are all stored.
+        let actor = self.actor_at(seat, sent_us);
+        let mut untraced = Report {
+            has_closed: actor.is_some(),
+            ..Report::default()
+        };
+        for inbox in &*self.inboxes.lock() {
+            let inbox = inbox.lock();
+            let is_newer = inbox.peer.0 == seat && inbox.opened_us > sent_us;
+            if is_newer && Some(inbox.peer.1) != actor {
+                untraced.has_restarted = true;
+            } else if is_newer || inbox.was_open(seat, sent_us) {
+                untraced.has_closed &= inbox.is_read_to_end;
+            }
+        }
+        let mut found = BTreeMap::new();
+        self.search(&ids.iter().copied().collect(), |group, receipt| {
+            let counts = receipt.w != NO_REPLY && group.layout == layout;
+            let report = Report {
+                holding: if counts {
+                    group.holding
+                } else {
+                    Holding::Trace
+                },
+                w: receipt.w,
+                reply: receipt.reply.to_vec(),
+                ..untraced
+            };
+            found.insert(receipt.id, report);
+        });
+        ids.iter()
+            .map(|id| found.remove(id).unwrap_or_else(|| untraced.clone()))
+            .collect()
+    }
+
+    /// The keys of the groups of these requests. `None`: a receipt has been displaced.
+    pub(crate) fn keys_of(&self, ids: &[RequestId]) -> Option<BTreeSet<(Database, Box<[u8]>)>> {
+        let ids: BTreeSet<RequestId> = ids.iter().copied().collect();
+        let (mut keys, mut found, mut previous) = (BTreeSet::new(), BTreeSet::new(), None);
+        self.search(&ids, |group, receipt| {
+            found.insert(receipt.id);
+            let this = Some(std::ptr::from_ref(group));
+            if std::mem::replace(&mut previous, this) != this {
+                keys.extend(group.keys());
+            }
+        });
+        (found == ids).then_some(keys)
+    }
+
+    /// Keeps those replies of a clean group that this node's clients wait for, and that need only the seat's copy too.
+    pub(crate) fn keep_early(&self, group: &Group) {
+        let (origins, mut early) = (self.origins.lock(), self.early.lock());
+        for Receipt { id, w, reply } in Receipt::decode_all(&group.receipts) {
+            if w == 2 && reply.len() <= EARLY_BYTES && origins.contains(&id.origin) {
+                early.replies.insert(id, reply.into());
+                early.order.push_back(id);
+            }
+        }
+        while early.order.len() > EARLY_KEPT
+            && let Some(oldest) = early.order.pop_front()
+        {
+            early.replies.remove(&oldest);
+        }
+    }
+
+    pub(crate) fn take_early(&self, id: RequestId) -> Option<Box<[u8]>> {
+        self.early.lock().replies.remove(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEAT: (NodeId, Actor) = (NodeId(7), Actor(1));
+
+    fn id(number: u64) -> RequestId {
+        RequestId { origin: 9, number }
+    }
+
+    fn group(number: u64) -> Group {
+        let mut group = Group {
+            last: number,
+            holding: Holding::Pending,
+            ..Group::default()
+        };
+        Receipt {
+            id: id(number),
+            w: 2,
+            reply: &[b'x'; 1_000],
+        }
+        .encode(&mut group.receipts);
+        group.add_key(Database(3), b"key");
+        group
+    }
+
+    fn report(receipts: &Receipts, number: u64) -> Report {
+        receipts.report(&[id(number)], (SEAT.0, 10), 0).remove(0)
+    }
+
+    #[test]
+    fn only_an_acknowledgement_without_objections_makes_a_receipt_clean() {
+        let receipts = Receipts::default();
+        let inbox = receipts.open(SEAT, 0);
+        let holdings = || [1, 2, 3, 4].map(|number| report(&receipts, number).holding as u8);
+        for number in 1..=3 {
+            inbox.lock().store(group(number));
+        }
+        inbox.lock().acknowledge(1, false, |_| {});
+        assert_eq!(holdings(), [2, 1, 1, 0]);
+        inbox.lock().acknowledge(2, true, |_| {});
+        inbox.lock().acknowledge(3, false, |_| {});
+        inbox.lock().store(group(4));
+        inbox.lock().close(20);
+        assert_eq!(holdings(), [2, 3, 3, 3]);
+        assert_eq!(
+            receipts.report(&[id(1)], (SEAT.0, 10), 1)[0].holding,
+            Holding::Trace
+        );
+    }
+
+    #[test]
+    fn a_crash_closes_the_connections_of_all_workers() {
+        let receipts = Receipts::default();
+        for inbox in [receipts.open(SEAT, 0), receipts.open(SEAT, 0)] {
+            assert!(!report(&receipts, 1).has_closed);
+            inbox.lock().is_read_to_end = true;
+            inbox.lock().close(20);
+        }
+        receipts.open((SEAT.0, Actor(2)), 30);
+        assert!(report(&receipts, 1).has_closed && report(&receipts, 1).has_restarted);
+        receipts.open(SEAT, 30);
+        assert!(!report(&receipts, 1).has_closed, "the process is alive");
+    }
+
+    #[test]
+    fn a_full_inbox_drops_its_oldest_groups() {
+        let receipts = Receipts::default();
+        let inbox = receipts.open(SEAT, 0);
+        for number in 1..=2_000 {
+            inbox.lock().store(group(number));
+        }
+        inbox.lock().acknowledge(2_000, false, |_| {});
+        assert_eq!(report(&receipts, 2_000).holding, Holding::Clean);
+        assert_eq!(receipts.keys_of(&[id(1), id(2_000)]), None);
+        let keys = receipts.keys_of(&[id(2_000)]).unwrap();
+        assert!(keys.contains(&(Database(3), Box::from(b"key".as_slice()))));
+    }
+}

@@ -1,0 +1,255 @@
+//! Receipts: how the entry node learns the outcome of a write whose seat has failed.
+//!
+//! The seat sends the reply of a forwarded write to the owners, ahead of the write's operations. If the seat's answer
+//! is lost, the entry node collects a [`Report`] from each owner, and [`judge`] decides what follows. A missing receipt
+//! never proves that the write did not run. `docs/internals/failover.md` has the reasoning.
+
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, Hlc};
+
+/// A longer reply is not sent to the owners, so that a few receipts cannot displace all others.
+const REPLY_BYTES_MAX: usize = 256 << 10;
+
+/// The W of a receipt that only shows that the write ran.
+pub(crate) const NO_REPLY: u8 = 0;
+
+/// Names one forwarded request in the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RequestId {
+    /// The link on which the entry node sent it.
+    pub(crate) origin: u64,
+    /// Its number on that link.
+    pub(crate) number: u64,
+}
+
+#[inline]
+fn encode_pair(first: u64, second: u64) -> [u8; 16] {
+    (u128::from(first) | u128::from(second) << 64).to_le_bytes()
+}
+
+fn decode_pair(bytes: &[u8]) -> Option<(u64, u64)> {
+    let both = u128::from_le_bytes(*bytes.first_chunk()?);
+    Some((both as u64, (both >> 64) as u64))
+}
+
+impl RequestId {
+    #[inline]
+    pub(crate) fn encode(self) -> [u8; 16] {
+        encode_pair(self.origin, self.number)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        decode_pair(bytes).map(|(origin, number)| Self { origin, number })
+    }
+}
+
+/// Marks a write as the second run of a lost one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Repeat {
+    /// The process that the first run was sent to.
+    pub(crate) seat: Actor,
+    /// All dots of the first run are later than this.
+    pub(crate) sent: Hlc,
+}
+
+impl Repeat {
+    pub(crate) fn encode(self) -> [u8; 16] {
+        encode_pair(self.seat.0, self.sent.0)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        decode_pair(bytes).map(|(seat, sent)| Self {
+            seat: Actor(seat),
+            sent: Hlc(sent),
+        })
+    }
+}
+
+/// The reply to a request, and the number of copies that make it final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Receipt<'a> {
+    pub(crate) id: RequestId,
+    pub(crate) w: u8,
+    pub(crate) reply: &'a [u8],
+}
+
+impl<'a> Receipt<'a> {
+    /// Appends the ID (16 bytes), W (1), the reply's length (3) and the reply.
+    #[inline]
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        let has_reply = self.w != NO_REPLY && self.reply.len() <= REPLY_BYTES_MAX;
+        let (w, reply) = if has_reply {
+            (self.w, self.reply)
+        } else {
+            (NO_REPLY, [].as_slice())
+        };
+        out.extend_from_slice(&self.id.encode());
+        out.extend_from_slice(&((reply.len() as u32) << 8 | u32::from(w)).to_le_bytes());
+        out.extend_from_slice(reply);
+    }
+
+    /// Decodes receipts, up to the first malformed one.
+    pub(crate) fn decode_all(mut bytes: &'a [u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || {
+            let id = RequestId::decode(bytes)?;
+            let (head, rest) = bytes.get(16..)?.split_first_chunk()?;
+            let head = u32::from_le_bytes(*head);
+            let (reply, rest) = rest.split_at_checked((head >> 8) as usize)?;
+            bytes = rest;
+            Some(Self {
+                id,
+                w: head as u8,
+                reply,
+            })
+        })
+    }
+}
+
+/// What an owner has of a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Holding {
+    #[default]
+    Nothing = 0,
+    /// It has received the operations, and not logged them yet.
+    Pending = 1,
+    /// It has acknowledged them, with no refusal, shadowed write or notice of a later seat.
+    Clean = 2,
+    /// The write ran, but this copy does not confirm its reply.
+    Trace = 3,
+}
+
+/// One owner's answer about one request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub(crate) holding: Holding,
+    pub(crate) w: u8,
+    pub(crate) reply: Vec<u8>,
+    /// The seat has closed all connections that it had at the time, and the owner has read them to their end.
+    pub(crate) has_closed: bool,
+    /// The seat has connected since as a new process.
+    pub(crate) has_restarted: bool,
+}
+
+/// What the entry node does about a lost write, as far as one partition goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// W owners have it. The report at this index has the reply.
+    Confirmed(usize),
+    /// The same, once that owner has copied the keys to enough other nodes.
+    Spread(usize),
+    /// Ask again.
+    Wait,
+    /// No surviving owner knows of it. `has_crashed`: they have also read all that the seat sent.
+    Untraced {
+        has_crashed: bool,
+    },
+    Unknown,
+}
+
+/// Judges the reports of all owners except the failed seat. `None`: that owner did not answer.
+pub(crate) fn judge(reports: &[Option<&Report>]) -> Verdict {
+    let answered = || reports.iter().flatten();
+    let count = |holding| answered().filter(|it| it.holding == holding).count();
+    let holder = reports.iter().enumerate().find_map(|(index, report)| {
+        let report = report.filter(|it| it.holding == Holding::Clean)?;
+        Some((index, usize::from(report.w)))
+    });
+    let copies = count(Holding::Clean);
+    match holder {
+        Some((index, w)) if copies >= w || is_planted(Wrong::OneReceiptIsEnough) => {
+            Verdict::Confirmed(index)
+        }
+        _ if count(Holding::Pending) > 0 => Verdict::Wait,
+        // Every successor reads a holder or the seat. But a restarted seat may never have logged the write.
+        Some((index, w)) if copies + 1 == w && !answered().any(|it| it.has_restarted) => {
+            Verdict::Spread(index)
+        }
+        _ if !reports.is_empty() && count(Holding::Nothing) == reports.len() => Verdict::Untraced {
+            has_crashed: answered().all(|it| it.has_closed),
+        },
+        _ => Verdict::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receipts_have_a_frozen_format_and_omit_a_long_reply() {
+        let id = RequestId {
+            origin: 1,
+            number: 2,
+        };
+        let (mut bytes, long) = (Vec::new(), vec![0; REPLY_BYTES_MAX + 1]);
+        let receipt = Receipt {
+            id,
+            w: 2,
+            reply: b":7\r\n",
+        };
+        receipt.encode(&mut bytes);
+        assert_eq!(
+            bytes,
+            b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x02\x04\0\0:7\r\n"
+        );
+        for length in 0..bytes.len() {
+            assert_eq!(Receipt::decode_all(&bytes[..length]).count(), 0);
+        }
+        Receipt {
+            id,
+            w: 2,
+            reply: &long,
+        }
+        .encode(&mut bytes);
+        let trace = Receipt {
+            id,
+            w: NO_REPLY,
+            reply: b"",
+        };
+        assert_eq!(
+            Receipt::decode_all(&bytes).collect::<Vec<_>>(),
+            [receipt, trace]
+        );
+    }
+
+    #[test]
+    fn a_reply_needs_w_copies_and_a_repeat_needs_every_owner() {
+        let [nothing, pending, clean, trace] = [
+            Holding::Nothing,
+            Holding::Pending,
+            Holding::Clean,
+            Holding::Trace,
+        ]
+        .map(|holding| Report {
+            holding,
+            w: 2,
+            ..Report::default()
+        });
+        let closed = Report {
+            has_closed: true,
+            ..nothing.clone()
+        };
+        let restarted = Report {
+            has_restarted: true,
+            ..nothing.clone()
+        };
+        let of_three = Report {
+            w: 3,
+            ..clean.clone()
+        };
+        for (one, other, verdict) in [
+            (&clean, &clean, Verdict::Confirmed(0)),
+            (&nothing, &clean, Verdict::Spread(1)),
+            (&restarted, &clean, Verdict::Unknown),
+            (&nothing, &of_three, Verdict::Unknown),
+            (&pending, &clean, Verdict::Wait),
+            (&trace, &closed, Verdict::Unknown),
+            (&nothing, &closed, Verdict::Untraced { has_crashed: false }),
+            (&closed, &closed, Verdict::Untraced { has_crashed: true }),
+        ] {
+            assert_eq!(judge(&[Some(one), Some(other)]), verdict);
+        }
+        assert_eq!(judge(&[Some(&closed), None]), Verdict::Unknown);
+        assert_eq!(judge(&[]), Verdict::Unknown);
+    }
+}

@@ -1,0 +1,94 @@
+//! Answers a forwarded write after one round trip, if the entry node is an owner and W is 2.
+//!
+//! The seat reports that it has logged the write. The entry node's own clean copy is the second, and its receipt has
+//! the reply. That costs a message, so it is done only where a link is long.
+
+use super::codec::framing::put_extended;
+use super::codec::{Outcome, put_answer};
+use super::link::in_flight::Answered;
+use super::link::request_age::CLOCK;
+use super::pipeline::Waits;
+use super::{Ask, Pass, Plane};
+use crate::node::replication::routing_table::{NodeIndex, View};
+use crate::peer::FrameKind;
+use crate::protocol::receipts::RequestId;
+use crate::types::NodeId;
+
+/// A link is long from this round trip on. The copy may arrive at another worker, which the waiting one notices only
+/// with its next frame or its 10 ms tick.
+const LONG_MS: u64 = 10;
+
+#[derive(Debug, Default)]
+pub(super) struct EarlyReplies {
+    pub(super) has_long_links: bool,
+    /// Unanswered writes that their seats have logged.
+    pub(super) logged: Vec<(NodeIndex, RequestId)>,
+}
+
+impl EarlyReplies {
+    pub(super) fn adopt(&mut self, view: &View) {
+        self.has_long_links = view
+            .nodes
+            .iter()
+            .any(|it| it.condition.timing.round_trip_ms >= LONG_MS);
+    }
+}
+
+impl Plane {
+    /// Whether some peer is far enough away for early replies.
+    #[inline]
+    pub(crate) fn has_long_links(&self) -> bool {
+        self.early.has_long_links
+    }
+
+    /// At the seat: encodes which writes of a committed batch need only the copy of the peer that sent them.
+    pub(crate) fn put_logged(
+        &self,
+        peer: NodeId,
+        (pass, asks): (&Pass, &[Ask]),
+        out: &mut Vec<u8>,
+    ) {
+        let peer = self.view.index_of(peer);
+        let mut body = Vec::new();
+        for item in &pass.items {
+            if let Waits::Written { copies, wanted } = &item.waits
+                && (wanted.w, wanted.dw) == (2, 0)
+                && copies
+                    .iter()
+                    .all(|one| one.sent.iter().any(|(to, _)| Some(*to) == peer))
+                && let Some(ask) = asks.get(item.span.asked_from)
+                && ask.id.is_some()
+                && !ask.passed_on
+            {
+                put_answer(&mut body, ask.number, Outcome::Logged, &[]);
+            }
+        }
+        if !body.is_empty() {
+            let clock = self.node.mono_us().to_le_bytes();
+            put_extended(
+                &self.header(),
+                FrameKind::ANSWER,
+                &[(CLOCK, clock.as_slice())],
+                out,
+                |out| out.append(&mut body),
+            );
+        }
+    }
+
+    /// At the entry node: answers the logged writes of which this node has a clean copy by now.
+    #[inline]
+    pub(super) fn answer_early(&mut self) {
+        if self.early.logged.is_empty() {
+            return;
+        }
+        let mut logged = std::mem::take(&mut self.early.logged);
+        logged.retain(|&(seat, id)| {
+            if let Some(reply) = self.node.receipts.take_early(id) {
+                self.link(seat)
+                    .answered(id.number, Answered::Reply(reply.into_vec().into()));
+            }
+            self.link(seat).commands.is_waiting(id.number)
+        });
+        self.early.logged = logged;
+    }
+}

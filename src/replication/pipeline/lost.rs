@@ -1,0 +1,190 @@
+//! The part of a pass in the recovery of lost writes: receipts at the seat, and outcomes at the entry node.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Asked, Pass, Settled, Span, Waits};
+use crate::membership::Capability;
+use crate::node::Stage;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::own_actor;
+use crate::protocol::receipts::{NO_REPLY, Receipt, Repeat, RequestId};
+use crate::replication::data_plane::Plane;
+use crate::types::{Hlc, PartitionId};
+
+/// What the entry node needs in order to ask about a forwarded write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tracer {
+    pub(crate) id: RequestId,
+    pub(crate) sent: Hlc,
+    pub(crate) sent_us: u64,
+}
+
+/// A forwarded write whose answer will never come.
+#[derive(Debug)]
+pub(crate) struct LostWrite {
+    pub(crate) seat: NodeIndex,
+    pub(crate) tracer: Tracer,
+    pub(crate) partitions: Vec<PartitionId>,
+}
+
+/// What the owners know of a lost write.
+#[derive(Clone, Debug)]
+pub(crate) enum Finding {
+    Reply(Vec<u8>),
+    Untraced { has_crashed: bool, repeat: Repeat },
+    Unknown,
+}
+
+impl Plane {
+    /// The tracer of a request that has just been queued. `None`: some member does not support receipts.
+    #[inline]
+    pub(in crate::replication) fn tracer(&mut self, to: NodeIndex, number: u64) -> Option<Tracer> {
+        if !self.view.supports(Capability::Replies) {
+            return None;
+        }
+        let origin = self.link_of(to).and_then(|link| link.origin);
+        Some(Tracer {
+            id: RequestId {
+                origin: origin.unwrap_or_else(|| self.name_link(to)),
+                number,
+            },
+            sent: self.node.keyspace.clock.last(),
+            sent_us: self.pass_us,
+        })
+    }
+
+    #[cold]
+    fn name_link(&mut self, to: NodeIndex) -> u64 {
+        let origin = self
+            .node
+            .receipts
+            .new_origin(own_actor(&self.node.keyspace));
+        *self.link(to).origin.insert(origin)
+    }
+
+    /// The error for a forwarded write whose outcome stays unknown.
+    pub(crate) fn unknown_outcome(&self) -> String {
+        format!(
+            "NOQUORUM W={} not met (acked 0); the write may still become visible",
+            self.view.w
+        )
+    }
+}
+
+impl Pass {
+    /// Queues a receipt for each node that gets the operations of the request that has just run. `index` is the one in
+    /// the request's span.
+    #[inline]
+    pub(crate) fn issue_receipt(
+        &self,
+        stage: &mut Stage,
+        index: usize,
+        id: RequestId,
+        reply: &[u8],
+    ) {
+        let (Some(item), Some(fanout)) = (self.items.last(), &mut stage.fanout) else {
+            return;
+        };
+        let (Waits::Written { copies, wanted }, true) =
+            (&item.waits, item.span.asked_from == index)
+        else {
+            return;
+        };
+        // Receipts cannot confirm an fsync, a published message or the quorum of a second layout.
+        let is_final =
+            wanted.dw == 0 && self.told.is_empty() && copies.iter().all(|one| one.shares.is_none());
+        let w = if is_final { wanted.w } else { NO_REPLY };
+        for (to, last) in copies.iter().flat_map(|one| &one.sent) {
+            let batch = fanout.batch(*to);
+            // One receipt for each node, however many partitions it gets.
+            if batch.last == *last {
+                Receipt { id, w, reply }.encode(&mut batch.receipts);
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_lost_writes(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// The lost writes of a settled pass, in order.
+    pub(crate) fn lost_writes(&self) -> Vec<LostWrite> {
+        let items = self.lost.iter().filter_map(|index| self.items.get(*index));
+        let lost = items.filter_map(|item| match &item.waits {
+            Waits::Sent {
+                to,
+                partitions,
+                tracer,
+                ..
+            } => Some(LostWrite {
+                seat: *to,
+                tracer: (*tracer)?,
+                partitions: partitions.to_vec(),
+            }),
+            _ => None,
+        });
+        lost.collect()
+    }
+
+    /// Replaces the errors of the lost writes, given a finding for each. `may_repeat` judges a request, and is told
+    /// whether its seat has crashed.
+    pub(crate) fn recover(
+        &mut self,
+        plane: &Plane,
+        mut findings: Vec<Finding>,
+        may_repeat: impl Fn(Span, &Asked, bool) -> bool,
+    ) {
+        let stats = &plane.node.stats;
+        // The partitions in which a later write of the pipeline has run, or may have reached an owner.
+        let mut overtaken: BTreeSet<PartitionId> = BTreeSet::new();
+        let all = self.items.iter_mut().zip(&mut self.settled).enumerate();
+        for (index, (item, settled)) in all.rev() {
+            let Waits::Sent {
+                partitions, write, ..
+            } = &item.waits
+            else {
+                continue;
+            };
+            let finding = self
+                .lost
+                .pop_if(|lost| *lost == index)
+                .and_then(|_| findings.pop());
+            let is_untraced = matches!(finding, Some(Finding::Untraced { .. }));
+            match finding {
+                Some(Finding::Reply(reply)) => {
+                    stats.peers.recovered.fetch_add(1, Relaxed);
+                    *settled = Settled::Reply(reply.into());
+                }
+                Some(Finding::Untraced {
+                    has_crashed,
+                    repeat,
+                }) if item.asked.repeat.is_none()
+                    && !partitions.iter().any(|at| overtaken.contains(at))
+                    && may_repeat(item.span, &item.asked, has_crashed) =>
+                {
+                    stats.peers.repeated.fetch_add(1, Relaxed);
+                    (item.asked.repeat, *settled) = (Some(Box::new(repeat)), Settled::Retry);
+                }
+                Some(_) => stats.unmet(&plane.unknown_outcome()),
+                None => {}
+            }
+            if matches!(settled, Settled::Reply(_))
+                || *write && !is_untraced && *settled != Settled::Retry
+            {
+                overtaken.extend(partitions);
+            }
+        }
+    }
+}
+
+/// No error of a repeat may claim that nothing was written, because the first run may still surface.
+#[cold]
+pub(super) fn of_repeat(plane: &Plane, settled: Settled) -> Settled {
+    match settled {
+        Settled::Reply(reply) if !reply.starts_with(b"-") => Settled::Reply(reply),
+        Settled::Reply(_) | Settled::Error(_) => Settled::Error(plane.unknown_outcome()),
+        other => other,
+    }
+}

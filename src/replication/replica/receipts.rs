@@ -1,0 +1,83 @@
+//! Collects the receipts and keys of the group that is arriving, and stores them in the connection's inbox.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::Served;
+use crate::node::replication::receipts::{Group, Inbox};
+use crate::peer::Parsed;
+use crate::protocol::receipts::Holding;
+use crate::replication::codec::Malformed;
+use crate::replication::codec::operations::Acknowledged;
+use crate::replication::data_plane::Plane;
+use crate::version::wire::Reader;
+
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    inbox: Option<Arc<Mutex<Inbox>>>,
+    pub(super) group: Group,
+}
+
+impl Collector {
+    /// Handles a frame of receipts. The operations of their group follow it.
+    pub(super) fn begin(&mut self, frame: &Parsed<'_>) -> Result<(), Malformed> {
+        if self.is_open() {
+            return Err(Malformed);
+        }
+        let (mut reader, group) = (Reader::new(frame.body), &mut self.group);
+        (group.last, group.layout) = (reader.varint()?, frame.header.layout);
+        group.holding = Holding::Pending;
+        group.receipts.extend_from_slice(reader.rest());
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn is_open(&self) -> bool {
+        self.group.holding != Holding::Nothing
+    }
+
+    /// All operations up to this one have arrived.
+    #[inline]
+    pub(super) fn taken(&mut self, number: u64) {
+        if self.is_open() && number >= self.group.last {
+            let group = std::mem::take(&mut self.group);
+            if let Some(inbox) = &self.inbox {
+                self.group = inbox.lock().store(group);
+            }
+        }
+    }
+}
+
+impl Served {
+    /// Keeps the peer's receipts in this inbox.
+    pub(crate) fn with_inbox(mut self, inbox: Arc<Mutex<Inbox>>) -> Self {
+        self.receipts.inbox = Some(inbox);
+        self
+    }
+
+    /// The connection has ended. A group that it broke off stays as a trace.
+    pub(crate) fn close(&mut self, now_us: u64, is_read_to_end: bool) {
+        let is_complete = !self.receipts.is_open();
+        self.receipts.taken(u64::MAX);
+        if let Some(inbox) = &self.receipts.inbox {
+            let mut inbox = inbox.lock();
+            inbox.is_read_to_end = is_read_to_end && is_complete;
+            inbox.close(now_us);
+        }
+    }
+
+    pub(super) fn acknowledge_receipts(&mut self, plane: &Plane, ack: &Acknowledged) {
+        let objects = !(ack.refused.is_empty() && ack.hidden.is_empty() && ack.notices.is_empty());
+        if objects && self.receipts.is_open() {
+            self.receipts.group.holding = Holding::Trace;
+        }
+        if let Some(inbox) = &self.receipts.inbox {
+            inbox.lock().acknowledge(ack.committed, objects, |group| {
+                if plane.early.has_long_links {
+                    plane.node.receipts.keep_early(group);
+                }
+            });
+        }
+    }
+}

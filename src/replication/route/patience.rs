@@ -1,0 +1,57 @@
+//! Retries a write that cannot run now, because too few nodes are reachable or one is too far behind.
+//!
+//! Such a state often ends within the timeout. Once a write has waited in vain, later ones fail at once, so that the
+//! clients of an isolated node do not pile up.
+
+use super::Hook;
+use super::locate::Places;
+use crate::commands::CommandError;
+use crate::commands::elsewhere::Routed;
+use crate::replication::data_plane::Plane;
+use crate::replication::pipeline::Waits;
+use crate::session::{ReplyMode, Session};
+
+/// Writes wait again after this long without a rejection, or as soon as a node returns.
+const FAIL_FAST_US: u64 = 10_000_000;
+
+impl Plane {
+    /// Notes that a write has been rejected.
+    pub(in crate::replication) fn fail_fast(&mut self) {
+        self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
+    }
+}
+
+impl Hook<'_> {
+    /// The caller retries the requests that the pass postpones.
+    #[must_use]
+    pub(crate) fn patient(mut self) -> Self {
+        self.is_patient = true;
+        self
+    }
+
+    /// Postpones a write that cannot run now, hands it back to its entry node, or rejects it.
+    #[cold]
+    pub(super) fn retry_or_reject(
+        &mut self,
+        session: &Session,
+        places: &Places,
+        error: CommandError,
+    ) -> Routed {
+        // The seat's error must reach the entry node before its timeout.
+        let has_time = !self.forwarded || self.left_ms > self.plane.view.request_timeout_ms / 4;
+        if !self.is_patient || !has_time || self.plane.pass_us < self.plane.fails_fast_until_us {
+            self.plane.node.stats.peers.failed(&error.to_string());
+            self.plane.fail_fast();
+            return Routed::Refused(error);
+        }
+        if self.forwarded {
+            return self.refuse(places, true);
+        }
+        self.pass.order.postpone(&places.partitions);
+        self.push(Waits::Unable {
+            error: error.to_string(),
+            silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
+        });
+        Routed::Sent
+    }
+}

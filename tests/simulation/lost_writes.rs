@@ -1,0 +1,352 @@
+//! Writes that are in flight when their seat fails: recovered replies, repeats and retries.
+
+use std::rc::Rc;
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, Pace, Wrong, deployment, load, script};
+use dynamo::types::planted::plant;
+
+use super::scenarios::key_of;
+
+/// The seat of all keys. Node 1 takes over from it, and node 2 is the third owner.
+const SEAT: u8 = 0;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    Pause,
+    Cut,
+}
+
+impl Fault {
+    async fn last(self, cluster: &Cluster, ms: u64) {
+        match self {
+            Self::Pause => return cluster.stand_still(SEAT, ms).await,
+            Self::Kill => cluster.kill(SEAT),
+            Self::Cut => cluster.part(&[SEAT]),
+        }
+        cluster.wait_ms(ms).await;
+        if self == Self::Kill {
+            cluster.start(SEAT);
+        }
+        cluster.heal();
+    }
+}
+
+/// A write to the missing key `$`, its reply, and a read that counts its runs.
+type Case = (&'static str, &'static str, &'static str);
+
+const NEVER_REPEATED: &[Case] = &[
+    ("INCR $", "1", "GET $"),
+    ("RPUSH $ v", "1", "LLEN $"),
+    ("MULTI;SET $x v;INCR $;EXEC", "[OK, 1]", "GET $"),
+    ("EVAL return(redis.call('INCR',KEYS[1])) 1 $", "1", "GET $"),
+    // A script without declared keys is a transaction, with a one-phase commit.
+    ("EVAL return(redis.call('INCR',ARGV[1])) 0 $", "1", "GET $"),
+];
+
+const OVERWRITES: &[Case] = &[
+    ("SET $ 1", "OK", "GET $"),
+    ("HSET $ f v;EXPIRE $ 999", "1", "HLEN $"),
+    ("MULTI;SADD $ m;ZADD $x 1 m;EXEC", "[1, 1]", "SCARD $"),
+];
+
+async fn run(cluster: &Cluster, node: u8, commands: &str, key: &str) -> String {
+    let commands = commands.replace('$', key);
+    let commands: Vec<&str> = commands.split(';').collect();
+    cluster.ask_all(node, &commands).await.pop().unwrap()
+}
+
+/// Applies a setting, and returns a key of the seat. Afterwards the entry nodes know the seat's clock.
+async fn set_up(cluster: &Cluster, setting: &str, entries: &[u8]) -> String {
+    assert_eq!(cluster.ask(1, &format!("CONFIG SET {setting}")).await, "OK");
+    let key = key_of(cluster, |owners| owners == [SEAT, 1, 2]);
+    for entry in entries {
+        assert_eq!(run(cluster, *entry, "SET $ 0", &key).await, "OK");
+    }
+    cluster.wait_ms(100).await;
+    key
+}
+
+/// Starts every case in each of the 24 ms before the fault, which covers every stage of a write. Returns the number of
+/// errors, and of replies that came only after the failover.
+fn sweep(
+    nodes: u8,
+    fault: Fault,
+    repeat_writes: &'static str,
+    cases: &'static [Case],
+) -> (usize, usize) {
+    script(nodes, move |cluster| async move {
+        let (cluster, entries) = (Rc::new(cluster), [1, nodes - 1]);
+        let tag = set_up(
+            &cluster,
+            &format!("cluster.repeat_writes {repeat_writes}"),
+            &entries,
+        )
+        .await;
+        for node in 1..nodes {
+            cluster.set_round_trip(SEAT, node, 2 + 2 * u64::from(node));
+        }
+        let mut clients = Vec::new();
+        for _ in 0..24 {
+            for (case, entry) in cases
+                .iter()
+                .flat_map(|case| entries.map(|entry| (case, entry)))
+            {
+                let (cluster, key) = (Rc::clone(&cluster), format!("{{{tag}}}{}", clients.len()));
+                clients.push(tokio::task::spawn_local(async move {
+                    let began = simulated_ms();
+                    let reply = run(&cluster, entry, case.0, &key).await;
+                    let is_late = simulated_ms() - began > 300;
+                    let has_survived = run(&cluster, 2, case.2, &key).await == "1";
+                    (case, key, reply, is_late, has_survived)
+                }));
+            }
+            cluster.wait_ms(1).await;
+        }
+        fault.last(&cluster, 2_500).await;
+        cluster.wait_ms(3_000).await;
+        let (mut errors, mut late) = (0, 0);
+        for client in clients {
+            let (case, key, reply, is_late, has_survived) = client.await.unwrap();
+            let runs = run(&cluster, 1, &format!("QUORUM R 3;{}", case.2), &key).await;
+            let what = format!(
+                "{fault:?}, {} on {key}: {reply}, ran {runs}, survived {has_survived}",
+                case.0
+            );
+            if has_survived {
+                assert!(reply == case.1 && runs == "1", "{what}");
+                late += usize::from(is_late);
+            } else {
+                assert!(
+                    reply.starts_with("-NOQUORUM W=") && ["(nil)", "0", "1"].contains(&&*runs),
+                    "{what}"
+                );
+                errors += 1;
+            }
+        }
+        (errors, late)
+    })
+}
+
+#[test]
+fn a_write_that_an_owner_has_gets_its_reply_and_none_runs_twice() {
+    for (nodes, fault) in [
+        (3, Fault::Kill),
+        (3, Fault::Pause),
+        (3, Fault::Cut),
+        (4, Fault::Kill),
+    ] {
+        let (errors, late) = sweep(nodes, fault, "all", NEVER_REPEATED);
+        assert!(
+            errors > 0 && late > 0,
+            "{fault:?}: {errors} errors, {late} late"
+        );
+    }
+}
+
+#[test]
+fn overwrites_are_repeated_as_far_as_the_setting_allows() {
+    for (fault, setting, is_repeated) in [
+        (Fault::Kill, "safe", false),
+        (Fault::Kill, "crash", true),
+        (Fault::Cut, "crash", false),
+        (Fault::Cut, "all", true),
+        (Fault::Pause, "all", true),
+    ] {
+        let (errors, _) = sweep(3, fault, setting, OVERWRITES);
+        assert_eq!(
+            errors == 0,
+            is_repeated,
+            "{fault:?}, {setting}: {errors} errors"
+        );
+    }
+}
+
+#[test]
+fn a_recovered_write_survives_the_loss_of_its_only_holder() {
+    for (bug, found) in [(None, "1"), (Some(Wrong::OneReceiptIsEnough), "0")] {
+        script(3, move |cluster| async move {
+            let key = set_up(&cluster, "cluster.repeat_writes safe", &[2]).await;
+            plant(bug);
+            // The seat stays up for node 1, so no claim copies the write.
+            cluster.deafen(SEAT, 2);
+            assert_eq!(run(&cluster, 2, "INCR $", &key).await, "1");
+            plant(None);
+            cluster.kill(SEAT);
+            cluster.kill(1);
+            assert_eq!(run(&cluster, 2, "QUORUM R 1;GET $", &key).await, found);
+        });
+    }
+}
+
+/// With W = 1 a write has no receipt, like one that arrives by repair.
+#[test]
+fn a_write_that_has_arrived_without_its_receipt_is_not_repeated() {
+    for (bug, reply, found) in [
+        (None, "-NOQUORUM W=", "6"),
+        (Some(Wrong::RepeatIsUnchecked), "OK", "5"),
+    ] {
+        script(3, move |cluster| async move {
+            let key = set_up(&cluster, "cluster.repeat_writes all", &[1, 2]).await;
+            plant(bug);
+            cluster.deafen(SEAT, 2);
+            let other = async {
+                cluster.wait_ms(30).await;
+                assert_eq!(run(&cluster, 1, "INCR $", &key).await, "6");
+                cluster.part(&[SEAT]);
+            };
+            let (got, ()) = tokio::join!(run(&cluster, 2, "QUORUM W 1;SET $ 5", &key), other);
+            plant(None);
+            assert!(got.starts_with(reply), "{got}");
+            assert_eq!(run(&cluster, 1, "GET $", &key).await, found);
+        });
+    }
+}
+
+#[test]
+fn a_removal_is_repeated_unless_a_later_write_of_its_pipeline_has_run() {
+    script(3, |cluster| async move {
+        let key = set_up(&cluster, "cluster.repeat_writes safe", &[2]).await;
+        cluster.deafen(SEAT, 2);
+        let other = async {
+            cluster.wait_ms(10).await;
+            cluster.deafen(SEAT, 1);
+            run(&cluster, 2, "DEL $", &key).await
+        };
+        let (added, deleted) = tokio::join!(
+            run(&cluster, 2, "QUORUM R 1;SREM {$}s m;SADD {$}s m", &key),
+            other
+        );
+        assert_eq!([added, deleted], ["1", "1"]);
+        assert_eq!(run(&cluster, 2, "SET $ new", &key).await, "OK");
+        cluster.heal();
+        cluster.wait_ms(3_000).await;
+        assert_eq!(run(&cluster, SEAT, "SCARD {$}s", &key).await, "1");
+        assert_eq!(run(&cluster, SEAT, "GET $", &key).await, "new");
+    });
+}
+
+#[test]
+fn an_unknown_outcome_can_close_the_connection() {
+    script(3, |cluster| async move {
+        let key = set_up(&cluster, "client.unknown_outcome close", &[2]).await;
+        let other = key_of(&cluster, |owners| owners[0] == 1);
+        cluster.part(&[SEAT]);
+        let (lost, kept) = tokio::join!(
+            run(&cluster, 2, "INCR $;PING", &key),
+            run(&cluster, 2, "INCR $", &other)
+        );
+        assert_eq!([lost, kept], ["Broken", "1"]);
+    });
+}
+
+#[test]
+fn a_write_without_a_quorum_waits_for_one_until_a_write_has_waited_in_vain() {
+    script(3, |cluster| async move {
+        let key = set_up(&cluster, "cluster.request_timeout_ms 3000", &[1]).await;
+        let write = async |node| {
+            let began = simulated_ms();
+            let reply = run(&cluster, node, "QUORUM W 3;MULTI;INCR $;EXEC", &key).await;
+            (reply, simulated_ms() - began)
+        };
+        cluster.kill(2);
+        cluster.wait_ms(2_000).await;
+        let restart = async {
+            cluster.wait_ms(200).await;
+            cluster.start(2);
+        };
+        let (local, forwarded, ()) = tokio::join!(write(SEAT), write(1), restart);
+        let mut replies = [local.0, forwarded.0];
+        replies.sort();
+        assert_eq!(replies, ["[1]", "[2]"]);
+        cluster.kill(2);
+        cluster.wait_ms(2_000).await;
+        for (node, expected_ms) in [(SEAT, 3_000..3_100), (SEAT, 0..50), (1, 0..50)] {
+            let (reply, took_ms) = write(node).await;
+            assert!(
+                reply.starts_with("-CLUSTERDOWN W=3") && expected_ms.contains(&took_ms),
+                "{reply}, {took_ms} ms"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_write_through_an_owner_takes_one_round_trip_on_long_links() {
+    deployment(3, 1, |cluster| async move {
+        let key = set_up(&cluster, "cluster.repeat_writes safe", &[1]).await;
+        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+            cluster.set_round_trip(one, other, 80);
+        }
+        cluster.wait_ms(4_000).await;
+        let round_trips = async |commands: &str, reply: &str| {
+            let began = simulated_ms();
+            assert_eq!(run(&cluster, 1, commands, &key).await, reply);
+            (simulated_ms() - began) / 80
+        };
+        assert_eq!(round_trips("SET $ 1", "OK").await, 1);
+        assert_eq!(round_trips("INCR $", "2").await, 1);
+        assert_eq!(round_trips("QUORUM W 3;INCR $", "3").await, 2);
+        assert_eq!(round_trips("QUORUM DW 2;INCR $", "4").await, 2);
+        cluster.break_log(1);
+        assert_eq!(
+            round_trips("INCR $", "5").await,
+            2,
+            "the entry node has no copy"
+        );
+        cluster.break_log(SEAT);
+        assert!(run(&cluster, 2, "INCR $", &key).await.starts_with('-'));
+    });
+}
+
+#[test]
+fn increments_on_the_majority_do_not_notice_a_heal() {
+    deployment(3, 1, |cluster| async move {
+        let key = set_up(&cluster, "cluster.repeat_writes safe", &[]).await;
+        // The links come back together, or one by one.
+        for (late, late_ms) in [(1, 0), (1, 1_500), (2, 1_500)] {
+            cluster.part(&[SEAT]);
+            cluster.wait_ms(4_000).await;
+            cluster.heal();
+            cluster.cut(SEAT, late);
+            let healed = simulated_ms();
+            let client = async |node| {
+                while simulated_ms() < healed + 4_000 {
+                    let reply = run(&cluster, node, "INCR $", &key).await;
+                    let after_ms = simulated_ms() - healed;
+                    assert!(
+                        !reply.starts_with('-'),
+                        "{reply} on {node} after {after_ms} ms, late: {late} {late_ms}"
+                    );
+                    cluster.wait_ms(20).await;
+                }
+            };
+            let heal = async {
+                cluster.wait_ms(late_ms).await;
+                cluster.heal();
+            };
+            tokio::join!(client(1), client(2), heal);
+        }
+    });
+}
+
+#[test]
+fn with_repeats_clients_of_four_nodes_rarely_notice_that_a_fifth_flaps() {
+    deployment(5, 1, |cluster| async move {
+        // By default, the SETs in flight at the first two cuts fail.
+        assert_eq!(
+            cluster.ask(1, "CONFIG SET cluster.repeat_writes all").await,
+            "OK"
+        );
+        let flap = async {
+            for (down_ms, up_ms) in [(1_000, 1_000), (2_000, 2_000), (600, 3_000), (1_000, 1_400)] {
+                Fault::Cut.last(&cluster, down_ms).await;
+                cluster.wait_ms(up_ms).await;
+            }
+        };
+        let (seen, ()) = tokio::join!(load(&[1, 2, 3, 4], Pace::Every(20), 12_000), flap);
+        println!("{seen}");
+        assert!(seen.writes().availability() >= 99.9 && seen.reads().availability() >= 99.9);
+    });
+}
