@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 
 use crate::cli::client::{Client, request};
 use crate::rdb::file::END_MARK_BYTES;
-use crate::resp::{Limits, Progress, Request, RequestReader};
+use crate::resp::{ErrorCode, Limits, Progress, Request, RequestReader};
 use crate::types::{MAX_BULK_BYTES, Printable};
 
 /// A command's words, and its length in the stream.
@@ -28,9 +28,12 @@ const VALKEY_VERSION: &str = "9.1.0";
 pub(super) struct Refused(String);
 
 impl Refused {
-    /// Whether the command is disabled or denied. A server that is loading or has lost its primary uses other prefixes.
+    /// Whether the command is disabled or denied.
     pub(super) fn is_forbidden(&self) -> bool {
-        self.0.starts_with("ERR") || self.0.starts_with("NOPERM")
+        matches!(
+            ErrorCode::of(&self.0),
+            ErrorCode::UnknownCommand | ErrorCode::NoPerm
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use crate::cli::client::Client;
 use crate::env::Clock;
 use crate::rdb::file::{Item, Piece};
 use crate::rdb::{self, PayloadError};
-use crate::resp::Value;
+use crate::resp::{ErrorCode, Value};
 use crate::types::WallMs;
 
 /// The source holds the payloads of one step in its output buffer.
@@ -54,7 +54,7 @@ pub(super) fn copy(mut client: Client, loader: &mut Loader<'_, '_>) -> anyhow::R
                 loader.take(Item::Library(&code))?;
             }
         }
-        Value::Error(text) if text.starts_with("ERR unknown command") => {}
+        Value::Error(text) if ErrorCode::of(&text) == ErrorCode::UnknownCommand => {}
         other => loader
             .report()
             .skip("any function libraries", &other.plain()),
@@ -107,7 +107,7 @@ impl Scan {
             let payload = self.client.receive().with_context(failed)?;
             match (payload, self.client.receive().with_context(failed)?) {
                 (Value::Error(text), _)
-                    if text.starts_with("NOPERM") && text.contains("to access") =>
+                    if ErrorCode::of(&text) == ErrorCode::NoPerm && text.contains("to access") =>
                 {
                     loader
                         .report()

@@ -19,7 +19,7 @@ impl Shards {
     pub(super) fn of(client: &mut Client, address: &str) -> anyhow::Result<Self> {
         let reply = client
             .ask(&["CLUSTER", "SLOTS"])
-            .context("cannot list the shards of the source")?;
+            .context("cannot list the shards of the source (--one-shard copies only this node)")?;
         Self::parse(&reply, host_of(address)).context("unexpected reply to CLUSTER SLOTS")
     }
 

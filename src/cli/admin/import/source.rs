@@ -1,6 +1,6 @@
 //! The server that is imported.
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use super::cluster::Cluster;
 use super::journal::Position;
@@ -151,14 +151,11 @@ impl Source {
             else {
                 return Ok(());
             };
-            if self.is_dynamo
-                || !error
-                    .downcast_ref::<Refused>()
-                    .is_some_and(Refused::is_forbidden)
-            {
-                return Err(error);
+            match error.downcast_ref::<Refused>().filter(|_| !self.is_dynamo) {
+                Some(refused) if refused.is_forbidden() => note(&refused.to_string()),
+                Some(refused) => bail!("{refused}; if it never allows SYNC, add --scan"),
+                None => return Err(error),
             }
-            note(&error.to_string());
         }
         note(
             "copying with SCAN and DUMP, which can miss the writes that the source takes meanwhile",
