@@ -442,3 +442,23 @@ fn a_node_that_returns_again_and_again_delays_no_write() {
         assert_eq!(run.problems(), [""; 0]);
     });
 }
+
+#[test]
+fn a_transaction_is_refused_only_after_its_timeout() {
+    deployment(3, 1, |cluster| async move {
+        let run = Run::new(cluster).await;
+        let exec = format!(
+            "QUORUM W 3; MULTI; INCR {}; INCR {}; EXEC",
+            run.key(1, 0),
+            run.key(2, 0)
+        );
+        let send = async {
+            run.cluster.wait_ms(2_000).await;
+            [run.send(0, &exec).await, run.send(0, &exec).await]
+        };
+        let (replies, ()) = tokio::join!(send, Outage::Kill.inflict(&run.cluster, 3_400));
+        let errors = run.problems();
+        assert_eq!(replies.map(|it| it.join(" ")), ["", "1 1"], "{errors:?}");
+        assert!(errors[0].contains("-CLUSTERDOWN W=3"), "{errors:?}");
+    });
+}

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Subrequests, With, broadcast};
 use crate::commands::context::Nothing;
@@ -14,6 +15,7 @@ use crate::commands::{
     Command, Executed, Job, KeySpec, Plan, Semantics, Trait, is_script, preload_script,
     report_calls, resolve, show,
 };
+use crate::env::clock::sleep;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, OwnedArgv, Protocol, request_of};
 use crate::server::transaction::execute;
@@ -21,6 +23,9 @@ use crate::worker::transactions::Finish;
 
 /// The connection's node is stopping.
 const STOPPING: &str = "NOQUORUM W=1 not met (acked 0); the write may still become visible";
+
+/// The pause before a refused job is queued again.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// What runs a command of an EXEC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +147,9 @@ pub(super) async fn run_job(
     let worker = Rc::clone(&sub.worker);
     // Each query makes the job start again. A script that never asks the same twice would go on for ever.
     let deadline = worker.node.clock.now() + 30 * sub.parent.timeout(sub.session);
+    // The scripts of a pipeline have waited together before they run one by one.
+    let has_waited = job.is_divisible && job.commands.len() == 1;
+    let retry_until = sub.deadline();
     let mut quorum = sub.session.quorum;
     loop {
         let finish;
@@ -154,6 +162,12 @@ pub(super) async fn run_job(
                     && tolerates_unread(&worker.node, sub.session, &job.commands, &job.watched) =>
             {
                 quorum.r = Some(R_NONE);
+                continue;
+            }
+            Finish::Failed(error)
+                if is_passing(&error) && !has_waited && sub.now() < retry_until =>
+            {
+                sleep(REFUSAL_PAUSE).await;
                 continue;
             }
             Finish::Failed(error) => return Err(error),
@@ -172,6 +186,14 @@ pub(super) async fn run_job(
         let reply = scope.run(request_of(words.iter())).await;
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
+}
+
+/// Whether a write was refused for overload or for want of replicas, which may end within its timeout.
+fn is_passing(error: &str) -> bool {
+    matches!(
+        ErrorCode::of(error),
+        ErrorCode::ClusterDown | ErrorCode::TryAgain
+    ) && error != NO_OWNER
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.
