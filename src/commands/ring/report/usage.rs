@@ -11,7 +11,7 @@ pub(crate) fn info_field<'i>(info: &'i str, name: &str) -> &'i str {
 pub(crate) struct Usage {
     /// The keys of which the node has a copy, in all databases.
     pub(crate) keys: u64,
-    /// The LSM tree and the commit log.
+    /// The LSM tree and the commit log, as `storage.max_disk` counts them.
     pub(crate) disk_bytes: u64,
 }
 
@@ -24,7 +24,11 @@ impl Usage {
         let number = |name| info_field(info, name).parse::<u64>().unwrap_or(0);
         Self {
             keys: keys.sum(),
-            disk_bytes: number("tree_bytes") + number("log_bytes"),
+            disk_bytes: match number("stored_bytes") {
+                // An older release has only these. They include the unused part of the LSM tree's journal.
+                0 => number("tree_bytes") + number("log_bytes"),
+                stored => stored,
+            },
         }
     }
 }
@@ -39,5 +43,9 @@ mod tests {
             "db0:keys=3,expires=1\r\ndb12:keys=4,expires=0\r\nlog_bytes:5\r\ntree_bytes:60\r\n",
         );
         assert_eq!((usage.keys, usage.disk_bytes), (7, 65));
+        assert_eq!(
+            Usage::of("tree_bytes:60\r\nstored_bytes:9\r\n").disk_bytes,
+            9
+        );
     }
 }
