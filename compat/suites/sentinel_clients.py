@@ -45,13 +45,19 @@ def the_other_nodes_serve_as_replicas():
 
 
 @case
-def a_node_that_is_cut_off_disconnects_its_subscribers():
-    subscriber = redis.Connection(port=CLUSTER.ports[0], protocol=2, socket_timeout=TIMEOUT_S)
-    subscriber.send_command("SUBSCRIBE", "news")
-    subscriber.read_response()
+def a_node_that_is_cut_off_disconnects_waiting_clients():
+    client, waiting = redis.Redis(port=CLUSTER.ports[0]), []
+    for line in "SUBSCRIBE news", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS events 0":
+        waiting.append(redis.Connection(port=CLUSTER.ports[0], protocol=2, socket_timeout=TIMEOUT_S))
+        waiting[-1].send_command(*line.split())
+    waiting[0].read_response()
+    wait_until(lambda: client.info("clients")["blocked_clients"] == 2, TIMEOUT_S)
     CLUSTER.partition(1)
     try:
-        raises(redis.ConnectionError, "", subscriber.read_response)
+        for connection in waiting:
+            # A blocked command gets an error instead if the cut interrupts one of its attempts.
+            raises((redis.ConnectionError, redis.ResponseError), "", connection.read_response)
+        equal([one["is_sdown"] for one in client.sentinel_sentinels("mymaster")], [False] * 2)
     finally:
         CLUSTER.heal()
         CLUSTER.settle()

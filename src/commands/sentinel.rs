@@ -5,6 +5,7 @@ use super::{
     Acl, Arg, ArgKind, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait,
 };
 use crate::node::Node;
+use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::sentinel::Sentinels;
 use crate::node::clients::slot_map::redis_id;
 use crate::node::replication::routing_table::{Known, View};
@@ -203,8 +204,10 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .filter(|it| it.id != context.node.id)
         .collect();
     context.reply.array(others.len());
+    // Redisson drops sentinels that are down, and would keep only the one that is cut off.
+    let is_cut_off = is_cut_off(&view);
     for known in others {
-        let flags = if known.reachable {
+        let flags = if known.reachable || is_cut_off {
             "sentinel"
         } else {
             "s_down,sentinel,disconnected"

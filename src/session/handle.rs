@@ -217,6 +217,11 @@ impl ClientHandle {
         *self.invitation.lock() = Invitation::Awaited;
     }
 
+    /// Unlike `blocked`, this excludes backups, exports and WAIT.
+    pub(crate) fn is_blocked_on_key(&self) -> bool {
+        !matches!(*self.invitation.lock(), Invitation::None)
+    }
+
     /// Wakes the client to retry its command. Does nothing if it is no longer blocked.
     pub fn invite(&self, turn: &Turn) {
         if self.invitation.lock().bring(turn) {

@@ -73,7 +73,7 @@ impl Isolation {
 }
 
 impl Node {
-    /// Runs periodically. Disconnects the subscribers of a node that is cut off, which would miss messages silently.
+    /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
     pub(crate) fn watch_isolation(&self) {
         let is_cut_off = is_cut_off(&self.view.load());
         if !self.isolation.observe(is_cut_off, self.mono_ms()) {
@@ -81,7 +81,8 @@ impl Node {
         }
         for client in self.clients.all() {
             let can_move = client.is_cluster_client || self.isolation.closes_connections();
-            if can_move && client.kind() == ClientKind::Pubsub {
+            let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
+            if can_move && waits {
                 client.kill();
             }
         }
