@@ -60,7 +60,7 @@ catalog! {
     HITS: Counter "keyspace_hits_total" [], "keys", "Keys that reads found.";
     MISSES: Counter "keyspace_misses_total" [], "keys", "Keys that reads missed.";
     EXPIRED: Counter "expired_keys_total" [], "keys", "Keys removed because they expired.";
-    EVICTED: Counter "evicted_keys_total" [], "keys", "Keys evicted at the memory limit.";
+    EVICTED: Counter "evicted_keys_total" [], "keys", "Keys evicted at the memory or disk limit.";
     CACHE_EVICTIONS: Counter "cache_evictions_total" [], "records", "Records dropped from the cache. They remain on disk.";
     COLLISIONS: Counter "partition_collisions_total" [], "times", "Times that a thread found a partition locked by another.";
     COLD_READS: Counter "cold_reads_total" [], "keys", "Keys read from disk.";
