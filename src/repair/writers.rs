@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::membership::Capability;
 use crate::node::Locked;
 use crate::protocol::transaction::{Key, codec};
 use crate::replication::rpc;
@@ -34,7 +33,7 @@ impl Writers {
         keys: impl Iterator<Item = (Database, &'k [u8])>,
     ) -> Self {
         let (keyspace, mut writers) = (&worker.node.keyspace, Self::default());
-        if !worker.node.view.load().supports(Capability::Retirement) {
+        if !worker.node.view.load().has_retirement() {
             return writers;
         }
         let keys: Vec<Key> = keys

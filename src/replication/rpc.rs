@@ -169,7 +169,7 @@ pub fn answer(
         )),
         CENSUS => match node.presence() {
             Some(presence) => reply.bulk(&codec::encode(&presence)),
-            None => reply.error("ERR this node lacks some of its writes"),
+            None => reply.error("ERR this node is not ready for a census"),
         },
         HASHES => match decode_rows(argument) {
             Ok(rows) => {

@@ -186,7 +186,7 @@ pub(crate) async fn serve(
     (peer, life): (NodeId, Actor),
 ) -> Broken {
     let worker = &repair.worker;
-    let _connected = worker.node.keyspace.floors.retirement.connect(life);
+    let connected = worker.node.keyspace.floors.retirement.connect(peer, life);
     let from = worker.node.view.load().index_of(peer);
     if let Some(from) = from {
         worker.node.pulses.lives(from, life, Hlc(0));
@@ -201,6 +201,7 @@ pub(crate) async fn serve(
         () = mute(worker, peer, &wire) => Broken::Cut,
         () = not_heard(&worker.node, peer) => Broken::Cut,
         () = part(worker, &wire) => Broken::Closed,
+        () = connected.replaced() => Broken::Closed,
     };
     forwarded.end();
     broken

@@ -76,6 +76,7 @@ impl Dots {
                     let below = self.keys.range((id, (actor, from))..=(id, (actor, to)));
                     changed.extend(below.map(|(_, key)| key.clone()));
                 }
+                Happened::Retiring(id, stretch) => self.write_off(machines, id, stretch),
                 Happened::Flushed => self.note_markers(&node),
             }
         }
@@ -133,6 +134,26 @@ impl Dots {
             }
         }
         false
+    }
+
+    /// Ends a retired actor's values that faults have erased everywhere. While a member is down, it may hold any of
+    /// them. Hints and cold keys are not seen here, so only the clients' checks protect the values in those.
+    fn write_off(&mut self, machines: &[Machine], id: PartitionId, (actor, times): Stretch) {
+        let members = machines.iter().filter(|it| it.belongs()).map(Machine::node);
+        let Some(nodes) = members.collect::<Option<Vec<_>>>() else {
+            return;
+        };
+        let (from, to) = times.into_inner();
+        for ((_, name), key) in self.keys.range((id, (actor, from))..=(id, (actor, to))) {
+            let mut copies = nodes
+                .iter()
+                .filter_map(|node| node.keyspace.witnessed(key.0, &key.1));
+            if !copies.any(|copy| copy.live.iter().any(|(live, _)| live == name))
+                && let Some(book) = self.books.get_mut(key)
+            {
+                book.owed.remove(name);
+            }
+        }
     }
 
     fn note_markers(&mut self, node: &Node) {

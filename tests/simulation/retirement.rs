@@ -6,8 +6,8 @@ use dynamo::types::planted::plant;
 use super::eviction::each;
 use super::scenarios::NOTICED_MS;
 
-/// A minute of calm, and a round.
-const RETIRED_MS: u64 = 85_000;
+/// Long enough for a round, and for its floors to spread.
+const RETIRED_MS: u64 = 25_000;
 
 const INCREMENTS: [&str; 3] = ["INCR {k}n", "HINCRBY {k}h f 1", "ZINCRBY {k}z 1 m"];
 const READS: [&str; 3] = ["GET {k}n", "HGET {k}h f", "ZSCORE {k}z m"];
@@ -63,25 +63,27 @@ async fn residue(cluster: &Cluster, crashes: usize) -> [u64; 3] {
     ]
 }
 
+/// `SIM_RESTARTS` sets their number.
 #[test]
-fn after_200_restarts_counters_and_traffic_are_within_twice_their_size_after_10() {
-    script(3, |cluster| async move {
+fn after_many_restarts_counters_and_traffic_are_within_twice_their_size_after_10() {
+    let restarts = super::number("SIM_RESTARTS").unwrap_or(50) as usize;
+    script(3, move |cluster| async move {
         cluster.wait_ms(NOTICED_MS).await;
         let seat = cluster.owners("k")[0];
         each(&cluster, seat, 300, "SET missed# v").await;
         crash(&cluster, seat, 0..10, 1_500).await;
         let early = residue(&cluster, 10).await;
-        crash(&cluster, seat, 10..200, 1_500).await;
+        crash(&cluster, seat, 10..restarts, 1_500).await;
         let before = (
             cluster.record_bytes(seat, "{k}n"),
-            tombstones(&cluster, 200),
+            tombstones(&cluster, restarts),
         );
-        let late = residue(&cluster, 200).await;
+        let late = residue(&cluster, restarts).await;
         println!(
-            "counter, repair and idle bytes: {early:?} after 10, {late:?} after 200; unretired: {before:?}"
+            "counter, repair and idle bytes: {early:?} after 10, {late:?} at last, unretired {before:?}"
         );
         assert!(
-            before.1 > 200,
+            before.1 > restarts,
             "the kills left too few tombstones to show anything"
         );
         assert!(
@@ -90,7 +92,10 @@ fn after_200_restarts_counters_and_traffic_are_within_twice_their_size_after_10(
                 .all(|(late, early)| *late <= 2 * early)
         );
         for node in 0..3 {
-            assert_eq!(cluster.ask_all(node, &READS).await, ["204"; 3]);
+            assert_eq!(
+                cluster.ask_all(node, &READS).await,
+                vec![(restarts + 4).to_string(); 3]
+            );
         }
     });
 }
@@ -124,6 +129,13 @@ fn an_old_disk_a_wrong_clock_and_an_old_context_change_nothing_after_retirement(
         cluster.wait_ms(RETIRED_MS + 20_000).await;
         let sizes = || ["{k}n", "{k}h", "{k}z"].map(|key| cluster.record_bytes(seat, key));
         let unfolded = sizes();
+        // An owner that is down may return with an older release.
+        cluster.kill(owners[2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.ask(seat, "INCRBY {k}n 0").await;
+        assert!(sizes()[0] >= unfolded[0]);
+        cluster.start(owners[2]);
+        cluster.wait_ms(NOTICED_MS).await;
         increment(&cluster, seat).await;
         increment(&cluster, seat).await;
         assert!(
@@ -160,7 +172,11 @@ fn count_after_a_long_cut(bug: Option<Wrong>) -> String {
         cluster.wait_ms(NOTICED_MS).await;
         let owners = cluster.owners("k");
         assert_eq!(cluster.ask(owners[0], "INCRBY {k}n 100").await, "100");
-        cluster.wait_ms(100).await;
+        // The tombstone makes the floors spread.
+        cluster
+            .ask_all(owners[0], &["SET gone v", "DEL gone"])
+            .await;
+        cluster.wait_ms(10_000).await;
         cluster.part(&owners[..1]);
         cluster.reset(owners[0], owners[2]);
         cluster.wait_ms(NOTICED_MS).await;

@@ -17,6 +17,8 @@ use crate::version::{ActorTable, Floor, History, lww_order};
 
 const FUTURE_TIMESTAMP: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
 
+const FOLDED: &str = "ERR the backup has increments that are older than the counter's folded ones and cannot be merged; restore with REPLACE";
+
 /// The outcome of restoring a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {
@@ -49,6 +51,12 @@ impl Node {
             record: portable.record,
             actors: &actors,
         };
+        if portable.decoded.is_counted() {
+            let theirs = keys.localized(&portable)?;
+            if would_hide_runs(keys, key, &theirs) {
+                return Err(FOLDED.to_owned());
+            }
+        }
         let before = keys.stage.writes;
         // Restored versions keep their dots, even if a sibling shadows them.
         keys.stage.exact(true);
@@ -226,6 +234,24 @@ impl Locked<'_> {
         }
         Ok(self.why_unchanged(key, &theirs))
     }
+}
+
+/// Whether merging a record would lose increments, because the key has folded later runs without them.
+fn would_hide_runs(keys: &mut Locked<'_>, key: &[u8], theirs: &Record) -> bool {
+    let (place, floor) = (keys.place(key), keys.floor_of(key));
+    let mut cells = theirs.cells().iter().filter(|cell| cell.is_counted());
+    if let Some(ours) = keys.collection_at(place, key) {
+        return cells.any(|it| {
+            it.has_run_hidden_by(
+                &ours.cell(it.kind, &it.element).versions,
+                (ours.clock(), &*floor),
+            )
+        });
+    }
+    let ours = keys.record(key).unwrap_or_default();
+    cells.any(|it| {
+        it.kind == Kind::String && it.has_run_hidden_by(ours.siblings(), (ours.history(), &*floor))
+    })
 }
 
 fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {

@@ -261,6 +261,11 @@ impl View {
         self.capabilities.contains(capability)
     }
 
+    /// Whether every member takes part in retiring actors.
+    pub(crate) fn has_retirement(&self) -> bool {
+        self.supports(Capability::Retirement)
+    }
+
     /// Checks that every member supports a capability. The error is the reply to the client; it names the nodes to
     /// upgrade.
     pub(crate) fn require(&self, capability: Capability) -> Result<(), String> {

@@ -56,6 +56,8 @@ pub enum Happened {
     To(Database, Box<[u8]>, Change),
     /// A partition's floor now covers these dots.
     Known(PartitionId, Stretch),
+    /// A floor is about to cover these dots of a retired actor.
+    Retiring(PartitionId, Stretch),
     /// A FLUSHDB marker has advanced.
     Flushed,
 }
@@ -158,6 +160,15 @@ impl Keyspace {
             let from = floor.get(index).map_or(Hlc(0), Hlc::next);
             if let Some(actor) = actors.actor(index).filter(|_| from <= end) {
                 tell(|| Happened::Known(id, (actor, from..=end)));
+            }
+        }
+    }
+
+    /// Reports the floors that a round of retirement is about to adopt.
+    pub(crate) fn retiring(&self, floors: &crate::protocol::gc::Floors) {
+        for (id, floor) in floors.iter().filter(|_| is_heard()) {
+            for stretch in stretches(&History::default(), floor, &self.actors.lock()) {
+                tell(|| Happened::Retiring(*id, stretch));
             }
         }
     }

@@ -113,7 +113,7 @@ impl Round {
         };
         match (*last, progress) {
             (_, Progress::Comparing) | (Some(Progress::Comparing), Progress::Syncing) => {
-                *last = Some(progress)
+                *last = Some(progress);
             }
             (Some(Progress::Comparing), Progress::Equal)
             | (Some(Progress::Syncing), Progress::Synced) => {

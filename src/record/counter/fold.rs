@@ -12,14 +12,14 @@
 
 use super::number::Number;
 use super::{ActiveRun, Counts, Run, Seen, Versions, active_runs, receipt};
-use crate::record::{Kind, Record, Version};
+use crate::record::{Cell, Kind, Record, Version};
 use crate::types::Hlc;
-use crate::version::{Dot, Floor};
+use crate::version::{Dot, Floor, History};
 
 const MARK: Hlc = Hlc(1 << 62);
 
-/// The latest retired runs and notes stay as they are. If the data is a copy, their actors may have continued them
-/// after it was taken, and a later backup can still bring those increments.
+/// The latest retired runs and notes stay as they are. If all disks were rolled back, their actors may have continued
+/// them, and a later backup can still bring those increments.
 const SPARED: usize = 3;
 
 impl Seen {
@@ -199,6 +199,19 @@ fn fold_notes(versions: &mut Versions, retired: &Floor) {
             let origin = counts.mark().map(|mark| Hlc(mark.amount));
             counts.seen = marked(kept, last.dot, origin);
         }
+    }
+}
+
+impl Cell {
+    /// Whether a mark among `ours` would hide a run of this cell that their replica has never seen.
+    pub(crate) fn has_run_hidden_by(
+        &self,
+        ours: &[Version],
+        (history, floor): (&History, &Floor),
+    ) -> bool {
+        let until = last_mark(ours).map(|mark| mark.hlc);
+        let mut runs = self.versions.iter().filter(|it| it.counts.run.is_some());
+        runs.any(|it| Some(it.dot.hlc) <= until && !history.covers(it.dot) && !floor.covers(it.dot))
     }
 }
 

@@ -151,3 +151,36 @@ fn an_intent_that_two_seats_applied_counts_once_wherever_the_fold_ends() {
         assert_eq!(cluster.nodes[0].shown(), Some((105 + later).to_string()));
     }
 }
+
+/// Marks are stored, so these fields are part of the disk format.
+#[test]
+fn the_mark_is_frozen() {
+    let mut cluster = Cluster::new();
+    cluster.restart_and_add(10..20);
+    cluster.retire(0, 30);
+    cluster.add(0, 32, 1);
+    let carrier = &cluster.nodes[0].record.siblings()[0];
+    let mark = carrier.counts.seen[0];
+    assert_eq!(
+        (carrier.dot.hlc, carrier.value.as_deref()),
+        (Hlc(15), Some(&b"6"[..]))
+    );
+    assert_eq!(
+        (mark.dot.hlc, mark.began, mark.amount),
+        (Hlc(14), Hlc(1 << 62), 10)
+    );
+}
+
+#[test]
+fn a_restore_can_tell_folded_runs_from_unknown_ones_below_the_mark() {
+    let mut cluster = Cluster::new();
+    cluster.restart_and_add(10..20);
+    cluster.retire(0, 30);
+    cluster.add(0, 32, 1);
+    cluster.nodes[1].add(25, 1);
+    cluster.nodes[2].add(5, 1);
+    let [ours, later, earlier] = cluster.nodes.map(|it| it.record);
+    let seen = (ours.history(), Floor::NONE);
+    assert!(!later.cells()[0].has_run_hidden_by(ours.siblings(), seen));
+    assert!(earlier.cells()[0].has_run_hidden_by(ours.siblings(), seen));
+}

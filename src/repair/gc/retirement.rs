@@ -3,14 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::period_ms;
 use super::replication_barrier::Barrier;
 use crate::env::clock::sleep;
 use crate::env::task;
-use crate::membership::Capability;
 use crate::node::repair::gc::retirement::Retired;
 use crate::node::replication::routing_table::View;
 use crate::protocol::gc::Floors;
@@ -31,8 +29,8 @@ const POLL: Duration = Duration::from_millis(250);
 pub(in crate::repair) struct Rounds {
     running: RefCell<Option<Round>>,
     next_ms: Cell<u64>,
-    /// The number of actors, the layout and the count of lost floors at the start of the last successful round.
-    done_for: Cell<(usize, u64, u64)>,
+    /// The number of actors, the layout, and the numbers of lost floors and of floor entries, as of the last round.
+    done_for: Cell<(usize, u64, u64, usize)>,
     /// The members' actors in that round.
     living: RefCell<Vec<ActorIndex>>,
 }
@@ -63,12 +61,25 @@ impl Exchanger {
     pub(in crate::repair) fn retirement_step(self: &Rc<Self>, view: &Arc<View>) {
         let (node, rounds) = (&self.worker.node, &self.gc.rounds);
         let (keyspace, now) = (&node.keyspace, node.mono_ms());
-        if now < rounds.next_ms.get() || rounds.running.borrow().is_some() || !self.is_stable(view)
-        {
+        if rounds.next_ms.get() == 0 || !self.is_stable(view) {
+            // Let the cluster recover first. A round would most likely be abandoned.
+            return rounds
+                .next_ms
+                .set(now + node.config.load().repair.forget_after_ms);
+        }
+        if now < rounds.next_ms.get() || rounds.running.borrow().is_some() {
             return;
         }
         rounds.next_ms.set(now + period_ms(&node.config.load()));
-        let state = (keyspace.actors_met(), view.layout, keyspace.floors.lost());
+        let floors = keyspace
+            .partition_ids()
+            .filter_map(|id| Some(keyspace.lock_unless_busy(id).ok()?.floor.len()));
+        let state = (
+            keyspace.actors_met(),
+            view.layout,
+            keyspace.floors.lost(),
+            floors.sum::<usize>(),
+        );
         let is_dead = |actor| !rounds.living.borrow().contains(&actor);
         let is_awaited = keyspace
             .floors
@@ -103,20 +114,16 @@ impl Exchanger {
         });
     }
 
-    /// Whether `view` is still current, and all members have been reachable for a while.
-    fn is_stable(&self, view: &View) -> bool {
-        let node = &self.worker.node;
-        let are_all_there = node.keyspace.floors.all_there.load(Relaxed)
-            && view.layout == view.written
-            && view
-                .nodes
-                .iter()
-                .skip(1)
-                .all(|known| known.gone || known.reachable);
+    /// Whether the nodes and the layout are still those of `before`, and all nodes are reachable.
+    fn is_stable(&self, before: &View) -> bool {
+        let (node, view) = (&self.worker.node, self.worker.node.view.load());
+        let mut peers = view.nodes.iter().skip(1).chain(before.nodes.iter().skip(1));
+        let are_all_there = peers.all(|known| known.gone || known.reachable);
         !view.alone
             && !node.keyspace.eviction.is_on()
-            && view.number == node.view.load().number
-            && view.supports(Capability::Retirement)
+            && (view.layout, view.written) == (before.layout, before.layout)
+            && view.nodes.len() == before.nodes.len()
+            && view.has_retirement()
             && (are_all_there || is_planted(Wrong::UnreachableIsDead))
     }
 
@@ -173,13 +180,14 @@ impl Exchanger {
     }
 
     /// Lets counters fold, and raises the retired actors' floors as far as records wait for them.
-    async fn retire(&self, retired: Retired) {
+    async fn retire(&self, mut retired: Retired) {
         let keyspace = &self.worker.node.keyspace;
         let retirement = &keyspace.floors.retirement;
         let uncovered = std::mem::take(&mut *retirement.uncovered.lock());
-        let mut floors = Floors::new();
+        let (mut floors, mut members) = (Floors::new(), Floor::default());
         for id in retired.partitions.iter() {
             let floor = Arc::clone(&keyspace.lock(id).floor);
+            members.join(&floor);
             for (actor, to) in uncovered.iter() {
                 if let (Some(until), Some(_)) = (retired.actors.get(actor), floor.get(actor)) {
                     floors.entry(id).or_default().raise(actor, to.min(until));
@@ -187,8 +195,16 @@ impl Exchanger {
             }
         }
         if !floors.is_empty() {
+            keyspace.retiring(&floors);
             self.adopt_floors(&floors, retired.lost).await;
         }
+        // An actor without a floor may be known only from a backup, and a later backup may continue its runs.
+        let actors: Floor = retired
+            .actors
+            .iter()
+            .filter(|(actor, _)| members.get(*actor).is_some())
+            .collect();
+        retired.actors = Arc::new(actors);
         tracing::debug!(actors = retired.actors.len(), "retired dead actors");
         retirement.retired.store(Some(Arc::new(retired)));
     }

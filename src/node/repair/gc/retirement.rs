@@ -1,16 +1,19 @@
 //! The retired actors (`protocol::gc::retirement`), and what a round needs to know of this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::membership::Capability;
 use crate::node::{Locked, Node};
 use crate::protocol::gc::retirement::Presence;
 use crate::protocol::seat::Partitions;
-use crate::types::{Actor, PartitionId};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, NodeId, PartitionId};
 use crate::version::{Floor, History};
 
 /// The result of a round. It is not persisted, so a node on an old disk starts without one.
@@ -28,27 +31,48 @@ pub(crate) struct Retirement {
     pub(crate) retired: ArcSwapOption<Retired>,
     /// The writes that keep a tombstone or a long history, because they are above their actor's floor.
     pub(crate) uncovered: Mutex<Floor>,
-    /// The actor of each incoming connection.
-    connected: Mutex<Vec<Actor>>,
+    /// The incoming connections, oldest first, each with the signal that closes it.
+    connected: Mutex<Vec<(NodeId, Actor, Arc<Notify>)>>,
     restored: AtomicU64,
 }
 
 /// Keeps an actor from being retired.
-pub(crate) struct Connected<'a>(&'a Retirement, Actor);
+pub(crate) struct Connected<'a>(&'a Retirement, Arc<Notify>);
+
+impl Connected<'_> {
+    /// Waits until a census finds that the peer has restarted. Its old connection may never close by itself.
+    pub(crate) async fn replaced(&self) {
+        self.1.notified().await;
+    }
+}
 
 impl Drop for Connected<'_> {
     fn drop(&mut self) {
         let mut connected = self.0.connected.lock();
-        if let Some(place) = connected.iter().position(|it| *it == self.1) {
-            connected.swap_remove(place);
-        }
+        connected.retain(|(.., close)| !Arc::ptr_eq(close, &self.1));
     }
 }
 
 impl Retirement {
-    pub(crate) fn connect(&self, actor: Actor) -> Connected<'_> {
-        self.connected.lock().push(actor);
-        Connected(self, actor)
+    pub(crate) fn connect(&self, peer: NodeId, actor: Actor) -> Connected<'_> {
+        let close = Arc::new(Notify::new());
+        self.connected
+            .lock()
+            .push((peer, actor, Arc::clone(&close)));
+        Connected(self, close)
+    }
+
+    /// The connected actors. `None`: some have been replaced, and their connections are now closing.
+    fn connected_actors(&self) -> Option<Vec<Actor>> {
+        let connected = self.connected.lock();
+        let (mut latest, mut are_current) = (BTreeMap::new(), true);
+        for (peer, actor, close) in connected.iter().rev() {
+            if *latest.entry(*peer).or_insert(*actor) != *actor {
+                close.notify_one();
+                are_current = false;
+            }
+        }
+        are_current.then(|| latest.into_values().collect())
     }
 
     /// Counts a record from a backup. More writes of its actors may follow.
@@ -69,16 +93,14 @@ impl Retirement {
 }
 
 impl Node {
-    /// This node's answer to a census. `None`: it has lost writes, or drops its copies of evicted keys.
+    /// This node's answer to a census. `None`: it has lost writes, drops evicted copies, or is closing connections.
     pub(crate) fn presence(&self) -> Option<Presence> {
         let keyspace = &self.keyspace;
         if keyspace.is_forgetful() || keyspace.eviction.is_on() {
             return None;
         }
         let retirement = &keyspace.floors.retirement;
-        let mut connected = retirement.connected.lock().clone();
-        connected.sort_unstable();
-        connected.dedup();
+        let connected = retirement.connected_actors()?;
         let actor = keyspace.actors.lock().actor(keyspace.actor())?;
         Some(Presence {
             actor,
@@ -96,7 +118,12 @@ impl Locked<'_> {
         let (floors, view) = (&self.keyspace.floors, &self.stage.fanout.as_ref()?.view);
         let guard = floors.retirement.retired.load();
         let retired = guard.as_deref()?;
-        let holds = retired.lost == floors.lost()
+        // An owner that is down or stopping may return with an older release, whose merge would prefer the unfolded carrier.
+        let is_staying =
+            |owner| view.is_reachable(owner) && view.node(owner).is_some_and(|it| !it.drained);
+        let are_all_there = view.route(partition).keepers().all(is_staying);
+        let holds = (are_all_there || is_planted(Wrong::UnreachableIsDead))
+            && retired.lost == floors.lost()
             && retired.partitions.contains(partition)
             && view.supports(Capability::Retirement);
         holds.then(|| Arc::clone(&retired.actors))
