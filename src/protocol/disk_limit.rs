@@ -11,8 +11,8 @@ const TARGET_PERCENT: u64 = 40;
 /// Eviction begins here, so that writes can continue while it runs.
 const EVICT_PERCENT: u64 = 50;
 
-/// Writes wait here. A compaction of everything then reaches 120 %, and a flush adds about 6 %.
-const HOLD_PERCENT: u64 = 60;
+/// Writes wait here. A compaction of everything then reaches 116 %, and a flush adds about 6 %.
+const HOLD_PERCENT: u64 = 58;
 
 /// Copies from other nodes cannot wait, and are refused here.
 const SHED_PERCENT: u64 = 80;
@@ -81,6 +81,8 @@ pub(crate) struct Usage {
     pub(crate) live: u64,
     /// Tombstones, and elements of deleted collections.
     pub(crate) dead: u64,
+    /// All that the LSM tree shows, with the keys whose deletes are not flushed yet.
+    pub(crate) scanned: u64,
     /// The evictable bytes by rank, without the lowest `shift` bits of the rank.
     buckets: BTreeMap<u64, u64>,
     shift: u32,

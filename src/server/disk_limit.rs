@@ -25,13 +25,13 @@ use crate::worker::Worker;
 /// The interval between checks of the size.
 const STEP: Duration = Duration::from_millis(50);
 
-/// After a cycle that evicted nothing, the next waits this long plus four times as long as that one took.
+/// After a cycle that evicted nothing, the next waits this long plus a multiple of the time that it took.
 const REST: Duration = Duration::from_millis(500);
 
 /// How long a seat may take to scan and shrink its partitions.
 const SHRINK_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Writes are refused once they have waited this long. Tombstones are normally collected in half of that time.
+/// Writes are refused if a cycle fails after they have waited this long. Tombstones are normally gone in half of it.
 const HOLD_MAX_MS: u64 = 180_000;
 
 /// After this many removals a seat waits for the replicas, because clients' writes share the links.
@@ -39,6 +39,9 @@ const WINDOW_KEYS: usize = 4_096;
 
 /// A key can leave the cache again before it is evicted.
 const LOAD_ATTEMPTS: usize = 3;
+
+/// The tree's overhead is below this. A higher measurement comes from deletes that were flushed during it.
+const RATIO_MAX: f64 = 1.25;
 
 /// Some partitions, with a number of live bytes.
 type Share = (Vec<PartitionId>, u64);
@@ -68,6 +71,9 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         if state.is(Admission::All) {
             admitted_ms = began_ms;
         }
+        if !limit.must_reclaim(durable.stored_bytes()) {
+            state.is_stuck.store(false, Relaxed);
+        }
         // Without a change of these, another cycle would find the same.
         let inputs = (
             limit,
@@ -81,15 +87,16 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             sleep(STEP).await;
             continue;
         }
-        let (usage, has_compacted) = reclaimer.cycle(limit, &mut ratio).await;
+        let (usage, has_progressed) = reclaimer.cycle(limit, &mut ratio).await;
         let can_free = limit.evicts && (usage.has_victims() || usage.dead > limit.percent(5));
         state
             .is_stuck
             .store(!can_free || began_ms - admitted_ms > HOLD_MAX_MS, Relaxed);
         durable.check_limit();
-        settled = (!can_free && !has_compacted).then_some(inputs);
-        if !can_free || !has_compacted {
-            sleep(REST + Duration::from_millis(4 * (node.mono_ms() - began_ms))).await;
+        settled = (!can_free && !has_progressed).then_some(inputs);
+        if !can_free || !has_progressed {
+            let factor = if can_free { 1 } else { 4 };
+            sleep(REST + Duration::from_millis(factor * (node.mono_ms() - began_ms))).await;
         }
     }
 }
@@ -107,7 +114,7 @@ struct Reclaimer<'a> {
 }
 
 impl Reclaimer<'_> {
-    /// Evicts the excess, and compacts if that frees space. Returns what is left, and whether it has freed any.
+    /// Evicts the excess, and compacts if that frees space. Returns what is left, and whether it made progress.
     ///
     /// `ratio` is the disk space of a logical byte, which depends on compression. Only a compaction can measure it, so
     /// the first cycle evicts nothing.
@@ -119,12 +126,13 @@ impl Reclaimer<'_> {
         let (mut usage, sizes) = self.measure(&all, ranking).await;
         let before = durable.tree_data_bytes();
         let kept = ratio.map_or(1.0, |ratio| limit.kept_share(&usage, ratio));
-        if kept < 1.0 && usage.has_victims() {
+        let has_evicted = kept < 1.0 && usage.has_victims();
+        if has_evicted {
             self.ask_seats(&sizes, kept).await;
             durable.flush_for_limit().await;
             usage = self.measure(&all, ranking).await.0;
         }
-        let left = ((usage.live + usage.dead) as f64 * ratio.unwrap_or(1.0)) as u64;
+        let left = ((usage.live + usage.dead) as f64 * ratio.unwrap_or(1.0).min(1.0)) as u64;
         // A ratio that is too low hides an excess, but it also makes the tree seem to hold garbage.
         let has_garbage = left + limit.percent(1) < before.max(durable.tree_data_bytes());
         if ratio.is_some() && !has_garbage
@@ -137,7 +145,8 @@ impl Reclaimer<'_> {
         // Flushes continue during the scan, which sees about half of what they add.
         let bytes = bytes.midpoint(durable.tree_data_bytes());
         let least = limit.percent(1);
-        *ratio = Some((bytes + least) as f64 / (usage.live + usage.dead + least) as f64);
+        let measured = (bytes + least) as f64 / (usage.scanned + least) as f64;
+        let is_first = ratio.replace(measured.min(RATIO_MAX)).is_none();
         tracing::debug!(
             before,
             bytes,
@@ -146,7 +155,7 @@ impl Reclaimer<'_> {
             kept,
             "reclaimed disk space"
         );
-        (usage, true)
+        (usage, is_first || has_evicted || bytes + least < before)
     }
 
     /// Has each seat keep this share of the bytes that this node stores of its partitions.
@@ -253,6 +262,7 @@ impl Reclaimer<'_> {
             let (before, mut from) = (usage.live, Some(Vec::new()));
             while let Some(page) = self.page(*id, &mut from, ranking).await {
                 usage.dead += page.dead;
+                usage.scanned += page.scanned;
                 page.keys.iter().for_each(|it| usage.add(it.rank, it.bytes));
             }
             sizes.push((*id, usage.live - before));

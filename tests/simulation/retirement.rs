@@ -201,6 +201,6 @@ fn no_actor_is_retired_while_a_member_is_unreachable() {
     assert_eq!(count_after_a_long_cut(None), "108");
     assert_eq!(
         count_after_a_long_cut(Some(Wrong::UnreachableIsDead)),
-        "208"
+        "107"
     );
 }

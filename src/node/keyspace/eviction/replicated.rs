@@ -448,6 +448,10 @@ impl Locked<'_> {
         };
         let mut removal =
             Record::from_parts(seen.context(&self.floor_at(place.partition)), Vec::new());
+        if self.partly(key).is_some() {
+            // The simulator cannot list the elements that are on disk.
+            self.has_seen(key, removal.history());
+        }
         let mint = self.mint_for(place, key, removal.history());
         removal.cover(mint);
         self.put_record(place, key, &removal, mint.dot.hlc);

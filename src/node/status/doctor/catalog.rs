@@ -95,8 +95,8 @@ catalog! {
     ONE_MEMBER: Note "one-member", "Add nodes with --seed; they receive their share of the data automatically. \
         Until then, a backup is your only other copy.";
     MIXED_VERSIONS: Note "mixed-versions", "Upgrade {}. Features that need the missing capabilities become available once every node has them.";
-    EVICTION_UNUSED: Note "eviction-unused", "For a cache that deletes keys at its limit, set storage.engine = \
-        \"memory\". Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \
+    EVICTION_UNUSED: Note "eviction-unused", "For a cache that deletes keys at its limit, set storage.max_disk. \
+        Otherwise set storage.eviction = \"noeviction\", unless you need an LFU policy for `redis-cli \
         --hotkeys`.";
     UNTAGGED: Note "untagged-keys", "Give these keys a hash tag in the application, so that their commands need no \
         two-phase commit. One node then coordinates them all: tag a queue or a customer, not a whole data set.";

@@ -167,7 +167,7 @@ pub struct Machine {
     pub clients: (u64, u64),
     /// Bytes of records. The limit applies only to the memory engine, and 0 means none.
     pub memory: (u64, u64),
-    /// An eviction policy is set.
+    /// An eviction policy is set, other than for `storage.max_disk`.
     pub evicts: bool,
 }
 
@@ -344,6 +344,7 @@ fn machine(node: &Node) -> Machine {
         descriptors: open.ok().map(|open| open as u64).zip(limit),
         clients: (node.clients.len() as u64, config.client.max_clients.into()),
         memory: (table, bound),
-        evicts: node.keyspace.eviction.policy() != EvictionPolicy::NoEviction,
+        evicts: node.keyspace.eviction.policy() != EvictionPolicy::NoEviction
+            && (!node.is_logged() || config.storage.max_disk == 0),
     }
 }

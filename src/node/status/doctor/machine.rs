@@ -78,7 +78,7 @@ pub(super) fn memory(facts: &Facts, found: &mut Findings) {
         found.add(catalog::MEMORY_FULL, &facts.node, what);
     }
     if facts.machine.evicts && facts.storage.is_some() {
-        let what = "An eviction policy deletes keys only on the memory engine. The default engine keeps them on disk.";
+        let what = "An eviction policy is set, but the disk engine evicts nothing without storage.max_disk.";
         found.add(catalog::EVICTION_UNUSED, "cluster", what.to_owned());
     }
 }

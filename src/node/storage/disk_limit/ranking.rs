@@ -17,12 +17,14 @@ use crate::record::{self, Peek};
 use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
 use crate::store::table::{Entry, entry};
 use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::version::LEASE_MS;
 
 /// A page ends with the key at which it reaches either size. Its victims are loaded as one batch.
 const PAGE_KEYS: usize = 256;
 const PAGE_BYTES: u64 = 2 << 20;
 
-/// Access times are whole seconds and lag a little. One this close to a write is taken for that write.
+/// Access times are whole seconds and lag a little. One this close to a write is taken for that write. Others get
+/// this much credit, so that the lag never ranks a read behind an earlier write.
 const SAME_USE_MS: u64 = 1_200;
 
 /// Each generation of [`ColdUses`] has one key for this many bytes of cache. Together they take about a tenth as much.
@@ -43,7 +45,7 @@ pub(super) struct ColdUses {
 #[derive(Clone, Copy)]
 pub(crate) struct Ranking {
     policy: EvictionPolicy,
-    /// The wall time from which access times count.
+    /// The time, on the scale of writes, from which access times count.
     start_ms: u64,
     now_s: u32,
     salt: u64,
@@ -51,9 +53,18 @@ pub(crate) struct Ranking {
 
 impl Ranking {
     pub(crate) fn new(node: &Node) -> Self {
+        // After a restart hybrid time stands still ahead of the wall clock, and all writes seem to be the latest. Recent
+        // access times then move ahead of it.
+        let now = node.clock.wall().0;
+        let ahead_ms = node.keyspace.clock.last().wall().0.saturating_sub(now);
+        let shift_ms = if ahead_ms > SAME_USE_MS / 2 {
+            ahead_ms + LEASE_MS
+        } else {
+            0
+        };
         Self {
             policy: node.keyspace.eviction.policy(),
-            start_ms: node.clock.wall().0.saturating_sub(node.mono_ms()),
+            start_ms: (now + shift_ms).saturating_sub(node.mono_ms()),
             now_s: node.keyspace.use_now().now,
             salt: rng::random_u64() | 1,
         }
@@ -81,7 +92,7 @@ impl Ranking {
                 (
                     0,
                     read.filter(|at| *at > key.written.0 + SAME_USE_MS)
-                        .unwrap_or(key.written.0),
+                        .map_or(key.written.0, |at| at + SAME_USE_MS),
                 )
             }
         };
@@ -108,6 +119,8 @@ pub(crate) struct Page {
     pub(crate) keys: Vec<StoredKey>,
     /// The bytes of everything else.
     pub(crate) dead: u64,
+    /// All bytes, with those of keys that only the memtable knows to be deleted.
+    pub(crate) scanned: u64,
     /// Where the next page begins.
     pub(crate) next: Option<Vec<u8>>,
 }
@@ -123,7 +136,7 @@ impl Durable {
             _ if clock.frequency => decayed(used, clock.now) > LFU_START,
             Ok(Peek::Simple(simple)) => {
                 let idle_ms = u64::from(clock.now.saturating_sub(used)) * 1_000;
-                simple.dot.hlc.wall().0 + SAME_USE_MS + idle_ms < self.now().0
+                (simple.dot.hlc.wall().0 + idle_ms).abs_diff(self.now().0) > SAME_USE_MS
             }
             _ => true,
         };
@@ -141,7 +154,7 @@ impl Durable {
     /// Reads the page at `from`, which is empty for the first. It blocks. A read error ends the partition.
     pub(crate) fn ranked_page(&self, id: PartitionId, from: Vec<u8>, ranking: Ranking) -> Page {
         let (start, end) = partition_range(id);
-        let (mut page, mut scanned) = (Page::default(), 0);
+        let mut page = Page::default();
         let visited = self
             .tree
             .visit(&from.max(start), Some(&end), &mut |name, value| {
@@ -149,7 +162,7 @@ impl Durable {
                     return ControlFlow::Continue(());
                 };
                 if place.rest.is_empty() {
-                    if page.keys.len() >= PAGE_KEYS || scanned >= PAGE_BYTES {
+                    if page.keys.len() >= PAGE_KEYS || page.scanned >= PAGE_BYTES {
                         page.next = Some(name.to_vec());
                         return ControlFlow::Break(());
                     }
@@ -159,7 +172,7 @@ impl Durable {
                     );
                 }
                 let bytes = (name.len() + value.len()) as u64;
-                scanned += bytes;
+                page.scanned += bytes;
                 let owner = page.keys.last_mut().filter(|it| {
                     (it.key.database, it.token) == (place.database, place.token)
                         && generation_of(place.rest).is_none_or(|of| Some(of) == it.generation)
@@ -185,7 +198,13 @@ impl Durable {
                     .or_else(|| uses.older.get(&it.token))
                     .copied()
             };
-            let used = found.map(Entry::used).or_else(cold);
+            // A key that is being loaded is about to be used.
+            let now = self.keyspace.use_now();
+            let used = match found {
+                Some(found) if !found.is(entry::LOADING) => Some(found.used()),
+                Some(_) if !now.frequency => Some(now.now),
+                _ => cold(),
+            };
             it.rank = ranking.rank(it, used);
             // The memtable may have a delete that is not flushed yet.
             found.is_none_or(|found| found.is(entry::COUNTED | entry::LOADING))
