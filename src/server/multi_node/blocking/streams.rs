@@ -31,11 +31,19 @@ pub(super) async fn run(
         *id = first_id(&entries).unwrap_or(b"0").into();
     }
     let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
-    let mut is_first = true;
+    let (mut is_first, mut was_wrong_type) = (true, false);
     loop {
         let found = enter(sub, awaited, group).await;
         let reply = attempt(sub, words.argv()).await;
         let code = ErrorCode::of_reply(&reply);
+        // The stream that the client found may have been replaced just before the attempt, so it looks once more.
+        was_wrong_type = !was_wrong_type
+            && is_plain
+            && code == Some(ErrorCode::WrongType)
+            && found == Found::Something;
+        if was_wrong_type && !is_first {
+            continue;
+        }
         // A client that is blocked already waits for the cluster to recover. XREAD also outlasts a key of another
         // type.
         let outlasts = code.is_some_and(ErrorCode::is_unavailable)
