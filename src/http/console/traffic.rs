@@ -1,7 +1,7 @@
 //! Rates and latency percentiles of the whole cluster.
 //!
-//! The last hour comes from every node's RING TRAFFIC. The finer samples of the last minutes are the differences between
-//! two readings of every node's INFO, which the console takes only when a page asks.
+//! The last hour comes from every node's RING TRAFFIC. The finer samples of the last minutes are the differences
+//! between two readings of every node's INFO, which the console takes only when a page asks.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,6 @@
 //! Counts the commands on each key, for as long as RING HOTKEYS has asked for it.
 //!
-//! Dispatch comes here through the flag that it tests for MONITOR, so counting costs nothing while it is off. Each shard
+//! Dispatch comes here through the flag that it tests for MONITOR, so counting costs nothing when off. Each shard
 //! is a Misra-Gries summary. The sum of their counts is never too high, and at most 1/513 of all accesses too low.
 
 use std::cmp::Reverse;
