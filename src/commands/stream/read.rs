@@ -298,6 +298,9 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
     if request.reader.is_some() {
         check_capability(context.node)?;
     }
+    // A seat cannot tell the first forwarded attempt of a blocked client from the later ones.
+    let is_retry =
+        context.session.again || context.session.is_reported && request.block_ms.is_some();
     let (protocol, mut body, mut served) = (context.reply.protocol(), Vec::with_capacity(256), 0);
     let mut reply = Reply::new(&mut body, protocol);
     for (key, id) in request.streams() {
@@ -317,7 +320,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
             };
             let is_served = match position {
                 Position::Behind(id) => read.again(id, &mut reply).map(|()| true)?,
-                _ => read.next(context.session.again, &mut reply)?,
+                _ => read.next(is_retry, &mut reply)?,
             };
             drop(change);
             context.notify_if(is_new, NEW_CONSUMER, key);

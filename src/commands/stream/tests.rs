@@ -160,3 +160,17 @@ fn the_messages_of_producers_that_have_gone_are_removed() {
     });
     assert!(late < 2 * early, "{early} bytes grew to {late}");
 }
+
+/// Regression: each forwarded attempt was a write, and one that was concurrent with a flush kept the key alive.
+#[test]
+fn a_forwarded_attempt_without_entries_writes_at_most_once_a_second() {
+    let mut bench = Bench::new();
+    bench.run("XGROUP CREATE x g $ MKSTREAM");
+    for (passed_ms, writes) in [(0, true), (999, false), (1, true)] {
+        bench.pass(passed_ms);
+        (bench.session.is_reported, bench.session.in_exec) = (true, true);
+        let before = bench.stage.writes;
+        bench.check(&[("XREADGROUP GROUP g c BLOCK 0 STREAMS x >", "nil")]);
+        assert_eq!(bench.stage.writes > before, writes, "after {passed_ms} ms");
+    }
+}
