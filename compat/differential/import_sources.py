@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from migration import LIBRARY, Bench, assert_same, contents, fill, fill_large, wait_until
+from migration import LIBRARY, Bench, assert_same, contents, fill, fill_large, finish, wait_until
 from resp import encode
 from servers import free_port
 
@@ -102,10 +102,15 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
         shard("SET", key, key)
         shard("FUNCTION", "LOAD", LIBRARY.format("shared", 1))
     url = f"redis://127.0.0.1:{server.port}"
+    process, log = bench.follow(url, "--flush")
+    finish(process, log)
+    assert "its own slots" in log() and bench.client("MGET", "a", "b") == [None, b"b"], log()
+    first.run("acl setuser copier on >pw +sync +psync +replconf +info")
+    said = bench.admin("import", "--flush", url.replace("//", "//copier:pw@"))[1]
+    assert "its own slots" in said and bench.client("MGET", "a", "b") == [None, b"b"], said
     for flags, found in ([], [b"a", b"b"]), (["--one-shard"], [None, b"b"]), (["--scan"], [b"a", b"b"]):
         report, said = bench.admin("import", "--flush", *flags, url)
         assert report["libraries"] == 1 and bench.client("MGET", "a", "b") == found, said
-    assert "--one-shard" in bench.admin("import", "--flush", "--follow", url, code=1)[1]
     second("CLUSTER", "SETSLOT", 9_000, "MIGRATING", first("CLUSTER", "MYID"))
     assert "a slot is being moved" in bench.admin("import", "--flush", url, code=1)[1]
     assert bench.client("DBSIZE") == b"2"

@@ -62,7 +62,7 @@ pub(in crate::cli) struct ImportArgs {
     /// Read the server with SCAN and DUMP. This is the default if it forbids SYNC.
     #[arg(long, conflicts_with_all = ["follow", "finish"])]
     scan: bool,
-    /// Of a Redis Cluster, copy only the node that the URL names.
+    /// Of a Redis Cluster, copy only the node that the URL names. `--follow` implies this.
     #[arg(long, conflicts_with = "finish")]
     one_shard: bool,
     /// Finish a `--follow` that was killed, without its server: restore the TTLs and remove its bookkeeping keys.

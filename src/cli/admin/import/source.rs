@@ -76,13 +76,19 @@ impl Source {
                 .info("cluster", "cluster_enabled")
                 .is_ok_and(|it| it == 1);
         if is_sharded && !source.is_dynamo && !args.one_shard {
-            let shards = Shards::of(&mut client, &source.address)?;
-            ensure!(
-                !args.follow || shards.primaries().len() == 1,
-                "--follow takes one server, and the source is a Redis Cluster; stop its writers and import it without \
-                 --follow, or add --one-shard to follow only this node"
-            );
-            source.shards = Some(shards);
+            if args.follow {
+                note(
+                    "the source is a node of a Redis Cluster: only the keys of its own slots are copied and followed; \
+                     to copy all shards, stop the writers and import without --follow",
+                );
+            } else if matches!(client.call(&["CLUSTER", "SLOTS"])?, Value::Error(_)) {
+                note(
+                    "the source is a node of a Redis Cluster: only the keys of its own slots are copied, because it \
+                     refuses CLUSTER SLOTS; to copy all shards, give the user +cluster|slots +cluster|nodes",
+                );
+            } else {
+                source.shards = Some(Shards::of(&mut client, &source.address)?);
+            }
         }
         Ok(source)
     }
