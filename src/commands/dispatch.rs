@@ -144,7 +144,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             }
             return Err(self.refuse(session, Some(command), &error, out));
         }
-        if (session.handle.is_cluster_client || self.node.isolation.closes_connections())
+        if (session.handle.is_cluster_client || self.node.isolation.disconnects(&session.handle))
             && let Err(moved) = cluster::redirect(self.node, session, (command, argv))
         {
             return Err(self.refuse(session, Some(command), &moved, out));

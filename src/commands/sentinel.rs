@@ -83,11 +83,20 @@ fn known_name(node: &Node, argv: Argv<'_>) -> Result<String, CommandError> {
 fn serving<'v>(context: &Context<'_>, sentinels: Sentinels<'v>, name: &str) -> Vec<&'v Known> {
     let node = context.node;
     node.isolation
-        .note_sentinel_client(context.session.is_reported);
+        .note_sentinel_client(context.session.handle.peer.ip(), false);
     sentinels.serving(node, name)
 }
 
 fn address(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    // Another member reports the host of a Sentinel client. Sessions of peers have the ID 0.
+    if context.session.is_reported
+        && context.session.handle.id == 0
+        && let Ok(host) = String::from_utf8_lossy(argv.get(2).unwrap_or_default()).parse()
+    {
+        context.node.isolation.note_sentinel_client(host, true);
+        context.reply.null_array();
+        return Ok(Flow::Done);
+    }
     // Clients take nil to mean that the name is wrong, and give up.
     let Ok(name) = known_name(context.node, argv) else {
         context.reply.null_array();

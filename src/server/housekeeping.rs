@@ -327,10 +327,14 @@ fn reap(worker: &Worker, stage: &mut Stage, now: WallMs) -> usize {
     reaped + overdue.len().max(ended as usize)
 }
 
-/// Repeats a Sentinel query on the other members, so that they know of Sentinel clients when they are cut off.
+/// Tells the other members which hosts have Sentinel clients. The host takes the place of the name in an address query,
+/// which needs no capability: an earlier release ignores an unknown name.
 fn announce_sentinel_clients(worker: &Worker) {
-    if worker.node.isolation.take_news() {
-        let query = OwnedArgv::from_words(["SENTINEL", "MASTERS"].map(str::as_bytes));
+    for host in worker.node.isolation.take_news() {
+        let host = host.to_string();
+        let query = OwnedArgv::from_words(
+            ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", host.as_str()].map(str::as_bytes),
+        );
         worker.refreshed().broadcast(query.argv());
         worker.want_fan_out();
     }

@@ -21,6 +21,12 @@ fn a_node_that_is_cut_off_names_the_master_of_the_others_and_closes_connections(
                 ["Broken"]
             );
             let weak = ["QUORUM W 1", "SET k v", "GET k", "PING"];
+            for quorum in ["QUORUM R 1 W 1", "QUORUM W 1 READS AVAILABLE"] {
+                assert_eq!(
+                    cluster.ask_all(node, &[quorum, "SET j v", "GET j"]).await,
+                    ["OK", "OK", "v"]
+                );
+            }
             let refused = "-NOQUORUM R=2 not met (answered 1)";
             assert_eq!(
                 cluster.ask_all(node, &weak).await,

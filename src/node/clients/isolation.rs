@@ -3,6 +3,8 @@
 //! A node cannot tell a network partition from the failure of all others. So it sends a client away only with a command
 //! that would fail here anyway.
 
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,10 +12,21 @@ use parking_lot::Mutex;
 
 use crate::node::Node;
 use crate::node::replication::routing_table::{Route, View};
-use crate::session::ClientKind;
+use crate::session::{ClientHandle, ClientKind};
 
 /// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
 const GRACE_MS: u64 = 2_000;
+
+/// With this many hosts of Sentinel clients, a node stops listing them and takes every host for one.
+const HOSTS_MAX: usize = 65_536;
+
+/// One spelling for each host. A client of `localhost` may use both IPv4 and IPv6.
+fn canonical(host: IpAddr) -> IpAddr {
+    match host.to_canonical() {
+        IpAddr::V6(host) if host.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+        host => host,
+    }
+}
 
 /// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
 /// exactly half of the members, that holds only if every partition lacks a quorum.
@@ -33,34 +46,46 @@ pub(crate) fn is_cut_off(view: &View) -> bool {
 /// Closes the connections of clients that look for another node only when they reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
-    /// Some member has answered a Sentinel client. Such a client looks like any other on its data connections.
-    has_sentinel_clients: AtomicBool,
-    /// This node has answered one, and has not told the other members yet.
-    has_news: AtomicBool,
+    /// The hosts that have sent a Sentinel query to some member. Nothing else marks their data connections.
+    sentinel_hosts: Mutex<BTreeSet<IpAddr>>,
+    /// Those that have asked this node since it last told the other members.
+    news: Mutex<BTreeSet<IpAddr>>,
     cut_off_since_ms: Mutex<Option<u64>>,
     is_lasting: AtomicBool,
 }
 
 impl Isolation {
     /// `is_relayed`: the client has asked another member.
-    pub(crate) fn note_sentinel_client(&self, is_relayed: bool) {
-        self.has_sentinel_clients.store(true, Relaxed);
-        self.has_news.fetch_or(!is_relayed, Relaxed);
+    pub(crate) fn note_sentinel_client(&self, host: IpAddr, is_relayed: bool) {
+        let mut hosts = self.sentinel_hosts.lock();
+        if hosts.len() < HOSTS_MAX {
+            hosts.insert(canonical(host));
+        }
+        if !is_relayed {
+            self.news.lock().insert(host);
+        }
     }
 
     pub(crate) fn has_sentinel_clients(&self) -> bool {
-        self.has_sentinel_clients.load(Relaxed)
+        !self.sentinel_hosts.lock().is_empty()
     }
 
-    /// Whether the caller must tell the other members. Every query counts, because a member may have restarted.
-    pub(crate) fn take_news(&self) -> bool {
-        self.has_news.load(Relaxed) && self.has_news.swap(false, Relaxed)
+    /// The hosts that the caller must report to the other members. Every query counts: a member may have restarted.
+    pub(crate) fn take_news(&self) -> BTreeSet<IpAddr> {
+        std::mem::take(&mut *self.news.lock())
     }
 
-    /// Whether a command that lacks its quorum ends its connection, on the ordinary ports.
+    /// Whether a command that lacks its quorum ends this client's connection, on the ordinary ports.
     #[inline]
-    pub(crate) fn closes_connections(&self) -> bool {
-        self.is_lasting.load(Relaxed) && self.has_sentinel_clients()
+    pub(crate) fn disconnects(&self, client: &ClientHandle) -> bool {
+        self.is_lasting.load(Relaxed) && self.may_use_sentinel(client)
+    }
+
+    #[cold]
+    fn may_use_sentinel(&self, client: &ClientHandle) -> bool {
+        let hosts = self.sentinel_hosts.lock();
+        client.unix_socket.is_none()
+            && (hosts.len() == HOSTS_MAX || hosts.contains(&canonical(client.peer.ip())))
     }
 
     /// Returns true once for each time that the node is cut off, when the grace period ends.
@@ -80,7 +105,7 @@ impl Node {
             return;
         }
         for client in self.clients.all() {
-            let can_move = client.is_cluster_client || self.isolation.closes_connections();
+            let can_move = client.is_cluster_client || self.isolation.disconnects(&client);
             let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
             if can_move && waits {
                 client.kill();
@@ -116,9 +141,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_short_interruption_closes_nothing() {
+    fn only_a_lasting_cut_disconnects_and_only_hosts_that_have_asked() {
         let isolation = Isolation::default();
-        isolation.note_sentinel_client(false);
+        let [asker, other] = ["[::ffff:10.0.0.8]:1", "10.0.0.9:1"].map(|text| {
+            let address = text.parse().unwrap();
+            ClientHandle::new(1, address, address, -1, 0)
+        });
+        isolation.note_sentinel_client(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 8)), false);
         for (is_cut_off, now_ms, begins, closes) in [
             (true, 0, false, false),
             (false, 1_000, false, false),
@@ -128,7 +157,8 @@ pub(crate) mod tests {
             (false, 9_100, false, false),
         ] {
             assert_eq!(isolation.observe(is_cut_off, now_ms), begins, "{now_ms}");
-            assert_eq!(isolation.closes_connections(), closes, "{now_ms}");
+            assert_eq!(isolation.disconnects(&asker), closes, "{now_ms}");
+            assert!(!isolation.disconnects(&other));
         }
     }
 }
