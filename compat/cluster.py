@@ -18,11 +18,14 @@ class Member(Node):
         super().__init__(binary, engine)
         self.name, self.port, self.seed = name, port, seed
         self.cluster_port = free_port() if has_cluster_port else None
+        self.replica_port = None
 
     def command(self):
         entry = ["--seed", f"127.0.0.1:{self.seed.port + PEER_PORT_OFFSET}"] if self.seed else ["--found"]
         if self.cluster_port:
             entry += ["--set", f"client.cluster_port={self.cluster_port}"]
+        if self.replica_port:
+            entry += ["--set", f"client.replica_port={self.replica_port}"]
         return [*super().command(), "--set", f"node.name={self.name}", "--allow-faults", *entry]
 
     def kill(self):

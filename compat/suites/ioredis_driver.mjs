@@ -11,7 +11,7 @@ const client = {
   cluster: () => new Cluster(nodes),
   cluster_replicas: () => new Cluster(nodes, { scaleReads: 'slave' }),
   sentinel: () => new Redis({ sentinels: nodes, name: 'mymaster' }),
-  sentinel_replicas: () => new Redis({ sentinels: nodes, name: 'mymaster', role: 'slave', enableReadyCheck: false }),
+  sentinel_replicas: () => new Redis({ sentinels: nodes, name: 'mymaster', role: 'slave' }),
 }[mode]();
 client.on('error', () => {});
 

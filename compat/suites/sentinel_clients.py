@@ -13,6 +13,7 @@ from redis.sentinel import MasterNotFoundError, Sentinel
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from cluster import Cluster
+from node import free_port
 
 
 def agreed_master(nodes):
@@ -34,10 +35,13 @@ def all_nodes_name_the_same_master():
 def the_other_nodes_serve_as_replicas():
     sentinel = Sentinel([("127.0.0.1", port) for port in CLUSTER.ports])
 
-    def listed_ports():
-        return sorted(port for _, port in [sentinel.discover_master("mymaster"), *sentinel.discover_slaves("mymaster")])
+    def check_roles():
+        master = agreed_master(CLUSTER.nodes)
+        ports = sorted(node.replica_port for node in CLUSTER.nodes if node is not master)
+        equal(sorted(port for _, port in sentinel.discover_slaves("mymaster")), ports)
+        equal(redis.Redis(port=ports[0]).role(), [b"slave", b"127.0.0.1", master.port, b"connected", 0])
 
-    eventually(lambda: equal(listed_ports(), CLUSTER.ports))
+    eventually(check_roles)
     write("replicas", RedisPy(sentinel.master_for("mymaster")), "healthy")
     verify("replicas", RedisPy(sentinel.slave_for("mymaster")), "healthy")
     with closing(Program("ioredis", "sentinel_replicas", CLUSTER.ports)) as driver:
@@ -90,5 +94,8 @@ def libraries_fail_over_and_subscribers_hear_of_it():
             driver.close()
 
 
-with Cluster(os.environ["COMPAT_BINARY"], 3, "memory") as CLUSTER:
+CLUSTER = Cluster(os.environ["COMPAT_BINARY"], 3, "memory")
+for member in CLUSTER.nodes:
+    member.replica_port = free_port()
+with CLUSTER:
     main()

@@ -147,18 +147,17 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
         ("quorum", "1"),
     ];
     match known {
-        Some(known) => describe(&mut context.reply, sentinels, known, &fields),
+        Some(known) => describe(&mut context.reply, sentinels.address(known), known, &fields),
         None => context.reply.map(0),
     }
 }
 
 fn describe(
     reply: &mut Reply<'_>,
-    sentinels: Sentinels<'_>,
+    (host, port): (&str, u16),
     known: &Known,
     fields: &[(&str, &str)],
 ) {
-    let (host, port) = sentinels.address(known);
     let (port, id) = (port.to_string(), redis_id(known));
     let common = [("ip", host), ("port", &port), ("runid", &id)];
     reply.map(fields.len() + common.len());
@@ -187,7 +186,7 @@ fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         } else {
             ("s_down,slave,disconnected", "err")
         };
-        let (host, port) = sentinels.address(known);
+        let (host, port) = sentinels.replica_address(known);
         let address = format!("{host}:{port}");
         let fields = [
             ("name", address.as_str()),
@@ -199,7 +198,7 @@ fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             ("slave-priority", "100"),
             ("slave-repl-offset", "0"),
         ];
-        describe(&mut context.reply, sentinels, known, &fields);
+        describe(&mut context.reply, (host, port), known, &fields);
     }
     Ok(Flow::Done)
 }
@@ -222,7 +221,7 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             "s_down,sentinel,disconnected"
         };
         let fields = [("name", known.name.as_str()), ("flags", flags)];
-        describe(&mut context.reply, sentinels, known, &fields);
+        describe(&mut context.reply, sentinels.address(known), known, &fields);
     }
     Ok(Flow::Done)
 }

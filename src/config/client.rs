@@ -14,6 +14,8 @@ pub struct ClientConfig {
     pub tls_port: u16,
     /// The port of Redis Cluster clients; 0: closed.
     pub(crate) cluster_port: u16,
+    /// The port on which the node reports the role of a replica; 0: closed.
+    pub(crate) replica_port: u16,
     /// The path of the Unix socket; empty: none.
     pub(crate) unix_socket: String,
     /// Its mode; 0: what the umask gives.
@@ -77,6 +79,7 @@ impl Default for ClientConfig {
             port: 6379,
             tls_port: 0,
             cluster_port: 0,
+            replica_port: 0,
             unix_socket: String::new(),
             unix_socket_permissions: 0,
             notify_keyspace_events: EventClasses::default(),

@@ -41,18 +41,24 @@ pub fn problems(config: &Config) -> Vec<String> {
             config.cluster.bootstrap_expect
         ));
     }
-    let (client, port) = (&config.client, config.client.cluster_port);
+    let client = &config.client;
     let http = config.http_port().filter(|_| config.http.enabled);
-    let taken = [
+    let mut taken = vec![
         Some(client.port),
         Some(client.tls_port),
         config.peer_port(),
         http,
     ];
-    if port != 0 && taken.contains(&Some(port)) {
-        found.push(format!(
-            "client.cluster_port = {port}: already used as another port of this node"
-        ));
+    for (name, port) in [
+        ("cluster_port", client.cluster_port),
+        ("replica_port", client.replica_port),
+    ] {
+        if port != 0 && taken.contains(&Some(port)) {
+            found.push(format!(
+                "client.{name} = {port}: already used as another port of this node"
+            ));
+        }
+        taken.push(Some(port));
     }
     if config.http.enabled {
         match config.http_port() {

@@ -344,7 +344,11 @@ pub(super) fn entry(config: &Config, id: NodeId) -> MemberEntry {
         client_address: config.client_address(),
         http_address: config.http_address(),
         actor: Actor(0),
-        later_fields: MemberEntry::extension(&config.tls_address(), &config.cluster_address()),
+        later_fields: MemberEntry::extension(
+            &config.tls_address(),
+            &config.cluster_address(),
+            config.client.replica_port,
+        ),
     }
 }
 

@@ -167,7 +167,7 @@ impl Capabilities {
 
 impl MemberEntry {
     /// The extension bytes that a node of this release announces.
-    pub(crate) fn extension(tls_address: &str, cluster_address: &str) -> Bytes {
+    pub(crate) fn extension(tls_address: &str, cluster_address: &str, replica_port: u16) -> Bytes {
         let mut bytes = Capabilities::all().encode().to_vec();
         for text in [tls_address, cluster_address, env!("CARGO_PKG_VERSION")] {
             let text = if text.len() > MAX_TEXT_BYTES {
@@ -176,6 +176,9 @@ impl MemberEntry {
                 text
             };
             put_bytes(&mut bytes, text.as_bytes());
+        }
+        if replica_port != 0 {
+            put_bytes(&mut bytes, replica_port.to_string().as_bytes());
         }
         bytes.into()
     }
@@ -197,6 +200,11 @@ impl MemberEntry {
             _ if self.later_fields.is_empty() => "0.1.0".to_owned(),
             _ => "0.2.0".to_owned(),
         }
+    }
+
+    /// The node's `client.replica_port`, if it has one.
+    pub(crate) fn replica_port(&self) -> Option<u16> {
+        self.announced_text(3).parse().ok()
     }
 
     fn announced_text(&self, position: usize) -> String {

@@ -7,6 +7,7 @@ use crate::commands::acl::authenticate;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::REDIS_VERSION;
+use crate::node::clients::sentinel::reported_master;
 use crate::resp::number::parse_i64;
 use crate::resp::{Argv, Protocol};
 
@@ -81,6 +82,8 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else {
         ("dynamo", REDIS_VERSION)
     };
+    let role =
+        reported_master(context.node, &context.session.handle).map_or("master", |_| "replica");
     let reply = &mut context.reply;
     reply.set_protocol(protocol);
     reply.map(7);
@@ -95,7 +98,7 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     reply.bulk(b"mode");
     reply.bulk(context.session.handle.mode().as_bytes());
     reply.bulk(b"role");
-    reply.bulk(b"master");
+    reply.bulk(role.as_bytes());
     reply.bulk(b"modules");
     reply.array(0);
     Ok(Flow::Done)

@@ -8,6 +8,7 @@ use crate::acl::Reason;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
 use crate::node::REDIS_VERSION;
+use crate::node::clients::sentinel::reported_master;
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::memory;
 use crate::resp::Argv;
@@ -250,8 +251,18 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
 }
 
 fn replication(context: &mut Context<'_>, out: &mut String) {
-    fields!(out, "Replication",
-        "role" => "master",
+    if let Some((host, port)) = reported_master(context.node, &context.session.handle) {
+        fields!(out, "Replication",
+            "role" => "slave",
+            "master_host" => host,
+            "master_port" => port,
+            "master_link_status" => "up",
+            "slave_read_only" => 0,
+        );
+    } else {
+        fields!(out, "Replication", "role" => "master");
+    }
+    lines!(out,
         "connected_slaves" => 0,
         "master_failover_state" => "no-failover",
         "master_replid" => &context.node.run_id,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::commands::args::{Args, double};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait, help};
+use crate::node::clients::sentinel::reported_master;
 use crate::resp::Argv;
 use crate::types::Database;
 
@@ -31,6 +32,15 @@ pub(super) fn time(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn role(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
+    if let Some((host, port)) = reported_master(context.node, &context.session.handle) {
+        context.reply.array(5);
+        context.reply.bulk(b"slave");
+        context.reply.bulk(host.as_bytes());
+        context.reply.integer(i64::from(port));
+        context.reply.bulk(b"connected");
+        context.reply.integer(0);
+        return Ok(Flow::Done);
+    }
     context.reply.array(3);
     context.reply.bulk(b"master");
     context.reply.integer(0);

@@ -126,6 +126,15 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.replica_port",
+        default: "0",
+        allowed: PORT,
+        doc: "Port that Sentinel lists for this node as a replica. It uses TLS if client.tls_port is set. 0 closes it.",
+        get: |c| c.client.replica_port.to_string(),
+        put: |c, text| number(text, 0..=u16::MAX).map(|n| c.client.replica_port = n),
+        ..PLAIN
+    },
+    Setting {
         name: "client.unix_socket",
         aliases: &["unixsocket"],
         default: "\"\"",

@@ -27,6 +27,16 @@ impl<'a> Sentinels<'a> {
         host_and_port(self.address_text(known))
     }
 
+    /// The address of a member as a replica: its replica port, if that suits these clients.
+    pub(crate) fn replica_address(self, known: &'a Known) -> (&'a str, u16) {
+        let (host, port) = self.address(known);
+        let is_suitable = self.has_tls || known.tls_address.is_empty();
+        (
+            host,
+            known.replica_port.filter(|_| is_suitable).unwrap_or(port),
+        )
+    }
+
     fn address_text(self, known: &'a Known) -> &'a str {
         match self.has_tls {
             true => &known.tls_address,
@@ -93,7 +103,7 @@ impl<'a> Sentinels<'a> {
                 .iter()
                 .filter(|it| except.iter().all(|other| other.id != it.id))
             {
-                let (host, port) = self.address(known);
+                let (host, port) = self.replica_address(known);
                 events.push((
                     channel,
                     format!("slave {host}:{port} {host} {port} @ {name} {new_host} {new_port}"),
@@ -102,6 +112,23 @@ impl<'a> Sentinels<'a> {
         }
         events
     }
+}
+
+/// For a client of the replica port, the master that ROLE and INFO name: that of the first name, or else this node.
+pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(String, u16)> {
+    let (config, port) = (node.config.load(), client.local.port());
+    if port == 0 || port != config.client.replica_port {
+        return None;
+    }
+    let (view, own) = (node.view.load(), config.client_address());
+    let sentinels = Sentinels {
+        view: &view,
+        has_tls: config.is_tls_port(port),
+    };
+    let name = config.client.sentinel_names.first();
+    let master = name.and_then(|name| sentinels.serving(node, name).first().copied());
+    let (host, port) = master.map_or_else(|| host_and_port(&own), |it| sentinels.address(it));
+    Some((host.to_owned(), port))
 }
 
 /// Tells this node's subscribers of each master and replica that has changed.

@@ -37,6 +37,8 @@ pub struct Known {
     pub(crate) tls_address: String,
     /// Where cluster clients reach it; empty: nowhere.
     pub(crate) cluster_address: String,
+    /// The port on which it reports the role of a replica.
+    pub(crate) replica_port: Option<u16>,
     /// The release that it ran at its last start; empty: unknown.
     pub(crate) version: String,
     /// Belongs to the layout that is read.
@@ -205,6 +207,7 @@ impl View {
                 tls_address: String::new(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 cluster_address: String::new(),
+                replica_port: None,
                 member: true,
                 linked: true,
                 gone: false,

@@ -353,6 +353,7 @@ impl World {
             tls_address: String::new(),
             version: String::new(),
             cluster_address: String::new(),
+            replica_port: None,
             member: true,
             linked: true,
             drained: false,

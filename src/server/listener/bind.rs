@@ -44,8 +44,13 @@ impl Bound {
     pub fn take(config: &ClientConfig) -> Result<Self, ListenError> {
         let mut bound: Vec<(SocketAddr, Socket)> = Vec::new();
         let mut skipped = None;
-        let ports = [config.port, config.tls_port, config.cluster_port].into_iter();
-        let ports = ports.filter(|port| *port != 0);
+        let ports = [
+            config.port,
+            config.tls_port,
+            config.cluster_port,
+            config.replica_port,
+        ];
+        let ports = ports.into_iter().filter(|port| *port != 0);
         for (port, name) in ports.flat_map(|port| config.bind.iter().map(move |name| (port, name)))
         {
             for (ip, required) in meant(name.trim_start_matches('-'))? {
