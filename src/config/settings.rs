@@ -64,6 +64,7 @@ impl Setting {
             "bootstrap",
             "password",
             "secret",
+            "users",
         ];
         let is_own = self.key().split('_').any(|word| own.contains(&word))
             || self.section() == "node"

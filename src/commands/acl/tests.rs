@@ -372,6 +372,20 @@ fn rules_about_absent_commands_are_kept_and_rules_about_databases_are_refused() 
 }
 
 #[test]
+fn no_report_shows_the_passwords_of_user_lines() {
+    let mut config = Config::default();
+    (config.storage.engine, config.client.users) = (Engine::Memory, "user a on >sesame".to_owned());
+    let mut bench = Bench::of(config);
+    for line in ["CONFIG GET *", "RING SETTINGS"] {
+        let reply = bench.run(line);
+        assert!(
+            reply.contains("storage.engine") && !reply.contains("sesame"),
+            "{reply}"
+        );
+    }
+}
+
+#[test]
 fn a_disabled_command_is_unknown_to_clients_transactions_and_scripts() {
     let mut config = Config::default();
     (config.storage.engine, config.client.disabled_commands) =

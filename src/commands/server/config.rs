@@ -37,7 +37,11 @@ fn rows(context: &Context<'_>) -> Vec<(&'static str, String)> {
     let config = context.node.config.load();
     let mut rows = Vec::new();
     for setting in SETTINGS {
-        let value = setting.get(&config);
+        let mut value = setting.get(&config);
+        // Redis does not show `user` lines, so its monitoring users often have CONFIG GET.
+        if setting.name == "client.users" && !value.is_empty() {
+            "(redacted)".clone_into(&mut value);
+        }
         rows.extend(setting.aliases.iter().map(|alias| (*alias, value.clone())));
         rows.push((setting.name, value));
     }
