@@ -389,7 +389,7 @@ fn no_report_shows_the_passwords_of_user_lines() {
 fn a_disabled_command_is_unknown_to_clients_transactions_and_scripts() {
     let mut config = Config::default();
     (config.storage.engine, config.client.disabled_commands) =
-        (Engine::Memory, vec!["del".to_owned()]);
+        (Engine::Memory, vec!["del".to_owned(), "slowlog".to_owned()]);
     let mut bench = Bench::of(config);
     for (line, wanted) in [
         ("SET a 1", "+OK"),
@@ -401,6 +401,7 @@ fn a_disabled_command_is_unknown_to_clients_transactions_and_scripts() {
             "EVAL redis.call(ARGV[1],KEYS[1]) 1 a del",
             "-ERR Unknown Redis command",
         ),
+        ("RING OTHERS SLOWLOG GET", "-ERR slowlog|get is disabled"),
         ("UNLINK a", ":1"),
     ] {
         let reply = bench.run(line);

@@ -23,6 +23,13 @@ pub(crate) fn check_report(
     if !command.spec.fits(call.len()) {
         return Err(CommandError::Arity(command.full_name.as_str().into()));
     }
+    if node.users.is_disabled(call) {
+        return Err(format!(
+            "ERR {} is disabled by client.disabled_commands",
+            command.full_name
+        )
+        .into());
+    }
     acl::recheck(node, session, call)?;
     if command.is(Trait::CrossesTenants) {
         require_all_keys(node, session)?;
