@@ -76,7 +76,8 @@ impl Connection {
                 let mut step = migrate::run_movable(worker, session, pipeline);
                 let waits_since = (!pipeline.pass.is_empty()).then(|| worker.node.clock.now());
                 pipeline.commit(session).await;
-                if !pipeline.pass.is_empty() {
+                let may_fail = !pipeline.pass.is_empty();
+                if may_fail {
                     pipeline.settle(session, socket).await;
                 }
                 if let Some(since) = waits_since {
@@ -86,7 +87,7 @@ impl Connection {
                     pipeline.await_woken().await;
                 }
                 pipeline.end_batch(session, &step);
-                if waits_since.is_some() && pipeline.cut_at_unknown_outcome() {
+                if may_fail && pipeline.cut_at_unknown_outcome() {
                     step = Step::Refuse;
                 }
                 if session.is_tracking

@@ -74,7 +74,7 @@ impl Search<'_> {
             .into_iter()
             .map(|it| it.unwrap_or((Finding::Unknown, BTreeSet::new())));
         let (mut findings, holders): (Vec<_>, Vec<_>) = judged.unzip();
-        for owner in owners {
+        for &owner in &owners {
             let all = writes.iter().copied().zip(&mut findings).zip(&holders);
             let held = all.filter(|(_, holders)| holders.contains(&owner));
             let (writes, findings): (Vec<_>, Vec<_>) = held.map(|(both, _)| both).unzip();
@@ -86,6 +86,17 @@ impl Search<'_> {
             {
                 for finding in findings {
                     *finding = Finding::Unknown;
+                }
+            }
+        }
+        // A seat that restarted before the copies arrived may have served without these writes.
+        if holders.iter().any(|holders| !holders.is_empty()) {
+            let reports = self.ask(&owners, writes, false).await;
+            if reports.values().flatten().any(|it| it.has_restarted) {
+                for (finding, holders) in findings.iter_mut().zip(&holders) {
+                    if !holders.is_empty() {
+                        *finding = Finding::Unknown;
+                    }
                 }
             }
         }

@@ -99,7 +99,7 @@ fn a_write_that_waits_at_a_paused_seat() {
     // The last number is the longest pause that causes no error.
     let all = CASES.iter().map(|case| (case, 600, 2, 430));
     let brief = [300, 370, 390, 420, 470, 1_500].map(|pause_ms| (&SET, pause_ms, 430));
-    let full = [450, 740, 790, 900].map(|pause_ms| (&SET_WITH_FULL_WINDOW, pause_ms, 750));
+    let full = [450, 740, 790, 900].map(|pause_ms| (&SET_WITH_FULL_WINDOW, pause_ms, 810));
     let pauses = brief
         .into_iter()
         .chain(full)

@@ -5,6 +5,7 @@
 
 use super::Hook;
 use super::locate::Places;
+use super::quorum::OVERLOAD;
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
 use crate::replication::data_plane::Plane;
@@ -39,9 +40,13 @@ impl Hook<'_> {
     ) -> Routed {
         // The seat's error must reach the entry node before its timeout.
         let has_time = !self.forwarded || self.left_ms > self.plane.view.request_timeout_ms / 4;
-        if !self.is_patient || !has_time || self.plane.pass_us < self.plane.fails_fast_until_us {
+        let fails_fast = self.plane.pass_us < self.plane.fails_fast_until_us;
+        if !self.is_patient || !has_time || fails_fast {
             self.plane.node.stats.peers.failed(&error.to_string());
-            self.plane.fail_fast();
+            // No event marks the end of an overload, so its rejections must not prolong this state.
+            if !fails_fast || error != OVERLOAD {
+                self.plane.fail_fast();
+            }
             return Routed::Refused(error);
         }
         if self.forwarded {

@@ -1,6 +1,7 @@
 //! An owner's side of the search for lost writes: the internal request `receipts`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::missed_keys::MissedKey;
@@ -93,7 +94,11 @@ impl Inquiry {
 /// Answers another node's inquiry.
 pub(in crate::server) async fn serve(worker: &Worker, body: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::new();
-    for report in Inquiry::decode(body)?.answer(worker).await? {
+    let inquiry = Inquiry::decode(body)?;
+    // The entry node waits no longer.
+    let limit = Duration::from_millis(2 * worker.node.view.load().request_timeout_ms);
+    let reports = tokio::time::timeout(limit, inquiry.answer(worker)).await;
+    for report in reports.ok()?? {
         let flags = u8::from(report.has_closed) | u8::from(report.has_restarted) << 1;
         out.extend_from_slice(&[report.holding as u8, report.w, flags]);
         put_varint(&mut out, report.reply.len() as u64);
