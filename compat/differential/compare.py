@@ -177,6 +177,8 @@ RULES.update(hyperloglogs.RULES)
 
 def rule_of(args):
     words = [a.decode("latin-1").upper() for a in args[:2]]
+    if words[:1] == ["ZSCAN"] and (args[2:3] != [b"0"] or [a.upper() for a in args[3:5]] == [b"COUNT", b"1"]):
+        return scan_page
     return RULES.get(" ".join(words)) or RULES.get(words[0] if words else "")
 
 
