@@ -34,6 +34,7 @@ SCENARIOS = {
         W set a 1; W select 0; W sadd s 1; T scard s; W sadd s 1; W sadd s 2; T get a; W flushdb; W set a 1; T get a
         T client tracking off; W set a 2""",
     "expiry": "T client tracking on; W set e 1 px 700; T get e; W sleep; T get e",
+    "expiry on read": "T client tracking on; W set e 1 px 300; T poll e; W sleep; W set e 2",
     "own expiry": """
         T client tracking on noloop; T set e 1 px 700; T get e; W sleep; T client tracking off
         T client tracking on bcast noloop; T set e 1 px 700; W sleep; T set e 1; T pexpire e -1""",
@@ -65,6 +66,8 @@ SCENARIOS = {
         W sadd s a; W zadd z 1 a; T watch s z; W sadd s a; W zadd z 1 a; W multi; W sadd s a; W set other 1; W exec
         T multi; T set a 1; T exec; T watch s z; W sadd s a; W zadd z 2 a; T multi; T set a 2; T exec""",
 }
+# A cluster sends more invalidations in these (docs/client-caching.md).
+SINGLE_NODE = {"own expiry", "expiry on read"}
 
 
 class Side:
@@ -140,6 +143,10 @@ class Side:
             return self.write(words)
         if words[0] in ("multi", "exec", "discard"):
             self.queueing = name if words[0] == "multi" else ""
+        if words[0] == "poll":
+            while (reply := self.call(name, "GET", words[1])).startswith(b"$"):
+                time.sleep(0.001)
+            return reply
         if words != ["close"]:
             return self.call(name, *words)
         self.named[name].close()
@@ -205,8 +212,7 @@ def compare(oracle_port: int, ports: list[int], scenario: str) -> bool:
 def main() -> bool:
     options = arguments(__doc__).parse_args()
     with started(options) as (oracle_port, ports):
-        # Each replica reports an expiry to a BCAST client.
-        scenarios = [name for name in SCENARIOS if len(ports) == 1 or name != "own expiry"]
+        scenarios = [name for name in SCENARIOS if len(ports) == 1 or name not in SINGLE_NODE]
         passed = [compare(oracle_port, ports, scenario) for scenario in scenarios]
     print(f"{passed.count(True)} passed, {passed.count(False)} failed, 0 skipped")
     return not all(passed)

@@ -294,6 +294,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             }
         }
         let waits = self.elsewhere.is_some();
+        if context.session.is_tracking && !waits {
+            tracked::expire_before_read(&mut context, (command, argv));
+        }
         let ended = run_timed(command, &mut context, argv, (&mut self.instant, waits));
         // A script that must load another key first has not run.
         if let Some(elsewhere) = &mut self.elsewhere

@@ -76,6 +76,26 @@ pub(super) fn track_read(context: &Context<'_>, call: (&Command, Argv<'_>), was_
     }
 }
 
+/// Reports the expired strings of a read before it registers them, so that they stay tracked afterwards.
+#[inline(never)]
+pub(super) fn expire_before_read(context: &mut Context<'_>, (command, argv): (&Command, Argv<'_>)) {
+    let is_read = command.spec.has(Flag::Readonly) && !is_script(command);
+    // Reaping appends to the commit log.
+    if !is_read || context.node.holds(true, false) || context.node.refuses_writes() {
+        return;
+    }
+    let keys = &mut context.keys;
+    // An expiry is no client's own write.
+    let cause = std::mem::take(&mut keys.stage.notices.cause);
+    for key in command.keys(argv) {
+        let partition = keys.place(key).partition;
+        if keys.holds(partition) && keys.reap_now(key) {
+            keys.stage.notices.publish();
+        }
+    }
+    keys.stage.notices.cause = cause;
+}
+
 /// Notes the keys of a write, so that its reply can wait for their invalidations.
 #[inline(never)]
 fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use super::Keyspace;
 use super::events::EXPIRED;
+use super::locked::Locked;
 use super::partition::Space;
 use crate::node::storage::wal::batch::Stage;
 use crate::node::transaction::LedgerView;
@@ -103,6 +104,33 @@ pub fn reap_due(
         .expired_keys
         .fetch_add(reaped as u64, Ordering::Relaxed);
     reaped
+}
+
+impl Locked<'_> {
+    /// Reaps an expired string ahead of [`reap_due`], on a single node. Returns whether it did.
+    pub(crate) fn reap_now(&mut self, key: &[u8]) -> bool {
+        if !self.is_alone() || !self.is_unreaped(key) {
+            return false;
+        }
+        let place = self.place(key);
+        let (id, token) = (place.partition, place.token);
+        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let prepared = LedgerView::of(keyspace, id, self.partition(id)).prepared_keys();
+        if prepared.contains(&LockId { database, token }) {
+            return false;
+        }
+        let (partition, stage) = self.partition_and_stage(id);
+        let at = Reaped {
+            id,
+            database,
+            token,
+            key,
+        };
+        let is_gone = reap(keyspace, partition.space_mut(database), stage, &at, now);
+        let expired = &keyspace.sums.expired_keys;
+        expired.fetch_add(u64::from(is_gone), Ordering::Relaxed);
+        is_gone
+    }
 }
 
 struct Reaped<'k> {

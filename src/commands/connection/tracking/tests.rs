@@ -149,3 +149,17 @@ fn a_broadcast_names_only_the_keys_that_the_user_may_see() {
     fixture.write("SET mine:1 c");
     assert_eq!(fixture.heard(), ["nil"]);
 }
+
+#[test]
+fn a_read_reports_an_expired_string_and_keeps_it_tracked() {
+    for options in ["", "NOLOOP"] {
+        let mut fixture = Fixture::new(options);
+        fixture.write("SET k 1 PX 100");
+        fixture.bench.check(&[("GET k", "1")]);
+        fixture.bench.pass(200);
+        fixture.bench.check(&[("GET k", "nil"), ("GET k", "nil")]);
+        assert_eq!(fixture.heard(), ["[k]"]);
+        fixture.write("SET k 2");
+        assert_eq!(fixture.heard(), ["[k]"]);
+    }
+}
