@@ -50,6 +50,10 @@ SCENARIOS = {
     "noloop": """
         T client tracking on noloop; T mget a b c d; T set a 1; T set b 1; T set c 1; W set d 1; T client tracking off
         T client tracking on bcast noloop; T mset a 1 b 1 c 1 d 1; T multi; T incr a; T exec; W set a 2""",
+    "groups": """
+        W xadd s 1 f v; T client tracking on; T xlen s; W xgroup create s g 0; W xreadgroup group g c streams s >
+        W xclaim s g d 0 1; W xautoclaim s g c 0 0; W xack s g 1; W xgroup setid s g 0; W xgroup destroy s g
+        W xadd s 2 f v""",
     "broadcast": """
         T client tracking on bcast prefix user: prefix job:; T info clients stats; W set user:1 a; W set other 1
         W mset user:2 a job:1 b user:1 c; W del user:2 nosuch; T set job:1 c; W flushall; T client tracking off
@@ -67,7 +71,7 @@ SCENARIOS = {
         T multi; T set a 1; T exec; T watch s z; W sadd s a; W zadd z 2 a; T multi; T set a 2; T exec""",
 }
 # A cluster sends more invalidations in these (docs/client-caching.md).
-SINGLE_NODE = {"own expiry", "expiry on read"}
+SINGLE_NODE = {"own expiry", "expiry on read", "groups"}
 
 
 class Side:

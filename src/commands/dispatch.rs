@@ -372,11 +372,16 @@ fn run_timed(
         count_look_ups(command, context, argv);
     }
     tracked::track_read(context, (command, argv), waits);
+    let is_unseen = command.is(Trait::WritesGroups) && tracked::is_unseen(context, (command, argv));
+    let unseen_from = is_unseen.then(|| context.keys.stage.notices.mark());
     let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
         notifications::run(command, context, argv)
     } else {
         (command.spec.run)(context, argv)
     };
+    if let Some(mark) = unseen_from {
+        context.keys.stage.notices.withdraw(mark);
+    }
     if context.reply.is_too_long() {
         outcome = Err(CommandError::text(REPLY_TOO_LONG));
     }

@@ -96,6 +96,17 @@ pub(super) fn expire_before_read(context: &mut Context<'_>, (command, argv): (&C
     keys.stage.notices.cause = cause;
 }
 
+/// Whether this write to consumer groups changes nothing that a client has cached. Only a single node knows that.
+#[inline(never)]
+pub(super) fn is_unseen(context: &mut Context<'_>, (command, argv): (&Command, Argv<'_>)) -> bool {
+    let (tracking, keys) = (&context.node.keyspace.tracking, &mut context.keys);
+    tracking.has_clients()
+        && context.node.view.load().alone
+        && command
+            .keys(argv)
+            .all(|key| !tracking.may_cache_groups(key) && keys.exists(key) == Ok(true))
+}
+
 /// Notes the keys of a write, so that its reply can wait for their invalidations.
 #[inline(never)]
 fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {
@@ -117,6 +128,9 @@ fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>
     });
     if wants_keys == Some(true) {
         let tracking = &node.keyspace.tracking;
+        if command.is(Trait::ShowsGroups) {
+            tracking.remember_groups();
+        }
         tracking.remember(handle.id, command.keys(argv));
     }
 }

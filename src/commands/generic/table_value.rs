@@ -110,7 +110,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         semantics: Semantics::QuorumRead,
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::ShowsGroups, Trait::LooksUp],
         run: dump::dump,
         ..CommandSpec::DEFAULT
     },

@@ -235,6 +235,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 ],
                 semantics: Semantics::QuorumRead,
                 cells: Cells::Reach(memory::reach_of_usage),
+                traits: &[Trait::ShowsGroups],
                 run: memory::memory_usage,
                 ..CommandSpec::DEFAULT
             },

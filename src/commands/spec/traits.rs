@@ -74,4 +74,8 @@ pub enum Trait {
     CrossesTenants,
     /// Is unknown to release 0.2.0, whose seats would drop it from a forwarded EXEC. So it needs a capability.
     NeedsRedis8,
+    /// Changes only the consumer groups of a stream that exists.
+    WritesGroups,
+    /// Is a read whose reply depends on a stream's consumer groups.
+    ShowsGroups,
 }

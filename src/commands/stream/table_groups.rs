@@ -171,6 +171,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         summary: "Removes entries from a group's pending entries, and returns how many there were.",
         complexity: "O(log(N)) for each ID.",
         args: &[KEY, GROUP, ID.many()],
+        traits: &[Trait::WritesGroups],
         run: pending::xack,
         ..WRITE
     },
@@ -211,7 +212,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
                 .maybe(),
             Arg::word("force", "FORCE").maybe(),
         ],
-        traits: &[Trait::NeedsRedis8],
+        traits: &[Trait::WritesGroups, Trait::NeedsRedis8],
         run: release::xnack,
         ..WRITE
     },
@@ -225,6 +226,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         complexity: "O(M*log(N)) where M is the count.",
         args: &[KEY, GROUP, CONSUMER, MIN_IDLE, START, COUNT, JUSTID],
         tips: VARIES,
+        traits: &[Trait::WritesGroups],
         run: claim::xautoclaim,
         ..WRITE
     },
@@ -252,18 +254,21 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
             Arg::new("lastid", ArgKind::String).with("LASTID").maybe(),
         ],
         tips: VARIES,
+        traits: &[Trait::WritesGroups],
         run: claim::xclaim,
         ..WRITE
     },
     CommandSpec {
         name: "xgroup",
         summary: "Manages consumer groups.",
+        traits: &[Trait::WritesGroups],
         subcommands: XGROUP,
         ..CONTAINER
     },
     CommandSpec {
         name: "xinfo",
         summary: "Describes streams and their groups.",
+        traits: &[Trait::ShowsGroups],
         subcommands: XINFO,
         ..CONTAINER
     },
@@ -274,7 +279,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
         complexity: ALL_PENDING,
         args: &[KEY, GROUP, Arg::block("filters", FILTERS).maybe()],
         tips: VARIES,
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::ShowsGroups, Trait::LooksUp],
         run: pending::xpending,
         ..READ
     },
@@ -299,6 +304,7 @@ pub(in crate::commands) const GROUPS: &[CommandSpec] = &[
              Like every write to a group, it fails a WATCH on the key. \
              A blocked CLAIM notices an idle entry up to 1 s late.",
         ),
+        traits: &[Trait::WritesGroups],
         run: read::read::<true>,
         ..WRITE
     },

@@ -163,3 +163,28 @@ fn a_read_reports_an_expired_string_and_keeps_it_tracked() {
         assert_eq!(fixture.heard(), ["[k]"]);
     }
 }
+
+#[test]
+fn a_group_write_invalidates_only_if_a_client_may_have_cached_groups() {
+    for read in ["XPENDING s g", "XINFO GROUPS s", "MEMORY USAGE s"] {
+        let mut fixture = Fixture::new("");
+        fixture.bench.run("EXISTS s");
+        fixture.write("XGROUP CREATE s g 0 MKSTREAM");
+        assert_eq!(fixture.heard(), ["[s]"]);
+        fixture.write("XADD s 1 f v");
+        fixture.bench.run("XLEN s");
+        fixture.write("XREADGROUP GROUP g c STREAMS s >");
+        assert!(fixture.heard().is_empty());
+        fixture.bench.run(read);
+        fixture.write("XACK s g 1");
+        assert_eq!(fixture.heard(), ["[s]"], "{read}");
+    }
+}
+
+#[test]
+fn a_group_write_is_broadcast() {
+    let mut fixture = Fixture::new("BCAST PREFIX s");
+    fixture.write("XADD s 1 f v");
+    fixture.write("XGROUP CREATE s g 0");
+    assert_eq!(fixture.heard(), ["[s]", "[s]"]);
+}

@@ -83,6 +83,16 @@ impl Tracking {
         keys.for_each(|key| table.remember(client, key));
     }
 
+    /// Notes that a client is about to read the state of a consumer group.
+    pub(crate) fn remember_groups(&self) {
+        self.table.lock().remember_groups();
+    }
+
+    /// Whether a client of this node may have cached the state of a stream's consumer groups.
+    pub(crate) fn may_cache_groups(&self, key: &[u8]) -> bool {
+        self.table.lock().may_cache_groups(key)
+    }
+
     /// Whether a client is due an invalidation if it has changed this key itself.
     pub(crate) fn reports_own_write(&self, client: u64, key: &[u8]) -> bool {
         self.table.lock().reports_own_write(client, key)

@@ -89,6 +89,8 @@ pub(super) struct Table {
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// 0: no limit.
     max_keys: usize,
+    /// A client may have cached the state of a stream's consumer groups.
+    has_read_groups: bool,
 }
 
 impl Table {
@@ -132,6 +134,7 @@ impl Table {
         }
         if self.clients.is_empty() {
             self.forget_keys();
+            self.has_read_groups = false;
         }
         !self.clients.is_empty()
     }
@@ -145,6 +148,15 @@ impl Table {
         let client = self.clients.get(&id).filter(|it| it.writer.is_none());
         client
             .is_some_and(|it| has_read || it.prefixes.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
+    pub(super) fn remember_groups(&mut self) {
+        self.has_read_groups = true;
+    }
+
+    /// A BCAST client may have read any key with its prefix, on any connection.
+    pub(super) fn may_cache_groups(&self, key: &[u8]) -> bool {
+        self.has_read_groups || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
 
     pub(super) fn remember(&mut self, id: u64, key: &[u8]) {
