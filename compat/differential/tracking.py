@@ -50,6 +50,8 @@ SCENARIOS = {
     "noloop": """
         T client tracking on noloop; T mget a b c d; T set a 1; T set b 1; T set c 1; W set d 1; T client tracking off
         T client tracking on bcast noloop; T mset a 1 b 1 c 1 d 1; T multi; T incr a; T exec; W set a 2""",
+    "after noloop": """
+        T client tracking on noloop; T mget a b; T set a 1; T set b 1; T get b; W set b 2; W set a 2; W set a 3""",
     "groups": """
         W xadd s 1 f v; T client tracking on; T xlen s; W xgroup create s g 0; W xreadgroup group g c streams s >
         W xclaim s g d 0 1; W xautoclaim s g c 0 0; W xack s g 1; W xgroup setid s g 0; W xgroup destroy s g
@@ -71,7 +73,9 @@ SCENARIOS = {
         T multi; T set a 1; T exec; T watch s z; W sadd s a; W zadd z 2 a; T multi; T set a 2; T exec""",
 }
 # A cluster sends more invalidations in these (docs/client-caching.md).
-SINGLE_NODE = {"own expiry", "expiry on read", "groups"}
+SINGLE_NODE = {"own expiry", "expiry on read", "groups", "after noloop"}
+# Redis stops tracking a key after a NOLOOP write, so the writer's cache goes stale. We must send this extra push.
+EXTRA = {("after noloop", "W set a 2"): [("T", b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n")]}
 
 
 class Side:
@@ -186,9 +190,9 @@ def invalidated(pushes: list[tuple[str, bytes]], ids: dict[str, str], is_exact: 
     return [*sorted(keys), *sorted(others)]
 
 
-def run(ports: list[int], steps: list[str], is_exact: bool) -> list[object]:
+def run(ports: list[int], steps: list[str], is_exact: bool) -> list[tuple[bytes, list[object]]]:
     side = Side(ports)
-    outcomes: list[object] = []
+    outcomes: list[tuple[bytes, list[object]]] = []
     for name, *words in map(str.split, steps):
         reply = side.step(name, words)
         side.settle()
@@ -206,6 +210,8 @@ def compare(oracle_port: int, ports: list[int], scenario: str) -> bool:
     deadline = time.monotonic() + RETRY_S
     while True:
         wanted, got = (run(side, steps, len(ports) == 1) for side in ([oracle_port], ports))
+        for step, (_, pushes) in zip(steps, wanted, strict=True):
+            pushes.extend(EXTRA.get((scenario, step.strip()), []))
         differences = [one for one in zip(steps, wanted, got, strict=True) if one[1] != one[2]]
         for step, theirs, ours in differences:
             print(f"DIFFERENCE: {scenario}: {step.strip()}\n  redis: {theirs}\n  ours:  {ours}", flush=True)
