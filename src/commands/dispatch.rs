@@ -371,6 +371,7 @@ fn run_timed(
     if command.looked_up.1 > 0 {
         count_look_ups(command, context, argv);
     }
+    context.keys.no_touch = context.session.no_touch;
     tracked::track_read(context, (command, argv), waits);
     let is_unseen = command.is(Trait::WritesGroups) && tracked::is_unseen(context, (command, argv));
     let unseen_from = is_unseen.then(|| context.keys.stage.notices.mark());

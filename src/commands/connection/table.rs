@@ -395,7 +395,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     "enabled",
                     &[Arg::word("on", "ON"), Arg::word("off", "OFF")],
                 )],
-                divergence: Some("It has no effect."),
+                divergence: Some(
+                    "Writes still count as use, and so does a read on any other node.",
+                ),
                 run: identity::client_no_touch,
                 ..CommandSpec::DEFAULT
             },

@@ -211,3 +211,20 @@ fn client_names_and_attributes_must_be_plain_text() {
     let line = bench.run("CLIENT INFO");
     assert!(line.contains("lib-name=lib lib-ver=1.2"), "{line}");
 }
+
+#[test]
+fn with_no_touch_only_touch_counts_as_use() {
+    for (write, read) in [("SET k v", "GET k"), ("HSET k f v", "HGET k f")] {
+        let mut bench = Bench::new();
+        bench.run(write);
+        let clock = &bench.node.keyspace.use_clock;
+        clock.fetch_add(9, Relaxed);
+        bench.check(&[
+            ("CLIENT NO-TOUCH ON", "+OK"),
+            (read, "v"),
+            ("OBJECT IDLETIME k", ":9"),
+            ("TOUCH k", ":1"),
+            ("OBJECT IDLETIME k", ":0"),
+        ]);
+    }
+}

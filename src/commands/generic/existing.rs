@@ -33,6 +33,8 @@ pub(super) fn exists(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 /// Marks the keys as used, and replies with the number that exist.
 pub(super) fn touch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    // TOUCH overrides CLIENT NO-TOUCH.
+    context.keys.no_touch = false;
     let mut found = 0;
     for key in argv.from(1).iter() {
         found += i64::from(context.keys.touch(key)?);

@@ -57,6 +57,8 @@ pub struct Locked<'a> {
     pub stage: &'a mut Stage,
     /// The access time to record in entries.
     pub(in crate::node) used: Use,
+    /// Reads record no access (CLIENT NO-TOUCH).
+    pub(crate) no_touch: bool,
     last_place: Option<(*const u8, usize, Place)>,
     /// Caches the index of the last guard used, since a key needs it several times.
     last_guard: Cell<usize>,
@@ -96,6 +98,7 @@ impl<'a> Locked<'a> {
             now,
             stage,
             used: keyspace.use_now(),
+            no_touch: false,
             last_place: None,
             last_guard: Cell::new(0),
             places: Vec::new(),
@@ -336,7 +339,7 @@ impl<'a> Locked<'a> {
     pub(in crate::node) fn record_bytes(&mut self, key: &[u8], touch: bool) -> Option<&[u8]> {
         let place = self.place(key);
         let (found, _) = find(&mut self.guards, self.database, place, key)?;
-        if touch {
+        if touch && !self.no_touch {
             self.used.touch(found);
         }
         Some(found.record())

@@ -31,6 +31,7 @@ impl Locked<'_> {
         touch: bool,
     ) -> Result<Option<Shown<'_>>, Refusal> {
         let place = self.place(key);
+        let touch = touch && !self.no_touch;
         let Self {
             guards,
             general,
@@ -86,7 +87,9 @@ impl Locked<'_> {
         let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
             return Ok(Record::default());
         };
-        self.used.touch(found);
+        if !self.no_touch {
+            self.used.touch(found);
+        }
         if let Some(collection) = collections.of(found.record(), self.keyspace.element_key()) {
             return Ok(collection.record());
         }
@@ -107,7 +110,9 @@ impl Locked<'_> {
         let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
             return Ok(None);
         };
-        self.used.touch(found);
+        if !self.no_touch {
+            self.used.touch(found);
+        }
         let (now, keyspace) = (self.now, self.keyspace);
         let collection = match record::peek(found.record())? {
             Peek::Collection(number) => collections.get(number),
