@@ -102,6 +102,13 @@ def scan_page(_, oracle, ours):
     return shape(oracle)[:3] == shape(ours)[:3] and len(ours.items) == 2
 
 
+def first_sorted_page(_, oracle, ours):
+    if not scan_page(_, oracle, ours):
+        return False
+    is_whole = oracle.items[0].text == ours.items[0].text == b"0"
+    return not is_whole or sorted_sets.whole_scan(_, oracle, ours)
+
+
 def dumped(_, oracle, ours):
     if oracle.is_null() or ours.is_null():
         return False
@@ -177,8 +184,10 @@ RULES.update(hyperloglogs.RULES)
 
 def rule_of(args):
     words = [a.decode("latin-1").upper() for a in args[:2]]
-    if words[:1] == ["ZSCAN"] and (args[2:3] != [b"0"] or [a.upper() for a in args[3:5]] == [b"COUNT", b"1"]):
+    if words[:1] == ["ZSCAN"] and args[2:3] != [b"0"]:
         return scan_page
+    if words[:1] == ["ZSCAN"] and args[4:5] != [b"1000"]:
+        return first_sorted_page
     return RULES.get(" ".join(words)) or RULES.get(words[0] if words else "")
 
 
